@@ -99,6 +99,42 @@ func TestGuardTableFollowsAddresses(t *testing.T) {
 	require.False(t, old.request())
 }
 
+// asksForLease reports whether a DHCP client without an address reaches a server.
+func (r *rig) asksForLease(client, server *endpoint) bool {
+	request := udp(netip.MustParseAddrPort("0.0.0.0:68"), netip.MustParseAddrPort("255.255.255.255:67"))
+	return r.passesVia(client, server, broadcastMAC, request)
+}
+
+func TestLeaseRequestsStayInTheirNetwork(t *testing.T) {
+	if !runsHere(t) {
+		return
+	}
+	r := newRig(t, Config{Networks: allNetworks, SpoofGuard: true})
+	client, server := r.attachMember("client", 3), r.attachMember("server", 4)
+
+	require.True(t, r.asksForLease(client, server))
+	require.False(t, r.asksForLease(client, r.a))
+	require.False(t, r.asksForLease(r.a, server))
+
+	// A server responds by broadcast or by unicast, and needs no exemption from the guard.
+	from := netip.AddrPortFrom(server.addr4, 67)
+	require.True(t, r.passesVia(server, client, broadcastMAC, udp(from, netip.MustParseAddrPort("255.255.255.255:68"))))
+	require.True(t, r.passes(server, client, udp(from, netip.AddrPortFrom(client.addr4, 68))))
+}
+
+// The lists know a workload by its address, so a packet without an address must not bypass them.
+func TestLeaseRequestsDoNotBypassLists(t *testing.T) {
+	forEachKind(t, func(t *testing.T, r *rig, s *testSource) {
+		other := r.attach(newEndpoint("other", 3))
+		s.restrict(r.a, outbound)
+		s.restrict(r.b, inbound)
+
+		require.True(t, r.asksForLease(r.b, other))
+		require.False(t, r.asksForLease(r.a, other), "from a workload with an outbound list")
+		require.False(t, r.asksForLease(other, r.b), "to a workload with an inbound list")
+	})
+}
+
 // attachMember attaches a workload in the network shop.
 func (r *rig) attachMember(name string, n byte) *endpoint {
 	e := newEndpoint(name, n)

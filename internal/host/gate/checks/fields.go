@@ -30,6 +30,12 @@ var (
 	protocol         = packet(9, 1)
 	source4          = packet(12, 4)
 	destination4     = packet(16, 4)
+
+	withoutOptions = versionAndLength.is(0x45)
+	unfragmented   = fragmentation.masked([]byte{0x3f, 0xff}, []byte{0, 0})
+
+	// ports4 holds the source port and the destination port, but only in a packet without options.
+	ports4 = packet(20, 4)
 )
 
 // IPv6. The fields after the fixed header have a meaning only for the matching value of nextHeader.
@@ -74,6 +80,7 @@ const (
 // Special addresses.
 var (
 	unspecified4 = netip.MustParsePrefix("0.0.0.0/32")
+	broadcast4   = netip.MustParsePrefix("255.255.255.255/32")
 	multicast4   = netip.MustParsePrefix("224.0.0.0/4")
 	unspecified6 = netip.MustParsePrefix("::/128")
 	multicast6   = netip.MustParsePrefix("ff00::/8")
@@ -81,4 +88,5 @@ var (
 
 	groupBit       = []byte{1, 0, 0, 0, 0, 0}
 	multicastFrame = destinationMAC.masked(groupBit, groupBit)
+	broadcastFrame = destinationMAC.equals([]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff})
 )

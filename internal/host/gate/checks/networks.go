@@ -72,7 +72,6 @@ func SwitchQueries() Chain {
 // reaches a member's port. A workload may still send reports from those addresses.
 func ForgedQueries() Chain {
 	const plain, routerAlert = 0x45, 0x46 // IPv4 headers of 20 and 24 bytes
-	unfragmented := fragmentation.masked([]byte{0x3f, 0xff}, []byte{0, 0})
 	igmpSent := chain("igmp-sent",
 		drop(versionAndLength.is(plain), packet(20, 1).is(membershipQuery)),
 		drop(versionAndLength.is(routerAlert), packet(24, 1).is(membershipQuery)),

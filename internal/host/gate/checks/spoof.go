@@ -1,5 +1,7 @@
 package checks
 
+import "github.com/overweave/overweave/internal/host/dhcp"
+
 // Spoof returns the spoof guard, which drops frames with a MAC or IP address that the workload was not
 // given. It also drops what a packet filter could not attribute to the workload: frames with VLAN tags,
 // frames that are neither IP nor ARP, and unicast from IPv6 link-local addresses, except ICMPv6.
@@ -15,7 +17,24 @@ func Spoof() Chain {
 func fromIPv4() Chain {
 	return chain("from-ipv4",
 		pass(Own{sourceMAC, source4, ipv4}),
+		pass(leaseRequest()...),
 	)
+}
+
+// leaseRequest matches the broadcast with which a DHCP client asks for a lease while it has no
+// address (RFC 2131, section 4.1). IP options and fragments do not match, because they could make
+// a receiver read other ports than this test does.
+func leaseRequest() []Test {
+	return []Test{
+		source4.in(unspecified4),
+		destination4.in(broadcast4),
+		broadcastFrame,
+		withoutOptions,
+		unfragmented,
+		protocol.is(udp),
+		ports4.equals([]byte{0, dhcp.ClientPort, 0, dhcp.ServerPort}),
+		Own{MAC: sourceMAC, Type: ipv4},
+	}
 }
 
 // fromARP also checks the sender's addresses inside the packet, because receivers cache those addresses.

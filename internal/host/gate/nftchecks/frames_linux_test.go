@@ -100,7 +100,7 @@ type sample struct {
 }
 
 func samples() []sample {
-	return slices.Concat(guardSamples(), networkSamples(), dhcpSamples(), broadcastSamples())
+	return slices.Concat(guardSamples(), leaseSamples(), networkSamples(), dhcpSamples(), broadcastSamples())
 }
 
 func guardSamples() (list []sample) {
@@ -152,6 +152,30 @@ func guardSamples() (list []sample) {
 	add("ARP probe with another sender", "spoof", ownMAC, arp(otherMAC, "0.0.0.0", other4))
 	add("ARP from another MAC address", "spoof", otherMAC, arp(ownMAC, own4, other4))
 	add("another protocol", "spoof", ownMAC, []byte{0x88, 0xb6}, data)
+	return list
+}
+
+func leaseSamples() (list []sample) {
+	add := func(name, dropping string, from, to net.HardwareAddr, rest ...[]byte) {
+		list = append(list, sample{name, ether(from, to, rest...), false, "plain spoof dhcp", dropping})
+	}
+	everyone := net.HardwareAddr{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
+	ports := []byte{0, 68, 0, 67, 0, 8, 0, 0}
+	request := ip4("0.0.0.0", "255.255.255.255", udp, 0, ports...)
+
+	add("lease request", "dhcp", ownMAC, everyone, request)
+	add("lease request that must not be fragmented", "dhcp", ownMAC, everyone, with(request, 6, 0x40))
+	add("lease request from another MAC address", "spoof dhcp", otherMAC, everyone, request)
+	add("lease request from another address", "spoof dhcp", ownMAC, everyone, with(request, 12, addr(other4)...))
+	add("lease request to one MAC address", "spoof dhcp", ownMAC, otherMAC, request)
+	add("lease request to one address", "spoof dhcp", ownMAC, everyone, with(request, 16, addr(other4)...))
+	add("lease request with a tag", "spoof dhcp", ownMAC, everyone, tag, request)
+	add("lease request from another port", "spoof dhcp", ownMAC, everyone, with(request, 21, 67))
+	add("lease offer without an address", "spoof dhcp", ownMAC, everyone, with(request, 23, 68))
+	add("TCP with the ports of DHCP", "spoof", ownMAC, everyone, with(request, 9, tcp))
+	add("IP options that look like those ports", "spoof", ownMAC, everyone, with(request, 0, 0x46))
+	add("first fragment of a lease request", "spoof dhcp", ownMAC, everyone, with(request, 6, 0x20))
+	add("later fragment that looks like one", "spoof", ownMAC, everyone, with(request, 7, 1))
 	return list
 }
 
