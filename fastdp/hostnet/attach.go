@@ -37,6 +37,14 @@ type Attachment struct {
 	// uses Addresses only for the guards and for Network. The device stays until Detach, even if
 	// the guest exits.
 	TAP bool
+	// Existing, with TAP, takes the TAP device named Port that another program has created, such as Proxmox
+	// or Incus. It needs Linux 5.5. MAC is the address that the hypervisor gives the guest, and Owner
+	// and Queues are ignored. Attach refuses a device that has IP addresses, or is a port of another bridge.
+	//
+	// The Host changes the device's alias, MTU and own MAC address, but never deletes the device. If the
+	// hypervisor recreates the device, the Host keeps the new device off the bridge until the next Attach.
+	// After a restart, list the port in [Config.Attached].
+	Existing bool
 	// DHCP makes the Host answer the guest's DHCPv4 requests with the first IPv4 address in Addresses, the MTU
 	// and Gateway. No other DHCP packets pass the TAP device in either direction, which requires tc filters
 	// even with [Config.NoBackstop]. After a restart, list the port in [Config.Attached].
@@ -94,7 +102,7 @@ func (a Attachment) forEngine() engine.Attachment {
 			HostName:         a.Port,
 			NetNS:            a.NetNS,
 			TAP:              a.TAP,
-			Guest:            device.GuestOptions{DHCP: a.DHCP, Owner: a.Owner, Queues: a.Queues},
+			Guest:            device.GuestOptions{DHCP: a.DHCP, Owner: a.Owner, Queues: a.Queues, Existing: a.Existing},
 			Interface:        cmp.Or(a.Interface, device.DefaultInterface),
 			MAC:              a.MAC,
 			Addresses:        a.Addresses,
@@ -156,6 +164,9 @@ func (h *Host) Prepare(ctx context.Context, a Attachment) (mac net.HardwareAddr,
 // Detach removes a TAP device, or a container's veth pair with its addresses and routes. It does
 // not need the namespace, and it succeeds if the pair no longer exists. Call it also for containers
 // that have exited, so that the Host forgets them.
+//
+// A device with [Attachment.Existing] is not removed. Detach takes it down and off the bridge, and
+// removes its filters and its alias.
 func (h *Host) Detach(ctx context.Context, port string) error {
 	return h.engine().Detach(ctx, port)
 }

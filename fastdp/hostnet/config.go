@@ -112,7 +112,7 @@ type Config struct {
 	// created by itself, so you need this field only to adopt another program's ports and to restore
 	// Hairpin after a repair and Router after a restart, and to turn SpoofGuard on for containers that
 	// are already attached. Only the fields Port, Hairpin, Router, Addresses and Network are used, and
-	// DHCP and Gateway for virtual machines. Leave Addresses nil if they are unknown; an empty list
+	// DHCP, Gateway and Existing for virtual machines. Leave Addresses nil if they are unknown; an empty list
 	// says that the container has no address.
 	Attached []Attachment
 	// State is the data that a previous run passed to SaveState, or nil.

@@ -20,7 +20,7 @@
 //
 // With [Attachment.TAP], Attach creates a TAP device that a hypervisor opens by name. Named networks
 // and the guards apply to the guest as they do to a container. With [Attachment.DHCP], the guest gets
-// its address, MTU and gateway from the Host.
+// its address, MTU and gateway from the Host. If the hypervisor creates the device, set [Attachment.Existing].
 //
 //	mac, err := host.Attach(ctx, hostnet.Attachment{Port: "tap-vm1", TAP: true, Addresses: addrs})
 //	mtu := host.Status().MTU

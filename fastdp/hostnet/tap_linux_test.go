@@ -100,7 +100,10 @@ func TestTAPOfAnotherProgram(t *testing.T) {
 	for _, name := range []string{"foreign", "vethwe-tap", "weave"} {
 		_, err := h.Attach(t.Context(), hostnet.Attachment{Port: name, TAP: true})
 		require.ErrorIs(t, err, hostnet.ErrAttached)
-		require.Error(t, h.Detach(t.Context(), name))
+
+		// A device that Detach has released looks like "foreign", and Detach must be repeatable.
+		err = h.Detach(t.Context(), name)
+		require.Equal(t, name == "foreign", err == nil, "detach %s: %v", name, err)
 		require.True(t, exists(name))
 	}
 }

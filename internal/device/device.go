@@ -28,7 +28,8 @@ type Link struct {
 // for a TAP device the guest's MAC address.
 const AliasPrefix = "overweave"
 
-// Guest returns the MAC address of the virtual machine behind one of our TAP devices, or nil for other devices.
+// Guest returns the MAC address of the virtual machine behind a TAP device that we have created or taken, and
+// nil for other devices.
 func (l Link) Guest() net.HardwareAddr {
 	if l.Kind != "tuntap" {
 		return nil
@@ -41,7 +42,8 @@ func (l Link) Guest() net.HardwareAddr {
 	return mac
 }
 
-// Made returns the owner of a device and its original name. Both are empty if another program created the device.
+// Made returns the owner of a device and its original name. Both are empty if another program created the device,
+// unless it is a TAP device that we have taken.
 func (l Link) Made() (owner, name string) {
 	if f := strings.Fields(l.Alias); (len(f) == 3 || l.Guest() != nil) && f[0] == AliasPrefix {
 		return f[1], f[2]

@@ -160,7 +160,7 @@ func (f *Fake) check(a hostnet.Attachment) error {
 }
 
 func guestOptions(a hostnet.Attachment) device.GuestOptions {
-	return device.GuestOptions{DHCP: a.DHCP, Owner: a.Owner, Queues: a.Queues}
+	return device.GuestOptions{DHCP: a.DHCP, Owner: a.Owner, Queues: a.Queues, Existing: a.Existing}
 }
 
 // Detach implements [hostnet.Attacher].

@@ -223,7 +223,7 @@ func (s suite) tap() {
 	s.wantPorts("port1", "tap1", "tap2")
 	for _, invalid := range []hostnet.Attachment{
 		{Port: "tap3", TAP: true, DHCP: true}, {Port: "tap3", TAP: true, Owner: -1}, {Port: "tap3", TAP: true, Queues: 257},
-		{Port: "port1", NetNS: netns, Queues: 2},
+		{Port: "port1", NetNS: netns, Queues: 2}, {Port: "port1", NetNS: netns, Existing: true},
 	} {
 		s.refuse(s.Context(), invalid, nil)
 	}

@@ -171,10 +171,16 @@ func setUpPair(p Pair, bridge, inner, outer netlink.Link) (done Changes, err err
 // in place of a pair. It is no error if the device does not exist.
 func RemovePair(name string) error {
 	err := remove(name, "veth")
-	if errors.Is(err, ErrWrongKind) && isGuestTAP(name) {
+	if errors.Is(err, ErrWrongKind) && isOwnTAP(name) {
 		return remove(name, "tuntap")
 	}
 	return err
+}
+
+// isOwnTAP reports whether we have created a TAP device for a guest, and so may delete it.
+func isOwnTAP(name string) bool {
+	link, err := linkByName(name)
+	return err == nil && describe(link).Guest() != nil && takenMark(link) == ""
 }
 
 func isGuestTAP(name string) bool {

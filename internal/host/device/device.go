@@ -66,6 +66,8 @@ type Attachment struct {
 	Join func(device string) error
 	// Protect, if not nil, is called with the index of the host's end before that end joins the bridge.
 	Protect func(index int) error
+	// Unprotect reverses Protect for a device that outlasts a failed call. [GuestOptions.Existing] requires it.
+	Unprotect func(name string, index int) error
 	// NetNS is the path of the container's network namespace, as [namespace.Resolve] returns it.
 	NetNS string
 	// TAP marks an attachment for [AttachTAP], which has no namespace.
@@ -113,6 +115,9 @@ func (a Attachment) Check() error {
 // port returns the settings of the host's end. For a datapath they contain no bridge, see Join.
 func (a Attachment) port() Settings {
 	s := Settings{Name: a.HostName, Bridge: a.Bridge, Hairpin: a.Hairpin, MTU: a.PortMTU, Owner: a.Owner}
+	if a.TAP {
+		s.Guest = a.MAC
+	}
 	if a.Join != nil {
 		s.Bridge = ""
 	}

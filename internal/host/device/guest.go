@@ -18,6 +18,8 @@ type GuestOptions struct {
 	DHCP   bool // only validated by this package
 	Owner  int  // a user ID, or 0 for the user of this process
 	Queues int  // 0 if the caller has no preference
+
+	Existing bool // another program has created the device, and has chosen its owner and its queues
 }
 
 // Check returns an error if an option is invalid. tap says whether the attachment has a TAP device.
@@ -25,7 +27,7 @@ func (o GuestOptions) Check(tap bool) error {
 	const maxUser = math.MaxUint32 - 1 // the next value means "no user", so anybody could open the device
 	switch {
 	case !tap && o != GuestOptions{}:
-		return errors.New("DHCP, an owner and queues require a TAP device")
+		return errors.New("DHCP, an owner, queues and an existing device require a TAP device")
 	case o.Owner < 0 || int64(o.Owner) > maxUser:
 		return fmt.Errorf("invalid owner %d: not a user ID", o.Owner)
 	case o.Queues < 0 || o.Queues > maxQueues:
@@ -39,6 +41,7 @@ func (o GuestOptions) Check(tap bool) error {
 // a hypervisor uses it.
 func (o GuestOptions) CheckChange(existing GuestOptions) error {
 	switch {
+	case o.Existing:
 	case o.Owner != 0 && o.Owner != existing.user():
 		return fmt.Errorf("%w with a TAP device of user %d; detach it first", ErrAttached, existing.user())
 	case o.Queues > 1 && existing.Queues <= 1:

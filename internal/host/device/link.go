@@ -21,6 +21,8 @@ const (
 // Settings are the settings of an existing device, which is also brought up. Zero values leave a setting unchanged.
 type Settings struct {
 	Name string
+	// Index, if not 0, is the index of the device. Another device with the same name counts as missing.
+	Index int
 	// Bridge is the name of the bridge whose port the device is.
 	Bridge string
 	// Hairpin lets frames leave by the port on which they came. It is set when the device becomes a port.

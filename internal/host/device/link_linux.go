@@ -102,6 +102,9 @@ func (s Settings) Fits(l Link, master int) bool { return len(s.repairs(l, master
 // [ErrNoDevice] if the device or the bridge does not exist.
 func Configure(s Settings) (Changes, error) {
 	link, err := linkByName(s.Name)
+	if err == nil && s.Index != 0 && link.Attrs().Index != s.Index {
+		err = ErrNoDevice
+	}
 	if err != nil {
 		return nil, failed(err, "device %s", s.Name)
 	}

@@ -54,6 +54,14 @@ func Prepare(Attachment) (net.HardwareAddr, error) { return nil, errors.ErrUnsup
 
 func AttachTAP(Attachment) (net.HardwareAddr, error) { return nil, errors.ErrUnsupported }
 
+func CheckExisting(Attachment) error { return errors.ErrUnsupported }
+
+func RemovePort(string, func(string, int) error) error { return errors.ErrUnsupported }
+
+func ReleaseTAP(string, func(string, int) error) error { return errors.ErrUnsupported }
+
+func Disconnect(Link) error { return errors.ErrUnsupported }
+
 func Announce(netns, port string) error { return errors.ErrUnsupported }
 
 func RemoveContainerAddress(netns, port string, addr netip.Prefix) error {

@@ -17,8 +17,11 @@ import (
 // returns the guest's MAC address. That is a.MAC, unless an earlier call has created the device with
 // another address. a.MAC and a.Owner are required, and the fields for settings in a container are ignored.
 //
-// If AttachTAP fails, it removes the device that it has created. The error wraps [ErrAttached] if any
-// other device has the name or if the device does not fit a.Guest, and [ErrNoDevice] if the bridge does not exist.
+// With a.Guest.Existing, AttachTAP takes a device that another program has created; see [CheckExisting].
+//
+// If AttachTAP fails, it removes the device that it has created, or releases the device that it has taken.
+// The error wraps [ErrAttached] if any other device has the name or if the device does not fit a.Guest,
+// and [ErrNoDevice] if the bridge does not exist.
 func AttachTAP(a Attachment) (net.HardwareAddr, error) {
 	bridge, err := a.master()
 	if err != nil {
@@ -26,23 +29,38 @@ func AttachTAP(a Attachment) (net.HardwareAddr, error) {
 	}
 	a.PortMTU = cmp.Or(a.PortMTU, a.MTU)
 	at := attacher{Attachment: a, bridge: bridge}
-	if at.host, err = linkByName(a.HostName); errors.Is(err, ErrNoDevice) {
+
+	if a.Guest.Existing {
+		at.MAC, err = at.takeTAP()
+	} else {
+		at.MAC, err = at.ensureTAP()
+	}
+	if err == nil {
+		err = at.join()
+	}
+	if err != nil {
+		return nil, failed(errors.Join(err, at.undo.run()), "attach TAP device %s", a.HostName)
+	}
+	return at.MAC, nil
+}
+
+// ensureTAP creates the device, unless an earlier call has done so.
+func (at *attacher) ensureTAP() (guest net.HardwareAddr, err error) {
+	at.host, err = linkByName(at.HostName)
+	if errors.Is(err, ErrNoDevice) {
 		err = at.createTAP()
 	}
-	if err == nil {
-		l := describe(at.host)
-		if owner, _ := l.Made(); l.Guest() == nil || owner != a.Owner && l.Master != 0 {
-			err = fmt.Errorf("%w: another device has this name", ErrAttached)
-		} else {
-			err = a.Guest.CheckChange(optionsOf(at.host))
-		}
+	if err != nil {
+		return nil, err
 	}
-	if err == nil {
-		if err = at.join(); err == nil {
-			return describe(at.host).Guest(), nil
-		}
+
+	l := describe(at.host)
+	owner, _ := l.Made()
+	usedElsewhere := owner != at.Owner && l.Master != 0
+	if l.Guest() == nil || usedElsewhere {
+		return nil, fmt.Errorf("%w: another device has this name", ErrAttached)
 	}
-	return nil, failed(errors.Join(err, at.undo.run()), "attach TAP device %s", a.HostName)
+	return l.Guest(), at.Guest.CheckChange(optionsOf(at.host))
 }
 
 // optionsOf returns the options with which a TAP device was created. The kernel knows only whether

@@ -89,6 +89,12 @@ func (h *Host) connect(ctx context.Context, a Attachment, create func(device.Att
 	p := h.ports.lock(to.HostName)
 	defer h.ports.unlock(p)
 
+	if to.Guest.Existing {
+		if err := h.checkExisting(to, a.Network); err != nil {
+			return err
+		}
+	}
+
 	before := h.record(to.HostName)
 	next, err := h.nextRecord(a, before)
 	if err != nil {
@@ -98,7 +104,11 @@ func (h *Host) connect(ctx context.Context, a Attachment, create func(device.Att
 		to.MAC = next.MAC
 	}
 
+	to.Unprotect = h.gate.Unprotect
 	to.Protect = func(index int) error {
+		next.link.index = index
+		h.ports.setLink(p, next.link)
+
 		_, err := h.gate.Filter(to.HostName, index)
 		if err == nil && a.Protect != nil {
 			err = a.Protect()
@@ -146,7 +156,7 @@ func (h *Host) Detach(ctx context.Context, port string) error {
 	defer h.portChanged(port)
 	p := h.ports.lock(port)
 	defer h.ports.unlock(p)
-	if err := errors.Join(h.ports.leave(ctx, p), device.RemovePair(port)); err != nil {
+	if err := h.removeDevice(ctx, p); err != nil {
 		return err
 	}
 	_ = h.setRecord(p, record{Port: gate.Port{Name: port}}) // the rules of a missing port do no harm, and Run retries
@@ -162,7 +172,7 @@ func (h *Host) Ports() ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	return slices.DeleteFunc(h.ports.names(), func(port string) bool { return !links.Port(port) }), nil
+	return slices.DeleteFunc(h.ports.names(), func(port string) bool { return !h.ports.link(port).existsIn(links, port) }), nil
 }
 
 func (h *Host) checkOpen() error {

@@ -24,6 +24,9 @@ func (h *Host) Suspend(port string, suspended bool) error {
 	link.suspended = suspended
 	h.ports.setLink(p, link)
 
+	if exists, err := link.hasDevice(port); !exists {
+		return err
+	}
 	_, err := device.Configure(device.Settings{Name: port, Down: suspended})
 	if errors.Is(err, device.ErrNoDevice) { // the workload has exited
 		return nil

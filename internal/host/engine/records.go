@@ -31,6 +31,8 @@ type linkSettings struct {
 	suspended bool // see Host.Suspend
 	hairpin   bool
 	gateway   netip.Addr
+	existing  bool // see Attachment.Existing
+	index     int  // of the device that was attached, or 0 if it is not known
 }
 
 // record returns the record of a port. It is not attached if there is no such port.
@@ -43,7 +45,7 @@ func (h *Host) nextRecord(a Attachment, before record) (_ record, err error) {
 		return record{}, fmt.Errorf("attach %s to network %s: this host cannot isolate networks: %w", link.HostName, a.Network, h.gate.Unisolated)
 	}
 	if before.link.suspended {
-		if exists, err := device.Exists(link.HostName); exists || err != nil {
+		if exists, err := before.link.hasDevice(link.HostName); exists || err != nil {
 			return record{}, fmt.Errorf("attach %s: the port is suspended; detach it first", link.HostName)
 		}
 	}
@@ -65,13 +67,13 @@ func (h *Host) nextRecord(a Attachment, before record) (_ record, err error) {
 			// A container runtime may still give the interface the requested address, which is another member's.
 			PinMAC: requested != nil && !bytes.Equal(requested, link.MAC),
 		},
-		link: linkSettings{wanted: true, hairpin: link.Hairpin, gateway: link.Gateway},
+		link: linkSettings{wanted: true, hairpin: link.Hairpin, gateway: link.Gateway, existing: link.Guest.Existing},
 	}
 	guarded := h.cfg.SpoofGuard || before.NeedsMAC()
 	if !link.TAP && !guarded && !a.Network.IsValid() && !before.Network.IsValid() {
 		return next, nil
 	}
-	exists, err := device.Exists(link.HostName)
+	exists, err := before.link.hasDevice(link.HostName)
 	switch {
 	case err != nil:
 		return record{}, err
@@ -143,6 +145,7 @@ func (c Config) adoptRecords(links wiring.Links) []record {
 		}
 		if guest := links.ByName[port].Guest(); guest != nil {
 			r.TAP, r.MAC = true, guest
+			r.link.index = links.ByName[port].Index
 		}
 		return r
 	}
@@ -157,6 +160,7 @@ func (c Config) adoptRecords(links wiring.Links) []record {
 		r := adopt(a.Link.HostName)
 		r.link.hairpin, r.Router, r.Network = a.Link.Hairpin, a.Router, cmp.Or(a.Network, r.Network)
 		r.DHCP, r.link.gateway = a.Link.Guest.DHCP && r.TAP, a.Link.Gateway
+		r.link.existing = a.Link.Guest.Existing
 		if a.Link.Addresses != nil {
 			r.Addresses, r.Unknown = slices.Clone(a.Link.Addresses), false
 		}

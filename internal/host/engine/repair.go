@@ -52,7 +52,7 @@ func (h *Host) portTask(name string) repair.Task {
 	switch p := h.ports.find(name); {
 	case !exists, !h.shared.known:
 		return nil
-	case p != nil && links.Port(name):
+	case p != nil && canBePort(l):
 		return func(ctx context.Context) ([]string, error) { return h.repairPort(ctx, p, links) }
 	case l.Index == bridge, l.Master == bridge && bridge != 0 && !checks.IsUplink(name):
 		return func(context.Context) ([]string, error) { return h.repairFilter(l) }
@@ -81,6 +81,9 @@ func (h *Host) repairPort(ctx context.Context, p *port, links wiring.Links) (don
 		return nil, nil
 	}
 	l := links.ByName[p.name]
+	if r.link.isForeign(l) {
+		return h.evict(ctx, p)
+	}
 	if done, err = h.repairFilter(l); err != nil {
 		return done, err
 	}
@@ -89,6 +92,7 @@ func (h *Host) repairPort(ctx context.Context, p *port, links wiring.Links) (don
 	}
 	b := &h.bridge
 	want := device.Settings{Name: p.name, Bridge: b.Name, Hairpin: r.link.hairpin, MTU: h.shared.mtu, Owner: b.Name}
+	want.Index = l.Index
 	want.Down = r.link.suspended
 	if r.TAP {
 		want.Guest = r.MAC

@@ -46,6 +46,10 @@ func (k *Keeper) Unfilter(name string, index int) error {
 	return err
 }
 
+// Unprotect is like Unfilter, but also removes the seal and the clamp. Use it for a device that
+// outlasts its attachment, after that device has left the bridge.
+func (k *Keeper) Unprotect(name string, index int) error { return k.hooks.Clear(name, index) }
+
 // filter applies a record that a source has changed, unless the device has disappeared.
 func (k *Keeper) filter(p Port) error {
 	if !p.Attached {

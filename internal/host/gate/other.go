@@ -22,6 +22,7 @@ func (*Keeper) Set(Port) (bool, error)           { return false, errors.ErrUnsup
 func (*Keeper) Filter(string, int) (bool, error) { return false, errors.ErrUnsupported }
 func (*Keeper) Filtered(int) bool                { return false }
 func (*Keeper) Unfilter(string, int) error       { return nil }
+func (*Keeper) Unprotect(string, int) error      { return nil }
 func (*Keeper) SetNetworksExist(bool)            {}
 func (*Keeper) RemoveIsolation() error           { return nil }
 func (*Keeper) Gaps() error                      { return nil }

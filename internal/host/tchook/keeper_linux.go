@@ -95,6 +95,16 @@ func (k *Keeper) SetClamp(p Port, program asm.Instructions) (repaired bool, err 
 	return k.set(p, [2]code{both, both})
 }
 
+// Clear removes the checks, the seal and the clamp from a device.
+func (k *Keeper) Clear(name string, index int) error {
+	var errs []error
+	for _, role := range keptRoles {
+		_, err := k.set(Port{Name: name, Index: index}, [2]code{{role: role}, {role: role}})
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
+}
+
 func (k *Keeper) set(p Port, codes [2]code) (repaired bool, err error) {
 	key := slot{p.Index, codes[0].role}
 	now := &attempt{request: request{p, [2][sha256.Size]byte{codes[0].digest, codes[1].digest}}}

@@ -16,6 +16,7 @@ func NewKeeper(string) *Keeper { return nil }
 func (*Keeper) SetChecks(Port, []bpf.Instruction, []bpf.Instruction) (bool, error) {
 	return false, errors.ErrUnsupported
 }
+func (*Keeper) Clear(string, int) error                   { return nil }
 func (*Keeper) HasChecks(Port) bool                       { return false }
 func (*Keeper) Has(int) bool                              { return false }
 func (*Keeper) Gaps() error                               { return nil }

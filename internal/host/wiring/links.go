@@ -72,8 +72,9 @@ func ReadLinks() (Links, error) {
 // Veth reports whether a veth device with the name exists.
 func (h Links) Veth(name string) bool { return h.ByName[name].Kind == "veth" }
 
-// Port reports whether a device with the name exists that can lead to a workload: a veth or TAP device.
-func (h Links) Port(name string) bool { return h.Veth(name) || h.ByName[name].Kind == "tuntap" }
+// Port reports whether a device with the name exists that can lead to a workload: a veth device, or a
+// TAP device that we have created or taken.
+func (h Links) Port(name string) bool { return h.Veth(name) || h.ByName[name].Guest() != nil }
 
 // Containers returns the host's ends of the veth pairs that daemons for a bridge have created for containers,
 // and the TAP devices of virtual machines.

@@ -10,7 +10,6 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/hex"
-	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -67,7 +66,7 @@ func Choose(all, subnet netip.Prefix, addrs []netip.Prefix, mac net.HardwareAddr
 	case first < 0:
 		return nil, fmt.Errorf("a member of network %s needs an IPv4 address in the subnet", subnet)
 	case mac != nil && !Addr(mac).IsValid():
-		return nil, errors.New("the MAC address of a member identifies its network, and cannot be chosen")
+		return nil, fmt.Errorf("the MAC address of a member identifies its network, and cannot be chosen; use %s", For(addrs[first].Addr()))
 	}
 	return For(addrs[first].Addr()), nil
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/internal/host/engine"
 	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/host/tchook"
 	"github.com/overweave/overweave/internal/host/wiring"
 )
 
@@ -73,7 +74,9 @@ func (linux) Addresses6(name string) ([]netip.Prefix, error) { return device.Add
 func (linux) RemoveAddress(name string, addr netip.Prefix) error {
 	return device.RemoveAddress(name, addr)
 }
-func (linux) RemovePair(port string) error { return device.RemovePair(port) }
+func (linux) RemovePair(port string) error {
+	return device.RemovePort(port, tchook.NewKeeper("").Clear) // removing programs needs no bridge
+}
 
 func (linux) Held(port string) bool { return device.Held(port) }
 
