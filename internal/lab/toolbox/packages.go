@@ -155,4 +155,19 @@ func Firewalls() Tool {
 for name in ` + iptablesCommands + `; do ln -s xtables-nft-multi usr/sbin/$name; done`)
 }
 
+// Libvirt is a small Debian system with libvirtd, virsh and QEMU, which tests use like [Resolved].
+func Libvirt() Tool {
+	p := debian.Packages{
+		Release: "bookworm",
+		Whole: []string{
+			"libvirt-daemon", "libvirt-clients", "qemu-system-x86", "qemu-utils",
+			"dash", "coreutils", "grep", "iproute2",
+		},
+	}
+
+	// The other drivers would manage the machine's hardware, storage and firewall.
+	return fromDebian("libvirt", p).withScript(`cd root; mkdir -p proc sys dev run tmp var mnt opt srv
+find usr/lib/*/libvirt/connection-driver -name '*.so' ! -name '*_qemu.so' -delete`)
+}
+
 const iptablesCommands = "iptables iptables-save iptables-restore ip6tables ip6tables-save ip6tables-restore"

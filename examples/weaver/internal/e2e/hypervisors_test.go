@@ -1,0 +1,209 @@
+package e2e
+
+import (
+	"bufio"
+	"net/netip"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/tchook"
+	"github.com/overweave/overweave/internal/lab"
+	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/internal/lab/toolbox"
+)
+
+// releaseWithTAPFilters is release 0.7, which gives TAP devices a clsact qdisc and knows no existing devices.
+const releaseWithTAPFilters = "29aa9fcf"
+
+// script runs a shell script on a host, with the commands weaver, ip, tc and nft.
+func (h *host) script(text string) string {
+	h.t.Helper()
+	for name, command := range map[string]string{
+		"weaver": strconv.Quote(weaverPath(h.t)) + ` "$@" --http-addr ` + strconv.Quote(h.socket()),
+		"ip":     strconv.Quote(labtest.RequireTool(h.t, "ip", "iproute2")) + ` "$@"`,
+		"tc":     strconv.Quote(labtest.RequireTool(h.t, "tc", "iproute2")) + ` "$@"`,
+		"nft":    strconv.Quote(labtest.RequireTool(h.t, "nft", "nftables")) + ` "$@"`,
+	} {
+		labtest.WriteProgram(h.t, filepath.Join(h.dir, name), []byte("#!/bin/sh\nexec "+command))
+	}
+
+	out, err := h.Command(h.t.Context(), "/bin/sh", "-ec", "PATH="+h.dir+":$PATH\n"+text).CombinedOutput()
+	require.NoError(h.t, err, "%s\n%s", text, out)
+	return string(out)
+}
+
+// wholeProtection is the result of tcxRoles for a guest with both access lists.
+var wholeProtection = []tchook.Role{tchook.Checks, tchook.Seal, tchook.Clamp, tchook.Checks, tchook.Seal, tchook.Clamp}
+
+// tcxRoles returns the roles of the tcx programs on a device's ingress hook, and then on its egress hook.
+func tcxRoles(t *testing.T, host *lab.Namespace, name string) (roles []tchook.Role) {
+	require.NoError(t, host.Do(func() error {
+		link, err := device.Lookup(name)
+		if err != nil {
+			return err
+		}
+
+		for _, hook := range []tchook.Hook{tchook.Ingress(link.Index), tchook.Egress(link.Index)} {
+			programs, err := tchook.Programs(hook)
+			if err != nil {
+				return err
+			}
+			for _, program := range programs {
+				roles = append(roles, program.Role)
+			}
+		}
+		return nil
+	}))
+	return roles
+}
+
+// A restrictedGuest may exchange traffic with one container. Another container keeps trying in both directions.
+type restrictedGuest struct {
+	*migrant
+	caller *tenant
+	siege  *siege
+}
+
+// restrictGuest gives a running guest in the network shop both access lists.
+func restrictGuest(t *testing.T, h *pathHost, vm *migrant, r api.AttachRequest) restrictedGuest {
+	g := restrictedGuest{
+		migrant: vm,
+		caller:  h.tenant("caller", api.AttachRequest{Network: r.Network, Names: []string{"caller"}}),
+		siege:   newSiege(t),
+	}
+	denied := h.tenant("denied", api.AttachRequest{Network: r.Network})
+	g.siege.add("udp", denied, vm.tenant, 0)
+	g.siege.add("udp", vm.tenant, denied, 0)
+	g.siege.awaitOpen()
+
+	r.AllowFrom = "caller"
+	r.AllowTo = "caller"
+	h.attach(r)
+	g.siege.close()
+	return g
+}
+
+// check checks old and new connections, and that no denied packet has passed so far.
+func (g restrictedGuest) check() {
+	g.connect(g.caller, g.tenant)
+	g.connect(g.tenant, g.caller)
+	g.exchange()
+	g.siege.requireHeld()
+}
+
+// TestGuestQdiscs changes the qdiscs of a running guest as a hypervisor does for a bandwidth limit.
+// Release 0.7 has attached the guest.
+func TestGuestQdiscs(t *testing.T) {
+	released := weaverAt(t, releaseWithTAPFilters)
+	if !labtest.RequireKernel(t, lab.BridgeNetfilter, lab.TCX) {
+		return
+	}
+	t.Parallel()
+	c := newEmptyCluster(t, dataPath{mode: "bridge"})
+	h := c.newPublicHost("a")
+	h.use(released)
+	c.launch(h, "--ipalloc-init=consensus=1")
+	h.says("network", "create", "fleet")
+
+	request := api.AttachRequest{ID: "migrant", TAP: true, DHCP: true, Network: "fleet", Names: []string{"migrant"}, Resolver: true}
+	vm := restrictGuest(t, h, bootMigrant(t, h, request), request)
+	tc := func(commands string) string { return h.script("dev=" + vm.att.Port + "\n" + commands) }
+	vm.check()
+
+	h.run(weaverPath(t))
+	waitFor(t, func() bool { return !strings.Contains(tc("tc qdisc show dev $dev"), "clsact") })
+
+	// The filter accepts every frame, so it would end the protection if it ran first.
+	const limit = `tc qdisc add dev $dev root handle 1: pfifo
+		tc qdisc add dev $dev ingress
+		tc filter add dev $dev ingress priority 1 bpf direct-action bytecode '1,6 0 0 0'`
+	const unlimit = "tc qdisc del dev $dev root; tc qdisc del dev $dev ingress"
+	for _, program := range []string{weaverPath(t), released, weaverPath(t)} {
+		h.run(program)
+		for _, commands := range []string{limit, unlimit} {
+			tc(commands)
+			require.Equal(t, wholeProtection, tcxRoles(t, h.Namespace, vm.att.Port))
+			vm.check()
+		}
+	}
+
+	t.Log("a flush while the daemon is stopped cuts the guest off")
+	tc(limit)
+	end(t, h.daemon, syscall.SIGTERM)
+	vm.siege.stop() // a packet can escape at the instant of a flush
+	h.script("nft flush ruleset")
+
+	serveSite(t, vm.Namespace, "guest", "")
+	serveSite(t, vm.caller.Namespace, "caller", "")
+	require.Equal(t, "timeout", callSite(vm.caller, vm.addr(0).String()))
+	require.Equal(t, "timeout", callSite(vm, vm.caller.addr(0).String()))
+}
+
+// TestGuestWithOtherDHCPServer lets a guarded guest get its lease from a container on another host.
+func TestGuestWithOtherDHCPServer(t *testing.T) {
+	dnsmasq := labtest.RequireTool(t, "dnsmasq", "dnsmasq-base")
+	busybox := labtest.RequirePath(t, toolbox.Busybox(), "root/bin/busybox")
+	t.Parallel()
+	c := newEmptyCluster(t, dataPath{mode: "bridged_vxlan", wire: wireVXLAN})
+	c.hub = c.launch(c.newPublicHost("hub"), "--spoof-guard")
+	a := c.launch(c.newPublicHost("a"), "--spoof-guard")
+	a.says("network", "create", "shop")
+
+	att := a.attach(api.AttachRequest{ID: "vm", TAP: true, Network: "shop"})
+	addr := att.Addresses[0].Addr().String()
+	guest := stockGuest(t, a.Namespace, att.Port, att.MAC)
+
+	server := c.hub.tenant("server", api.AttachRequest{Network: "shop"})
+	startUntilCleanup(t, server.Command(t.Context(), dnsmasq, "--no-daemon", "--conf-file=/dev/null", "--port=0", "--no-ping",
+		"--leasefile-ro", "--dhcp-range="+addr+",static", "--dhcp-host="+att.MAC+","+addr))
+
+	for name, flags := range map[string][]string{"unicast": nil, "broadcast": {"-B"}} {
+		args := append([]string{"udhcpc", "-i", "eth0", "-n", "-q", "-f", "-t", "30", "-T", "1", "-s", "/bin/true"}, flags...)
+		out, err := guest.Command(t.Context(), busybox, args...).CombinedOutput()
+		require.NoError(t, err, "responses by %s: %s", name, out)
+		require.Contains(t, string(out), "lease of "+addr)
+	}
+}
+
+// TestForwardedPortSurvivesMove follows the guide's recipe for a forwarded port.
+func TestForwardedPortSurvivesMove(t *testing.T) {
+	labtest.Heavy(t)
+	t.Parallel()
+	c := newPathCluster(t, dataPath{mode: "bridged_vxlan", wire: wireVXLAN})
+	client := c.newPublicHost("client")
+	setForwarding(t, c.a.Namespace, "1")
+	setForwarding(t, c.b.Namespace, "1")
+	c.a.says("network", "create", "fleet")
+
+	vm := bootMigrant(t, c.a, api.AttachRequest{
+		ID: "migrant", TAP: true, Movable: true, Network: "fleet", Names: []string{"migrant"}, Resolver: true, DefaultRoute: true,
+	})
+	routeVia(t, vm.Namespace, "0.0.0.0/0", vm.att.Gateway.String())
+	serveSite(t, vm.Namespace, "guest", "")
+
+	recipe := fromManual(t, hypervisorGuide, "(?s)## Forwarding a port.*?```sh\n(.*?)```")
+	here := strings.NewReplacer("shop", "fleet", "192.0.2.1", c.a.public.String(), "10.41.145.1", vm.addr(0).String(), "2222", "80", ":22", ":80")
+	c.a.script(here.Replace(recipe))
+
+	var greeting string
+	waitFor(t, func() bool {
+		greeting = callSite(client, c.a.public.String())
+		return strings.HasPrefix(greeting, "guest ")
+	})
+	open, err := client.DialContext(t.Context(), "tcp", netip.AddrPortFrom(c.a.public, 80).String())
+	require.NoError(t, err)
+	defer open.Close()
+	_, err = bufio.NewReader(open).ReadString('\n')
+	require.NoError(t, err)
+
+	vm.migrate(c.a, c.b, true, func() {})
+	awaitCall(t, client, c.a.public.String(), greeting)
+	require.NoError(t, echoByte(open))
+}
