@@ -175,7 +175,7 @@ func TestExistingTAPRefusals(t *testing.T) {
 		"container":   "not a TAP device",
 		"tunnel":      "not a TAP device",
 		"own":         "belongs to bridge weave",
-		"second":       "belongs to bridge other",
+		"second":      "belongs to bridge other",
 		"bridged":     "ip link set bridged nomaster",
 		"routed":      "192.0.2.1/24",
 		"vxlan-guest": "reserved",

@@ -84,7 +84,10 @@ func removeDevices(m *machine.Machine, bridge string, state *store.Store) error 
 	attached, err := state.Attachments()
 	errs := []error{err}
 	for _, att := range attached {
-		err := m.RemovePair(att.Port)
+		var err error
+		if !att.TAP || m.IsGuest(att.Port) { // a hypervisor may have given the name to another device
+			err = m.RemovePair(att.Port)
+		}
 		if err == nil { // otherwise the next reset needs the record
 			err = state.DeleteAttachment(att.ID)
 		}

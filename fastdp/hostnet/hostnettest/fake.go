@@ -20,7 +20,7 @@ import (
 )
 
 // Fake is an in-memory [hostnet.Attacher]. It carries no frames. The zero value is a host without
-// namespaces. A Fake is safe for concurrent use.
+// namespaces. A Fake assumes that the device of [hostnet.Attachment.Existing] exists. It is safe for concurrent use.
 type Fake struct {
 	// Networks is like [hostnet.Config.Networks], except that the zero value lets members use any IPv4
 	// subnet. Set it before the first call.

@@ -115,6 +115,16 @@ func (b *bridge) Detach(ctx context.Context, port string) error {
 	return errors.Join(b.Suspend(port, false), b.Fake.Detach(ctx, port))
 }
 
+// CheckExisting assumes that a hypervisor has created a TAP device for every name that no other port has.
+func (b *bridge) CheckExisting(port string) error {
+	if a, attached := b.kernel.ports()[port]; attached && !a.Existing {
+		return fmt.Errorf("attach TAP device %s: %w", port, hostnet.ErrAttached)
+	}
+	return nil
+}
+
+func (b *bridge) Release(ctx context.Context, port string) error { return b.Detach(ctx, port) }
+
 func (b *bridge) Suspend(port string, suspended bool) error {
 	b.kernel.mu.Lock()
 	defer b.kernel.mu.Unlock()

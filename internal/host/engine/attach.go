@@ -149,14 +149,20 @@ func (h *Host) onceBridgeExists(ctx context.Context, f func() error) error {
 }
 
 // Detach removes a port and its record.
-func (h *Host) Detach(ctx context.Context, port string) error {
+func (h *Host) Detach(ctx context.Context, port string) error { return h.detach(ctx, port, false) }
+
+// Release is like Detach for a port with an existing device. It never deletes a device, even if the Host has
+// no record of the port.
+func (h *Host) Release(ctx context.Context, port string) error { return h.detach(ctx, port, true) }
+
+func (h *Host) detach(ctx context.Context, port string, existing bool) error {
 	if err := cmp.Or(h.checkOpen(), device.CheckNames(port)); err != nil {
 		return err
 	}
 	defer h.portChanged(port)
 	p := h.ports.lock(port)
 	defer h.ports.unlock(p)
-	if err := h.removeDevice(ctx, p); err != nil {
+	if err := h.removeDevice(ctx, p, existing || p.link.existing); err != nil {
 		return err
 	}
 	_ = h.setRecord(p, record{Port: gate.Port{Name: port}}) // the rules of a missing port do no harm, and Run retries

@@ -104,7 +104,7 @@ func (h *Host) evict(ctx context.Context, p *port) (done []string, err error) {
 }
 
 // removeDevice deletes the device of a locked port, or releases it if another program has created it.
-func (h *Host) removeDevice(ctx context.Context, p *port) error {
+func (h *Host) removeDevice(ctx context.Context, p *port, existing bool) error {
 	if p.link.wanted {
 		if _, err := h.evict(ctx, p); err != nil {
 			return err
@@ -112,7 +112,7 @@ func (h *Host) removeDevice(ctx context.Context, p *port) error {
 	}
 
 	err := h.ports.leave(ctx, p)
-	if p.link.existing {
+	if existing {
 		return errors.Join(err, device.ReleaseTAP(p.name, h.gate.Unprotect))
 	}
 	return errors.Join(err, device.RemovePort(p.name, h.gate.Unprotect))

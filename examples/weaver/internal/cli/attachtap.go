@@ -51,6 +51,12 @@ func checkTAPFlags(cmd *cobra.Command, tap bool) error {
 			return fmt.Errorf("--%s %s", name, why)
 		}
 	}
+
+	for _, name := range []string{"owner", "queues"} {
+		if cmd.Flags().Changed(name) && cmd.Flags().Changed("device") {
+			return fmt.Errorf("--%s cannot be used with --device; configure it in the hypervisor", name)
+		}
+	}
 	return nil
 }
 

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"net/netip"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"syscall"
@@ -16,6 +17,7 @@ import (
 	"github.com/overweave/overweave/internal/host/tchook"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/internal/lab/tapguest"
 	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
@@ -206,4 +208,140 @@ func TestForwardedPortSurvivesMove(t *testing.T) {
 	vm.migrate(c.a, c.b, true, func() {})
 	awaitCall(t, client, c.a.public.String(), greeting)
 	require.NoError(t, echoByte(open))
+}
+
+// hypervisorTAP is the name that Proxmox gives the first device of guest 100.
+const hypervisorTAP = "tap100i0"
+
+// link returns the state of a host's device.
+func (h *host) link(name string) (l device.Link) {
+	h.t.Helper()
+	require.NoError(h.t, h.Do(func() (err error) {
+		l, err = device.Lookup(name)
+		return err
+	}))
+	return l
+}
+
+// requireReleased checks that the hypervisor's device exists, is cut off, and has no trace of the daemon.
+func (h *host) requireReleased() {
+	h.t.Helper()
+	l := h.link(hypervisorTAP)
+
+	require.False(h.t, l.Up)
+	require.Zero(h.t, l.Master)
+	require.Empty(h.t, tcxRoles(h.t, h.Namespace, l.Name))
+	require.NotRegexp(h.t, "overweave|clsact", h.script("ip link show "+l.Name+"; tc qdisc show dev "+l.Name))
+}
+
+// TestExistingDevice follows the guide's recipe for a device that the hypervisor creates.
+func TestExistingDevice(t *testing.T) {
+	released := weaverAt(t, releaseWithTAPFilters)
+	if !labtest.RequireKernel(t, lab.BridgeNetfilter, lab.EBPF) {
+		return
+	}
+	t.Parallel()
+	c := newEmptyCluster(t, dataPath{mode: "bridge"})
+	h := c.launch(c.newPublicHost("a"), "--ipalloc-init=consensus=1")
+	h.says("network", "create", "fleet")
+
+	const section = "(?s)## Devices that the hypervisor creates.*?"
+	h.script(strings.ReplaceAll(fromManual(t, hypervisorGuide, section+"```sh\n(.*?)```"), "shop", "fleet"))
+	afterStart := fromManual(t, hypervisorGuide, section+"after each start.*?```sh\n(.*?)```")
+	h.script("ip tuntap add " + hypervisorTAP + " mode tap\n" + afterStart)
+
+	request := api.AttachRequest{ID: "vm1", TAP: true, Network: "fleet", Names: []string{"migrant"}, Resolver: true}
+	vm := restrictGuest(t, h, bootMigrant(t, h, request), request)
+	require.Equal(t, hypervisorTAP, vm.att.Port)
+	vm.check()
+
+	t.Log("the hypervisor recreates the device, and connects it to our bridge")
+	vm.hangUp()
+	h.script("dev=" + hypervisorTAP + "; ip link del $dev; ip tuntap add $dev mode tap; ip link set $dev up master weave")
+	tap, err := tapguest.Open(h.Namespace, hypervisorTAP)
+	require.NoError(t, err)
+	vm.hypervisor.Plug(tap)
+	waitFor(t, func() bool { return h.link(hypervisorTAP).Master == 0 })
+	h.script(afterStart)
+	vm.check()
+
+	t.Log("the guest survives a rollback, in which its record is rewritten")
+	h.run(released)
+	h.attach(api.AttachRequest{ID: "vm1", TAP: true, DHCP: true, Network: "fleet", Names: []string{"older"}})
+	vm.check()
+	h.run(weaverPath(t))
+	vm.check()
+
+	vm.hangUp()
+	h.says("detach", "--keep", "vm1")
+	h.requireReleased()
+	h.script(afterStart)
+	vm.check()
+
+	h.says("detach", "vm1")
+	h.requireReleased()
+	vm.siege.requireHeld()
+}
+
+func TestExistingDeviceRequests(t *testing.T) {
+	labtest.RequireTAP(t)
+	if !labtest.RequireKernel(t, lab.BridgeNetfilter, lab.EBPF) {
+		return
+	}
+	t.Parallel()
+	c := newEmptyCluster(t, dataPath{mode: "bridge"})
+	h := c.launch(c.newPublicHost("a"), "--ipalloc-init=consensus=1")
+	h.says("network", "create", "shop")
+	own := h.attach(api.AttachRequest{ID: "own", TAP: true})
+	h.script(`ip link add vmbr0 type bridge
+		ip link add other-veth type veth
+		ip tuntap add bridged mode tap
+		ip link set bridged master vmbr0
+		ip tuntap add reused mode tap
+		ip tuntap add ` + hypervisorTAP + " mode tap")
+
+	t.Log("a refusal leaves the device alone")
+	for name, reason := range map[string]string{
+		"other-veth": "not a TAP device",
+		"eth0":       "not a TAP device",
+		"bridged":    "ip link set bridged nomaster",
+		own.Port:     "belongs to own",
+	} {
+		before := h.link(name)
+		h.refuses(reason, "attach", "--tap", "--allow-to=none", "--device", name, "vm1")
+		require.Equal(t, before, h.link(name))
+	}
+	h.refuses("does not exist", "attach", "--tap", "--device=missing", "vm1")
+	h.refuses("cannot be used with --device", "attach", "--tap", "--device", hypervisorTAP, "--queues=2", "vm1")
+
+	t.Log("a refusal names a MAC address that works")
+	args := []string{"attach", "--tap", "--network=shop", "--allow-to=none", "--device", hypervisorTAP, "vm1", "--mac"}
+	_, refusal, _ := h.weaver(append(args, "bc:24:11:00:00:01")...)
+	mac := regexp.MustCompile("02:77:[0-9a-f:]+").FindString(refusal)
+	require.NotEmpty(t, mac, refusal)
+	require.Contains(t, h.says(append(args, mac)...), mac)
+	h.refuses("belongs to vm1", "attach", "--tap", "--device", hypervisorTAP, "vm2")
+	h.says("detach", "vm1")
+
+	chosen := mac[:len(mac)-2] + "2a"
+	require.Regexp(t, `(?s)`+chosen+`.*\.42/24`, h.says(append(args, chosen)...))
+
+	t.Log("the name of a parked guest's device now belongs to a veth pair")
+	for _, remove := range []func(){
+		func() { h.says("detach", "vm3") },
+		func() {
+			end(t, h.daemon, syscall.SIGTERM)
+			h.store.Empty()
+			h.inside("reset", "--db-prefix", filepath.Join(h.dir, "db-"))
+		},
+	} {
+		require.Contains(t, h.says("attach", "--tap", "--device=reused", "--mac=bc:24:11:00:00:03", "vm3"), "bc:24:11:00:00:03")
+		h.says("detach", "--keep", "vm3")
+		h.script("ip link del reused; ip link add reused type veth")
+
+		remove()
+		h.script("ip link del reused; ip tuntap add reused mode tap") // fails if the pair is gone
+	}
+	h.requireReleased()
+	require.NotContains(t, h.devices(), own.Port)
 }

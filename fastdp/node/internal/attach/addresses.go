@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"slices"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/host/dhcp"
+	"github.com/overweave/overweave/internal/link/netmac"
 	"github.com/overweave/overweave/ipam"
 )
 
@@ -29,7 +31,7 @@ func (m *Manager) requestedAddresses(ctx context.Context, att workload.Record, r
 	}
 
 	if att.Network != "" {
-		return m.memberAddresses(ctx, att, req.Addresses)
+		return m.memberAddresses(ctx, att, req)
 	}
 
 	addrs, err := m.addresses(ctx, att.ID, req.Addresses, req.Subnet)
@@ -42,15 +44,15 @@ func (m *Manager) requestedAddresses(ctx context.Context, att workload.Record, r
 	return addrs, err
 }
 
-// memberAddresses claims the wanted addresses for a member of a named network, and allocates an address of
+// memberAddresses claims the requested addresses for a member of a named network, and allocates an address of
 // each other IP family.
-func (m *Manager) memberAddresses(ctx context.Context, att workload.Record, wanted []netip.Prefix) ([]netip.Prefix, error) {
+func (m *Manager) memberAddresses(ctx context.Context, att workload.Record, req workload.Request) ([]netip.Prefix, error) {
 	joined, err := m.LookupNetwork(ctx, att.NetworkID)
 	if err != nil {
 		return nil, err
 	}
 
-	for _, addr := range wanted {
+	for _, addr := range req.Addresses {
 		if addr.Masked() != joined.Subnet && addr.Masked() != joined.Subnet6 {
 			return nil, fmt.Errorf("%w: address %s is not in network %s, or has another prefix length", workload.ErrUnsupported, addr, joined)
 		}
@@ -64,7 +66,14 @@ func (m *Manager) memberAddresses(ctx context.Context, att workload.Record, want
 		return m.addresses(ctx, att.ID, claims, subnet)
 	}
 
-	wanted4, wanted6 := overlayip.Split(wanted)
+	wanted4, wanted6 := overlayip.Split(req.Addresses)
+
+	// A member's MAC address contains its IPv4 address, and we cannot change what a hypervisor has configured.
+	mac, _ := net.ParseMAC(req.MAC) // it may be empty
+	if addr := netmac.Addr(mac); att.Existing && len(wanted4) == 0 && joined.Subnet.Contains(addr) {
+		wanted4 = []netip.Prefix{netip.PrefixFrom(addr, joined.Subnet.Bits())}
+	}
+
 	v4, err := inFamily(wanted4, joined.Subnet)
 	if err != nil {
 		return nil, err

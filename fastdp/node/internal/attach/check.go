@@ -46,6 +46,12 @@ func (c *change) check() error {
 		return nil
 	}
 
+	if next.Existing {
+		if err := m.cfg.Host.CheckExisting(next.Port); err != nil {
+			return err
+		}
+	}
+
 	resumes := request.Source != nil || (prev.Keep && prev.Phase == workload.Unplugged)
 	if resumes {
 		if err := m.checkVacant(next); err != nil {

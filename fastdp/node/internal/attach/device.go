@@ -228,6 +228,7 @@ func AttachmentOf(att workload.Record) hostnet.Attachment {
 		DHCP:          att.DHCP,
 		Owner:         att.Owner,
 		Queues:        att.Queues,
+		Existing:      att.Existing,
 	}
 }
 
@@ -252,7 +253,7 @@ func (c *change) suspend(context.Context) error {
 // because removing the host's end of a veth pair removes the other end too.
 func (c *change) disconnect(ctx context.Context) error {
 	if c.next.Phase != workload.Closed {
-		return c.m.detachPort(ctx, c.prev.Port)
+		return c.m.detachPort(ctx, c.prev.Device)
 	}
 
 	if err := c.suspend(ctx); err != nil {
@@ -266,7 +267,7 @@ func (c *change) removeDevice(ctx context.Context) error {
 	if len(c.m.Siblings(c.prev)) == 0 {
 		c.m.machine.Rules.Revert(c.prev.Namespace)
 	}
-	if err := c.m.detachPort(ctx, c.prev.Port); err != nil {
+	if err := c.m.detachPort(ctx, c.prev.Device); err != nil {
 		return err
 	}
 
@@ -274,10 +275,13 @@ func (c *change) removeDevice(ctx context.Context) error {
 	return nil
 }
 
-// detachPort removes a veth pair or a TAP device, if it exists.
-func (m *Manager) detachPort(ctx context.Context, port string) error {
-	if port == "" {
+// detachPort removes a veth pair or a TAP device, if it exists. It only disconnects a hypervisor's device.
+func (m *Manager) detachPort(ctx context.Context, d workload.Device) error {
+	switch {
+	case d.Port == "":
 		return nil
+	case d.Existing:
+		return m.cfg.Host.Release(ctx, d.Port)
 	}
-	return m.cfg.Host.Detach(ctx, port)
+	return m.cfg.Host.Detach(ctx, d.Port)
 }

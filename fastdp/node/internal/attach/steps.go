@@ -201,7 +201,7 @@ func (c *change) forget(ctx context.Context) error {
 			return nil
 		}
 		c.dropDevice()
-		_ = c.m.detachPort(ctx, prev.Port) // the device is gone, so this only deletes the host's record of it
+		_ = c.m.detachPort(ctx, prev.Device) // the device is gone, so this only deletes the host's record of it
 		return nil
 	}
 

@@ -45,6 +45,11 @@ type Host interface {
 	Network(port string) netip.Prefix
 	Suspend(port string, suspended bool) error
 
+	// CheckExisting and Release are for the devices that a hypervisor has created. Release is like Detach,
+	// but never deletes a device.
+	CheckExisting(port string) error
+	Release(ctx context.Context, port string) error
+
 	// OpenAccess and OpenGuests may each be called once, before Run.
 	OpenAccess(gate.SourceConfig) Access
 	OpenGuests() Guests

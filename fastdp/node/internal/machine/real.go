@@ -63,6 +63,11 @@ func (h linuxHost) OpenAccess(c gate.SourceConfig) Access { return h.engine.Gate
 func (h linuxHost) DHCP() *dhcp.Server                    { return h.engine.DHCP() }
 func (h linuxHost) Public() *hostnet.Host                 { return h.Host }
 
+func (h linuxHost) CheckExisting(port string) error { return h.engine.CheckExisting(port) }
+func (h linuxHost) Release(ctx context.Context, port string) error {
+	return h.engine.Release(ctx, port)
+}
+
 func (linux) ResetBridge(bridge string, links wiring.Links, w wiring.Wiring, save func(wiring.Wiring) error) error {
 	return wiring.Reset(bridge, links, w, save)
 }

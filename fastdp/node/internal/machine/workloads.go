@@ -29,7 +29,10 @@ func (m *Machine) Present(att store.Attachment) bool {
 	}
 
 	// Another program's TAP device outlasts its guest's record, and may be replaced under the same name.
-	return link.Kind == "veth" || (att.TAP && link.Guest() != nil)
+	if att.TAP {
+		return link.Guest() != nil
+	}
+	return link.Kind == "veth"
 }
 
 // IsGuest reports whether a port exists, and is the TAP device of a guest.

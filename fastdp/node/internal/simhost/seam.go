@@ -75,6 +75,8 @@ func (h *nodeHost) Detach(ctx context.Context, port string) error {
 	return h.Host.Detach(ctx, port)
 }
 
+func (h *nodeHost) Release(ctx context.Context, port string) error { return h.Detach(ctx, port) }
+
 // nodeGuests lets a node announce a virtual machine that has moved.
 type nodeGuests struct {
 	machine.Guests
