@@ -56,6 +56,13 @@ func (b *builder) buildRules() error {
 		return err
 	}
 
+	// A hypervisor may recreate a missing device at any time, and put it on our bridge.
+	for _, att := range b.found.Known {
+		if att.Existing && att.Phase.Forwards() && !b.machine.Present(att) {
+			running = append(running, att)
+		}
+	}
+
 	// A guest without a record may have had lists, and must then stay cut off.
 	for _, port := range b.found.Strays.Ports {
 		running = append(running, workload.Record{

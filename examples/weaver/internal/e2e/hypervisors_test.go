@@ -255,15 +255,35 @@ func TestExistingDevice(t *testing.T) {
 	require.Equal(t, hypervisorTAP, vm.att.Port)
 	vm.check()
 
-	t.Log("the hypervisor recreates the device, and connects it to our bridge")
-	vm.hangUp()
-	h.script("dev=" + hypervisorTAP + "; ip link del $dev; ip tuntap add $dev mode tap; ip link set $dev up master weave")
-	tap, err := tapguest.Open(h.Namespace, hypervisorTAP)
-	require.NoError(t, err)
-	vm.hypervisor.Plug(tap)
-	waitFor(t, func() bool { return h.link(hypervisorTAP).Master == 0 })
-	h.script(afterStart)
-	vm.check()
+	stopGuest := func() {
+		vm.hangUp()
+		h.script("ip link del " + hypervisorTAP)
+		waitFor(t, func() bool { return !strings.Contains(strings.Join(h.names(), " "), "migrant") })
+	}
+	startGuestOnBridge := func() {
+		h.script("dev=" + hypervisorTAP + "; ip tuntap add $dev mode tap; ip link set $dev up master weave")
+		tap, err := tapguest.Open(h.Namespace, hypervisorTAP)
+		require.NoError(t, err)
+		vm.hypervisor.Plug(tap)
+	}
+
+	for _, restarts := range []int{0, 1} {
+		t.Logf("after %d restarts, the hypervisor connects a new device to the bridge of a stopped daemon", restarts)
+		stopGuest()
+		for range restarts {
+			h.run(weaverPath(t))
+			h.attach(api.AttachRequest{ID: "other", TAP: true, AllowFrom: "none"}) // waits for the rules of this run
+		}
+		end(t, h.daemon, syscall.SIGTERM)
+		startGuestOnBridge()
+		vm.check()
+		vm.hangUp()
+
+		h.startDaemon()
+		waitFor(t, func() bool { return h.link(hypervisorTAP).Master == 0 })
+		h.script(afterStart)
+		vm.check()
+	}
 
 	t.Log("the guest survives a rollback, in which its record is rewritten")
 	h.run(released)
@@ -277,6 +297,11 @@ func TestExistingDevice(t *testing.T) {
 	h.requireReleased()
 	h.script(afterStart)
 	vm.check()
+
+	t.Log("the guest's next device has another name")
+	stopGuest()
+	h.script("ip tuntap add renamed mode tap; weaver attach --tap --resume --device renamed vm1; weaver detach --keep vm1")
+	h.script("ip tuntap add " + hypervisorTAP + " mode tap\n" + afterStart)
 
 	h.says("detach", "vm1")
 	h.requireReleased()

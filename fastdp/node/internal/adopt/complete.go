@@ -5,7 +5,6 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/ipam/network"
@@ -64,10 +63,6 @@ func (c Config) completeLifetime(att *workload.Record) {
 }
 
 func (c Config) completeDevice(att *workload.Record, portMTU int) {
-	if att.TAP {
-		att.Existing = att.Port != hostnet.PortName(c.Bridge, att.ID)
-	}
-
 	// Release 0.7 parks a guest from another host without any options for its device.
 	if att.TAP && att.Movable() && att.MTU == 0 && !att.DHCP {
 		att.Undecided = true

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
@@ -54,7 +55,9 @@ func Survey(cfg SurveyConfig) (inv Inventory, err error) {
 		return inv, err
 	}
 	for i := range inv.Known {
-		cfg.recover6(&inv.Known[i])
+		att := &inv.Known[i]
+		att.Existing = att.TAP && att.Port != hostnet.PortName(cfg.Bridge, att.ID)
+		cfg.recover6(att)
 	}
 
 	if err := inv.findStrays(cfg); err != nil {

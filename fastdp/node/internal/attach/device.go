@@ -29,6 +29,11 @@ func (c *change) protect(ctx context.Context) error {
 		return nil
 	}
 
+	// The lists may have outlasted a hypervisor's device, and two ports cannot have the same addresses.
+	if c.creating && c.prev.Existing && c.prev.Port != c.next.Port {
+		c.m.cfg.Rules.Remove(c.prev.Port)
+	}
+
 	// The rules of a new device are written together with its port.
 	if c.creating && !c.connected {
 		return c.m.cfg.Rules.Set(ctx, c.pending())

@@ -220,7 +220,12 @@ func (c *change) dropDevice() {
 	}
 
 	c.m.mover.Unwatch(port)
-	if c.next.Phase != workload.Closed {
+
+	// A hypervisor may recreate its device and put it on our bridge. The lists apply to the port's name,
+	// so they protect that device until the host has disconnected it.
+	_, observed := c.intent.(workload.Observe)
+	mayReturn := observed && c.next.Existing && c.next.Phase == workload.Unplugged
+	if c.next.Phase != workload.Closed && !mayReturn {
 		c.m.cfg.Rules.Remove(port)
 	}
 
