@@ -218,6 +218,7 @@ func workloadKinds(t *testing.T) map[string]node.Request {
 		"guest":             {TAP: true, DHCP: true},
 		"kept guest":        {TAP: true, DHCP: true, Keep: true, Owner: 1000},
 		"movable guest":     {TAP: true, DHCP: true, Movable: true, Owner: 1000},
+		"existing device":   {TAP: true, DHCP: true, Movable: true, Device: "tap100i0"},
 	}
 	for name, req := range kinds {
 		req.ID = "w"

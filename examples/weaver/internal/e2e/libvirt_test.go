@@ -50,7 +50,7 @@ func dialGuest(t *testing.T, from *tenant, guest netip.Addr, port uint16) (conn 
 		var err error
 		conn, err = from.DialContext(ctx, "tcp", netip.AddrPortFrom(guest, port).String())
 		return err == nil
-	}, 5*time.Minute, 100*time.Millisecond) // the guest may be booting
+	}, libvirtTimeout, 100*time.Millisecond) // the guest may be booting
 
 	t.Cleanup(func() { _ = conn.Close() })
 	return conn

@@ -29,6 +29,9 @@ type libvirtHost struct {
 	shared string // the storage of all hosts, which they see as /srv
 }
 
+// libvirtTimeout limits each step. It is long because libvirtd itself may run in an emulator.
+const libvirtTimeout = 10 * time.Minute
+
 // libvirtdConf has a place for the host's number, because libvirt refuses to migrate between hosts with the same UUID.
 const libvirtdConf = `host_uuid = "11111111-2222-3333-4444-%012d"
 listen_tls = 0
@@ -91,10 +94,10 @@ func startLibvirt(t *testing.T, h *pathHost, shared string) *libvirtHost {
 	libvirtd := l.shell(context.Background(), "libvirtd --listen & wait") // the shell reaps the QEMU processes
 	libvirtd.Stderr = log
 	startUntilCleanup(t, libvirtd)
-	waitFor(t, func() bool {
+	require.Eventually(t, func() bool {
 		_, err := os.Stat(filepath.Join(l.files, "run/libvirt/libvirt-sock"))
 		return err == nil
-	})
+	}, libvirtTimeout, time.Second)
 	return l
 }
 
@@ -122,7 +125,7 @@ func (l *libvirtHost) shell(ctx context.Context, script string) *lab.Cmd {
 
 // try runs a script in the Debian system, and returns its output.
 func (l *libvirtHost) try(script string) (string, error) {
-	ctx, cancel := context.WithTimeout(l.t.Context(), 10*time.Minute) // emulation may be nested
+	ctx, cancel := context.WithTimeout(l.t.Context(), libvirtTimeout)
 	defer cancel()
 
 	out, err := l.shell(ctx, script).CombinedOutput()
