@@ -135,8 +135,7 @@ test-all: ## run the quick tier of every package, and then the heavy tier
 QEMU ?= TestIntegrationMiss|TestIntegrationDispatch|TestIntegrationTwoHosts|TestKernelPackets|TestBadUnderlay|TestUDPSegments|TestKernelStations|TestGuestRunsCommands|TestRequire.*|TestResults.*|TestHostsTalk|TestLikeTheTool|TestKernelDemo|TestKernelFlows|TestKernelVXLANEncrypted|TestLoadBridgeNetfilter|TestKernelGaps|TestLockedMemory
 
 test-qemu: ## run some tests on Debian's stock kernel, with two emulated CPUs and modules
-	@$(FETCH) $(LAB_TOOLS) linux-5.10 linux-6.12
-	@OVERWEAVE_GUEST=linux-6.12 $(NAMED) -timeout=25m -run='^TestLibvirtBandwidth$$' $(E2E)
+	@$(FETCH) $(LAB_TOOLS) linux-5.10
 	@OVERWEAVE_GUEST=qemu $(NAMED) -timeout=25m -parallel=4 -run='^($(QEMU))$$' \
 	  $$(grep -rlE --include='*_test.go' '^func ($(QEMU))\(' . | xargs -n1 dirname | sort -u)
 

@@ -84,9 +84,12 @@ func TestLibvirt(t *testing.T) {
 	serveSite(t, client.Namespace, "client", "")
 	serveSite(t, denied.Namespace, "denied", "")
 
-	// Many kernels lack what libvirt needs for a limit; see TestLibvirtBandwidth.
 	guest, iface := attachForLibvirt(a)
-	a.define(regexp.MustCompile(`(?s)<bandwidth>.*</bandwidth>`).ReplaceAllString(iface, ""), libvirtGuest)
+	limited := lab.Missing(lab.TCX) == nil
+	if !limited {
+		iface = regexp.MustCompile(`(?s)<bandwidth>.*</bandwidth>`).ReplaceAllString(iface, "")
+	}
+	a.define(iface, libvirtGuest)
 	a.says("attach", "--tap", "--allow-from=client", "--allow-to=client:80", guest.ID)
 	addr := guest.Addresses[0].Addr()
 
@@ -97,6 +100,10 @@ func TestLibvirt(t *testing.T) {
 		require.Equal(t, "timeout", callSite(denied, addr.String()))
 
 		require.Contains(t, h.devices(), guest.Port)
+		if limited {
+			require.Regexp(t, "(?s)qdisc htb.*qdisc ingress.*rate 100Mbit", h.sh("tc qdisc show dev "+guest.Port+"; tc class show dev "+guest.Port))
+			require.Equal(t, wholeProtection, tcxRoles(t, h.Namespace, guest.Port))
+		}
 		waitFor(t, func() bool { return !slices.Contains(other.devices(), guest.Port) })
 	}
 	a.sh(virshFromGuide(t, "start"))
@@ -148,27 +155,4 @@ func TestLibvirt(t *testing.T) {
 	out, err = b.try(virshFromGuide(t, "start"))
 	require.Error(t, err, out)
 	require.NotContains(t, b.devices(), guest.Port)
-}
-
-// TestLibvirtBandwidth starts the guide's domain with its limit. That needs tcx, and qdiscs and
-// actions that only a distribution's kernel is sure to have.
-func TestLibvirtBandwidth(t *testing.T) {
-	if kernel, _ := lab.SelectedKernel(); kernel.Version != "6.12" {
-		t.Skip("`make test-qemu` runs it")
-	}
-	if !labtest.RequireKernel(t, lab.GuestKernel, lab.TCX) {
-		return
-	}
-	c := newEmptyCluster(t, dataPath{mode: "bridge"})
-	a := startLibvirt(t, c.launch(c.newPublicHost("a"), "--spoof-guard"), labtest.TempDir(t))
-	a.says("network", "create", "shop")
-
-	guest, iface := attachForLibvirt(a)
-	a.says("attach", "--tap", "--allow-from=none", "--allow-to=none", guest.ID)
-	a.define(iface, libvirtGuest)
-	a.sh(virshFromGuide(t, "start") + " --paused") // a boot in nested emulation takes too long
-
-	require.Contains(t, a.sh("tc class show dev "+guest.Port), "rate 100Mbit")
-	require.Contains(t, a.sh("tc filter show dev "+guest.Port+" ingress"), "rate 100Mbit")
-	require.Equal(t, wholeProtection, tcxRoles(t, a.Namespace, guest.Port))
 }

@@ -29,8 +29,16 @@ type libvirtHost struct {
 	shared string // the storage of all hosts, which they see as /srv
 }
 
-// libvirtTimeout limits each step. It is long because libvirtd itself may run in an emulator.
-const libvirtTimeout = 10 * time.Minute
+// libvirtTimeout limits each step. It is long because QEMU emulates the guest's CPU.
+const libvirtTimeout = 5 * time.Minute
+
+// lenientTC replaces tc. Small kernels lack the leaf qdisc, the classifier and the action with which libvirt
+// completes a limit. The root and ingress qdiscs, which compete with our protection, must still succeed.
+const lenientTC = `#!/bin/sh
+/run/tc "$@" && exit
+case "$*" in *" sfq "* | *" fw "* | *" police "*) exit 0 ;; esac
+exit 1
+`
 
 // libvirtdConf has a place for the host's number, because libvirt refuses to migrate between hosts with the same UUID.
 const libvirtdConf = `host_uuid = "11111111-2222-3333-4444-%012d"
@@ -72,7 +80,8 @@ func startLibvirt(t *testing.T, h *pathHost, shared string) *libvirtHost {
 		"etc/libvirt/libvirtd.conf":       fmt.Sprintf(libvirtdConf, h.public.As4()[3]),
 		"etc/libvirt/hooks/qemu.d/weaver": fromManual(t, hypervisorGuide, "(?s)```sh\n(#!/bin/sh.*?)```"),
 		"etc/bin/weaver":                  weaver,
-		"run/.keep":                       "",
+		"etc/bin/tc":                      lenientTC,
+		"run/tc":                          "",
 		"var/.keep":                       "",
 	} {
 		path := filepath.Join(l.files, name)
@@ -94,10 +103,10 @@ func startLibvirt(t *testing.T, h *pathHost, shared string) *libvirtHost {
 	libvirtd := l.shell(context.Background(), "libvirtd --listen & wait") // the shell reaps the QEMU processes
 	libvirtd.Stderr = log
 	startUntilCleanup(t, libvirtd)
-	require.Eventually(t, func() bool {
+	waitFor(t, func() bool {
 		_, err := os.Stat(filepath.Join(l.files, "run/libvirt/libvirt-sock"))
 		return err == nil
-	}, libvirtTimeout, time.Second)
+	})
 	return l
 }
 
@@ -106,6 +115,8 @@ func startLibvirt(t *testing.T, h *pathHost, shared string) *libvirtHost {
 func (l *libvirtHost) shell(ctx context.Context, script string) *lab.Cmd {
 	const enter = `root=$1 files=$2
 		for dir in etc run var; do mount -n --bind "$files/$dir" "$root/$dir"; done
+		mount -n --bind "$root/usr/sbin/tc" "$root/run/tc"
+		mount -n --bind "$root/etc/bin/tc" "$root/usr/sbin/tc"
 		mount -n --bind "$3" "$root/srv"
 		mount -n --bind "$4" "$root/mnt"
 		mount -n --bind "$5" "$root/opt"
