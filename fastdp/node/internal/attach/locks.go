@@ -6,9 +6,10 @@ import (
 	"github.com/overweave/overweave/internal/host/namespace"
 )
 
-// A lockKey names either an ID or a namespace. A request locks its namespace before its ID.
+// A lockKey names an ID, a namespace, or a hypervisor's device. A request locks its ID last.
 type lockKey struct {
 	id        string
+	device string
 	namespace namespace.Identity
 }
 

@@ -25,8 +25,13 @@ type target struct {
 }
 
 // lockNamespace finds the namespace of a request, and waits until no other request uses it under any name. It fails if
-// the interface exists but was not created by this node. A request for a TAP device has no namespace.
+// the interface exists but was not created by this node. A request for a TAP device has no namespace, and locks
+// the device that it names instead.
 func (m *Manager) lockNamespace(ctx context.Context, r workload.Request) (ns target, unlock func(), err error) {
+	if r.TAP && r.Port != "" {
+		unlock, err = m.lock(ctx, lockKey{device: r.Port})
+		return ns, unlock, err
+	}
 	if r.TAP {
 		return ns, func() {}, nil
 	}

@@ -167,7 +167,12 @@ func (v *Mover) depart(ctx context.Context, att workload.Record, r Record) (work
 		v.start(func() { v.afterDeparture(att, r.Host) })
 	}
 	v.cfg.Log.Info("workload removed, because another host has it or has detached it", "attachment", att.ID, "peer", r.Place())
-	return left, err
+
+	// The next host still needs the handover. Deleting the record later frees the addresses again.
+	if err != nil {
+		v.cfg.Log.Warn("departure not completed", "attachment", att.ID, "err", err)
+	}
+	return left, nil
 }
 
 // End ends the cluster's record of a workload that this host has deleted. Deleting an incoming copy
