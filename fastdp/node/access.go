@@ -13,7 +13,6 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/hosts"
 	"github.com/overweave/overweave/fastdp/node/internal/rules"
 	"github.com/overweave/overweave/fastdp/node/internal/settings"
-	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 )
 
@@ -80,7 +79,7 @@ func (b *builder) buildRules() error {
 	})
 	c := rules.Config{
 		Machine: b.machine, Store: b.store, Host: b.host, Log: b.log, Bypassed: b.host.Status().Mode == hostnet.ModeFastdp,
-		Running: slices.DeleteFunc(running, func(att store.Attachment) bool { return att.Phase == workload.Pending }),
+		Running: slices.DeleteFunc(running, func(att workload.Record) bool { return att.Phase == workload.Pending }),
 		Bus:     b.engines.Router, Names: b.dns.Table, NamesReady: b.dns.Ready, Domain: strings.ToLower(strings.Trim(s.Resolver.Domain, ".")),
 		MinAnswerLifetime: cmp.Or(s.MinAnswerLifetime, defaultAnswerLifetime),
 		HasPort: func(port string) bool {

@@ -63,7 +63,7 @@ func (b *builder) checkRanges() error {
 // checkMembers returns an error if a running workload belongs to a named network outside the range. The
 // isolation covers only the range, so the default network could exchange frames with that workload.
 func (b *builder) checkMembers(r netip.Prefix) error {
-	outside := slices.DeleteFunc(slices.Clone(b.found.Known), func(att store.Attachment) bool {
+	outside := slices.DeleteFunc(slices.Clone(b.found.Known), func(att workload.Record) bool {
 		subnet := att.NetworkSubnet()
 		return att.IsHost() || !subnet.IsValid() || r.Contains(subnet.Addr()) && r.Bits() <= subnet.Bits()
 	})
@@ -157,7 +157,7 @@ func (b *builder) allocatorConfigs() (v4 ipam.Config, v6 *ipam.BlockConfig, err 
 // freeReused frees the addresses that an allocator's file reserves for absent workloads, although an adopted
 // container has them. That happens if the files come from a backup. The container could otherwise not claim
 // such an address, and it would be allocated again once the absent workload is released.
-func (b *builder) freeReused(file ipam.Store, holdings []ipam.Holding, running []store.Attachment) error {
+func (b *builder) freeReused(file ipam.Store, holdings []ipam.Holding, running []workload.Record) error {
 	absent := map[string]bool{}
 	for _, att := range b.found.Known {
 		absent[att.ID] = true
@@ -195,7 +195,7 @@ func isHostOwner(owner string) bool {
 // inUse returns the addresses of the running workloads and of the host, so that they are not allocated again if
 // the allocator's file is lost. Workloads that have exited must be left out, because a claim for their addresses
 // would make this peer bootstrap an address ring.
-func (b *builder) inUse(running []store.Attachment, within netip.Prefix) (list []ipam.Holding) {
+func (b *builder) inUse(running []workload.Record, within netip.Prefix) (list []ipam.Holding) {
 	for _, att := range running {
 		if att.Movable() { // the cluster reserves its addresses
 			continue
@@ -266,7 +266,7 @@ func (b *builder) startRouting() {
 
 // localAddresses returns the addresses of the workloads on this host. It includes allocated addresses without an
 // attachment, because a daemon in a container does not see the pods that Weave Net has attached.
-func localAddresses(attached []store.Attachment, pools overlayip.Pools) (list []netip.Addr) {
+func localAddresses(attached []workload.Record, pools overlayip.Pools) (list []netip.Addr) {
 	listed := map[netip.Addr]bool{}
 	for _, att := range attached {
 		if att.Phase == workload.Incoming {

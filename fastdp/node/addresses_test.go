@@ -6,7 +6,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/ipam"
@@ -22,7 +21,7 @@ func TestExposedLocal(t *testing.T) {
 	ended := make(chan error)
 	go func() { ended <- allocator.Run(t.Context()) }()
 	t.Cleanup(func() { require.NoError(t, <-ended) })
-	var attached []store.Attachment
+	var attached []workload.Record
 	var want []netip.Addr
 	for _, id := range []string{"seen", "of Weave Net", overlayip.HostID} {
 		addr, err := allocator.Allocate(t.Context(), id, netip.Prefix{})
@@ -31,7 +30,7 @@ func TestExposedLocal(t *testing.T) {
 			want = append(want, addr.Addr())
 		}
 		if id == "seen" {
-			attached = append(attached, store.Attachment{ID: id, Identity: workload.Identity{Addresses: []netip.Prefix{addr}}})
+			attached = append(attached, workload.Record{ID: id, Identity: workload.Identity{Addresses: []netip.Prefix{addr}}})
 		}
 	}
 	require.Equal(t, want, localAddresses(attached, overlayip.Pools{V4: allocator}))

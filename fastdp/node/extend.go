@@ -13,6 +13,7 @@ import (
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/fastdp/shortcut"
 	"github.com/overweave/overweave/ipam"
@@ -101,7 +102,7 @@ func (n *Node) attachHooks() attach.Hooks {
 				_ = n.hostAddrs.Refresh() // a gateway has to know its own workloads; Status reports the error
 			}
 		},
-		Admit: func(ctx context.Context, att store.Attachment) (err error) {
+		Admit: func(ctx context.Context, att workload.Record) (err error) {
 			for _, h := range n.hooks {
 				if h.Admit != nil && err == nil {
 					err = h.Admit(ctx, n.describe(att, true))
@@ -109,14 +110,14 @@ func (n *Node) attachHooks() attach.Hooks {
 			}
 			return err
 		},
-		Gone: func(att store.Attachment) {
+		Gone: func(att workload.Record) {
 			for _, h := range n.hooks {
 				if h.Gone != nil && !att.IsHost() {
 					h.Gone(att.ID)
 				}
 			}
 		},
-		Check: func(ctx context.Context, att store.Attachment) (err error) {
+		Check: func(ctx context.Context, att workload.Record) (err error) {
 			for _, h := range n.hooks {
 				if h.Check != nil {
 					err = errors.Join(err, h.Check(ctx, n.describe(att, true)))
@@ -124,7 +125,7 @@ func (n *Node) attachHooks() attach.Hooks {
 			}
 			return err
 		},
-		Linger: func(att store.Attachment, unplugged time.Time) (longest time.Duration) {
+		Linger: func(att workload.Record, unplugged time.Time) (longest time.Duration) {
 			for _, h := range n.hooks {
 				if h.Linger != nil {
 					longest = max(longest, h.Linger(n.describe(att, false), unplugged))

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/hostaddr"
-	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/ipam"
@@ -42,7 +42,7 @@ func (n *Node) settleLeftovers(ctx context.Context) error {
 func (n *Node) settleLeftover(ctx context.Context, l hostaddr.Leftover, giveUp bool) (done bool, err error) {
 	joined, _ := n.engines.Networks.Containing(l.Subnet.Addr())
 	known := joined.Subnet == l.Subnet
-	inSubnet := func(att store.Attachment) bool {
+	inSubnet := func(att workload.Record) bool {
 		return slices.ContainsFunc(att.Addresses, func(p netip.Prefix) bool { return p.Masked() == l.Subnet })
 	}
 	if !known && (!giveUp || slices.ContainsFunc(n.attachments.List(), inSubnet)) {

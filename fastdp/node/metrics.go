@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
-	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 )
 
@@ -76,7 +75,7 @@ func (s *attachStats) status() WorkloadStatus {
 }
 
 // workloadStatus counts the attachments by state. ports may lack a port that is new.
-func (n *Node) workloadStatus(attachments []store.Attachment, ports attach.Ports) WorkloadStatus {
+func (n *Node) workloadStatus(attachments []workload.Record, ports attach.Ports) WorkloadStatus {
 	st := n.attachStats.status()
 	for _, att := range attachments {
 		switch health := Health(att.Health); {

@@ -7,7 +7,7 @@ import (
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node/internal/conflicts"
 	"github.com/overweave/overweave/fastdp/node/internal/services"
-	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/internal/compose/nodeext"
@@ -16,7 +16,7 @@ import (
 
 // problems returns the problems of all parts of the node, and the problems that hooks add. firewallWarnings
 // are the obstacles that are not known to affect a workload.
-func (n *Node) problems(st *Status, attachments []store.Attachment, routeConflicts []services.RouteConflict, firewallWarnings []string) []problem.Problem {
+func (n *Node) problems(st *Status, attachments []workload.Record, routeConflicts []services.RouteConflict, firewallWarnings []string) []problem.Problem {
 	s := &diagnose.Snapshot{
 		Mesh: st.Mesh, PortMapping: st.PortMapping, Datapath: st.Datapath, Encryption: st.Encryption,
 		IPAM: st.IPAM, IPAM6: st.IPAM6, Networks: st.Networks, AddressTrouble: st.AddressTrouble, IPv6Off: st.IPv6Off,
@@ -115,7 +115,7 @@ func (n *Node) describeOwner(id string) string {
 }
 
 // podName returns "namespace/name" if the attachment belongs to a pod, and otherwise "".
-func podName(att store.Attachment) string {
+func podName(att workload.Record) string {
 	if name, ok := att.Labels[nodeext.LabelPodName]; ok {
 		return att.Labels[nodeext.LabelPodNamespace] + "/" + name
 	}

@@ -9,7 +9,6 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/internal/routing"
 	"github.com/overweave/overweave/fastdp/node/internal/services"
-	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/format/input"
@@ -200,7 +199,7 @@ func (n *Node) routeProblems(st *Status) (list []problem.Problem) {
 }
 
 // missingExits returns a problem for each workload that asks for an exit gateway in a network without one.
-func missingExits(routes []network.Route, attachments []store.Attachment) (list []problem.Problem) {
+func missingExits(routes []network.Route, attachments []workload.Record) (list []problem.Problem) {
 	for _, att := range attachments {
 		isExit := func(r network.Route) bool { return r.Prefix.Bits() == 0 && r.NetworkID == att.NetworkID }
 		if RouteMode(att.Routes) == ExitRoutes && !slices.ContainsFunc(routes, isExit) {

@@ -8,6 +8,7 @@ import (
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node/internal/settings"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
 )
@@ -55,8 +56,8 @@ func (b *builder) checkSettings() error {
 func (b *builder) announceSettings() (err error) {
 	c, n := &b.changes, b.Node
 	c.Start(b.record())
-	c.Lookup = func(id string) (store.Attachment, bool) { return n.attachments.Get(id) }
-	c.Running = func(att store.Attachment) bool { return n.machine.Present(att) }
+	c.Lookup = func(id string) (workload.Record, bool) { return n.attachments.Get(id) }
+	c.Running = func(att workload.Record) bool { return n.machine.Present(att) }
 	b.announced, err = settings.NewPeers(b.engines.Router, c.Now.Shared)
 	return err
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/ipsec"
-	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/fastdp/shortcut"
 	"github.com/overweave/overweave/internal/host/firewall"
@@ -115,11 +115,11 @@ func statusOf[Engine, S any](engine *Engine, status func(*Engine) S) *S {
 
 // inspectHost adds the actual state of the host's devices to st. It returns the obstacles in the firewall that
 // are not known to affect a workload.
-func (n *Node) inspectHost(st *Status, attachments []store.Attachment) (firewallWarnings []string) {
+func (n *Node) inspectHost(st *Status, attachments []workload.Record) (firewallWarnings []string) {
 	st.Host = n.host.Status()
 	st.Host.Firewall.Warnings, firewallWarnings = firewall.Triage(st.Host.Firewall.Warnings, firewall.Needs{
-		Routing4: slices.ContainsFunc(attachments, func(att store.Attachment) bool { return att.Gateway.IsValid() }),
-		Routing6: slices.ContainsFunc(attachments, func(att store.Attachment) bool { return att.Gateway6.IsValid() }),
+		Routing4: slices.ContainsFunc(attachments, func(att workload.Record) bool { return att.Gateway.IsValid() }),
+		Routing6: slices.ContainsFunc(attachments, func(att workload.Record) bool { return att.Gateway6.IsValid() }),
 		DNS:      n.dns.Server != nil,
 	})
 	st.Host.Fallback = cmp.Or(st.Host.Fallback, n.plane.Fallback)

@@ -15,7 +15,6 @@ import (
 
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
-	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 )
 
@@ -93,7 +92,7 @@ type Workload struct {
 }
 
 // describe converts an attachment whose interface is known to exist, or not.
-func (n *Node) describe(att store.Attachment, present bool) Workload {
+func (n *Node) describe(att workload.Record, present bool) Workload {
 	w := Workload{
 		ID: att.ID, NetNS: att.Path(), Interface: att.Interface, TAP: att.TAP, Port: att.Port, Network: att.Network, NetworkID: att.NetworkID,
 		MTU: att.MTU, Addresses: slices.Clone(att.Addresses), Gateway: att.Gateway, Gateway6: att.Gateway6,
@@ -177,7 +176,7 @@ func (n *Node) Attach(ctx context.Context, r Request) (w Workload, err error) {
 // before it returns.
 func (n *Node) Update(ctx context.Context, id string, edit func(*Workload) error) error {
 	return n.do(ctx, func(ctx context.Context) error {
-		return n.attachments.Edit(ctx, id, func(att *store.Attachment) (err error) {
+		return n.attachments.Edit(ctx, id, func(att *workload.Record) (err error) {
 			present := n.machine.Present(*att)
 			fixed, w := n.describe(*att, present), n.describe(*att, present)
 			w.Labels = maps.Collect(maps.All(w.Labels)) // never nil

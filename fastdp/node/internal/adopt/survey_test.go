@@ -41,7 +41,7 @@ func TestSurveySearchesOnlyForDoubtfulPorts(t *testing.T) {
 	require.NoError(t, err)
 	defer s.Close()
 	for name, inode := range map[string]uint64{"intact": 1, "moved": 2, "replaced": 3, "unidentified": 0} {
-		require.NoError(t, s.PutAttachments(store.Attachment{
+		require.NoError(t, s.PutAttachments(workload.Record{
 			ID:     name,
 			Device: workload.Device{Port: name, NetNS: "/" + name, Namespace: namespace.Identity{Inode: inode}},
 		}))

@@ -12,7 +12,6 @@ import (
 
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
-	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -41,7 +40,7 @@ func TestIdentify(t *testing.T) {
 func TestVacateWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		addr := netip.MustParsePrefix("10.2.1.7/24")
-		m := newManager(t, Config{Known: []store.Attachment{{
+		m := newManager(t, Config{Known: []workload.Record{{
 			ID: "old", Phase: workload.Running,
 			Identity: workload.Identity{Addresses: []netip.Prefix{addr}},
 			Device:   workload.Device{Port: "none"},
@@ -61,7 +60,7 @@ func TestVacateWaits(t *testing.T) {
 func TestVacateSparesStarted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		addr := netip.MustParsePrefix("10.2.1.7/24")
-		m := newManager(t, Config{Known: []store.Attachment{{
+		m := newManager(t, Config{Known: []workload.Record{{
 			ID: "starting", Phase: workload.Running,
 			Identity: workload.Identity{Addresses: []netip.Prefix{addr}},
 			Device:   workload.Device{Port: "port"},

@@ -109,13 +109,13 @@ func newManager(t *testing.T, c Config, ports ...string) *Manager {
 	c.Machine.Kernel, c.Machine.Rules = fakeKernel{c.Machine.Kernel, host}, idleRules{}
 	c.Rules = rules.New(rules.Config{Machine: c.Machine, Host: host})
 	c.HostAddrs, c.Bus = noGateways{}, gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: 1, UID: 1})
-	c.Hooks.Readdressed, c.Hooks.Gone = func() {}, func(store.Attachment) {}
-	c.Hooks.Admit = func(context.Context, store.Attachment) error { return nil }
+	c.Hooks.Readdressed, c.Hooks.Gone = func() {}, func(workload.Record) {}
+	c.Hooks.Admit = func(context.Context, workload.Record) error { return nil }
 	if c.Hooks.Linger == nil {
-		c.Hooks.Linger = func(store.Attachment, time.Time) time.Duration { return 0 }
+		c.Hooks.Linger = func(workload.Record, time.Time) time.Duration { return 0 }
 	}
 	if c.Hooks.Check == nil {
-		c.Hooks.Check = func(context.Context, store.Attachment) error { return nil }
+		c.Hooks.Check = func(context.Context, workload.Record) error { return nil }
 	}
 	m, err := New(c)
 	require.NoError(t, err)
@@ -160,7 +160,7 @@ func runWith(t *testing.T, c Config, ids ...string) (*Manager, *fakeHost) {
 
 // TestMissing checks that the exit of a container is not a fault, but the loss of its interface is.
 func TestMissing(t *testing.T) {
-	list := []store.Attachment{
+	list := []workload.Record{
 		{ID: "ended", Device: workload.Device{NetNS: "/proc/0/ns/net", Port: "p1"}},
 		{ID: "runs", Device: workload.Device{NetNS: "/proc/self/ns/net", Port: "p2"}},
 	}
@@ -170,7 +170,7 @@ func TestMissing(t *testing.T) {
 func TestGracePeriod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const grace, moment = 13 * time.Second, 200 * time.Millisecond
-		linger := func(att store.Attachment, _ time.Time) time.Duration {
+		linger := func(att workload.Record, _ time.Time) time.Duration {
 			return map[string]time.Duration{"lingers": time.Minute}[att.ID]
 		}
 		m, host := runWith(t, Config{Grace: grace, Hooks: Hooks{Linger: linger}}, "exits", "later", "lingers", "returns", "runs")
@@ -201,7 +201,7 @@ func TestGracePeriod(t *testing.T) {
 func TestChangeOfOnePortVisitsOneAttachment(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		checked := make(chan string, 100)
-		check := func(_ context.Context, att store.Attachment) error { checked <- att.ID; return nil }
+		check := func(_ context.Context, att workload.Record) error { checked <- att.ID; return nil }
 		_, host := runWith(t, Config{Hooks: Hooks{Check: check}}, "a", "b", "c")
 		synctest.Wait()
 		for len(checked) > 0 { // before the port changes, or this could swallow the resulting check
@@ -233,7 +233,7 @@ func TestFullDisk(t *testing.T) {
 		s, err := store.Open(nodeext.Prefix(t.TempDir()))
 		require.NoError(t, err)
 		var checks atomic.Int32
-		check := func(context.Context, store.Attachment) error { checks.Add(1); return nil }
+		check := func(context.Context, workload.Record) error { checks.Add(1); return nil }
 		m, host := runWith(t, Config{Store: s, Hooks: Hooks{Check: check}}, "ended", "runs")
 		require.NoError(t, s.Close()) // no write succeeds
 		host.setPort("port-ended", false)

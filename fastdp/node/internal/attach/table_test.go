@@ -20,7 +20,7 @@ func TestChangedFollowsOnlyTheAddresses(t *testing.T) {
 		require.NoError(t, err)
 		defer s.Close()
 		table := newTable(s)
-		att, assigned := store.Attachment{
+		att, assigned := workload.Record{
 			ID: "web", Phase: workload.Running, Identity: workload.Identity{Addresses: []netip.Prefix{netip.MustParsePrefix("10.32.0.1/12")}},
 		}, time.Now()
 		require.NoError(t, table.put(att, writeNow))

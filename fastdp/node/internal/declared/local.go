@@ -65,7 +65,7 @@ func (m *Manager) local() (h backup.Host, err error) {
 
 // withNames adds the records that were added by hand to the names of a workload, because a parked
 // workload cannot have records.
-func (m *Manager) withNames(att store.Attachment, records []store.Name) store.Attachment {
+func (m *Manager) withNames(att workload.Record, records []store.Name) workload.Record {
 	for _, record := range records {
 		name := m.cfg.Attachments.Names.Scoped(att.Network, []string{strings.TrimSuffix(record.Name, ".")})[0]
 		if overlayip.Has(att.Addresses, record.Addr) && !slices.Contains(att.Names, name) {
@@ -84,7 +84,7 @@ func canonicalName(n backup.Name) backup.Name {
 }
 
 // workloadOf returns the part of a record that belongs in a backup.
-func workloadOf(att store.Attachment) backup.Workload {
+func workloadOf(att workload.Record) backup.Workload {
 	return backup.Workload{
 		ID:            att.ID,
 		TAP:           att.TAP,
@@ -112,7 +112,7 @@ func workloadOf(att store.Attachment) backup.Workload {
 
 // attachmentOf reverses workloadOf, except for Movable. It gives values that were written by hand
 // the form in which Attach stores them.
-func (m *Manager) attachmentOf(w backup.Workload) store.Attachment {
+func (m *Manager) attachmentOf(w backup.Workload) workload.Record {
 	att := workload.Record{
 		ID: w.ID,
 		Identity: workload.Identity{

@@ -9,7 +9,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/backup"
 	"github.com/overweave/overweave/fastdp/node/internal/movable"
-	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 )
 
@@ -57,7 +57,7 @@ func (r *run) compareRecord(item string, record movable.Record, want backup.Work
 	r.compare(item, append(workloadDifferences(now, want), place))
 }
 
-func (r *run) createWorkload(ctx context.Context, item string, att store.Attachment, isMovable bool) {
+func (r *run) createWorkload(ctx context.Context, item string, att workload.Record, isMovable bool) {
 	n, err := r.join(att.Network, att.Addresses...)
 	att.NetworkID = n.ID
 
@@ -85,7 +85,7 @@ func (r *run) createWorkload(ctx context.Context, item string, att store.Attachm
 }
 
 // gatewayObstacle returns an error if the address of a workload's shared gateway has another use.
-func (r *run) gatewayObstacle(att store.Attachment) error {
+func (r *run) gatewayObstacle(att workload.Record) error {
 	addr := att.SharedGateway.Addr()
 	if record := r.directory.WithAddress(addr); record.Live() && !movable.IsHolder(record.ID) {
 		return fmt.Errorf("%s belongs to %s", addr, record.Owner())

@@ -12,7 +12,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/backup"
 	"github.com/overweave/overweave/fastdp/node/internal/hostaddr"
-	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/ipam"
@@ -134,7 +134,7 @@ func (m *Manager) canYield(owner string, addr netip.Prefix) bool {
 	if slices.ContainsFunc(m.cfg.Networks.Routes(), func(r network.Route) bool { return r.Via == addr }) {
 		return false
 	}
-	return !slices.ContainsFunc(m.cfg.Attachments.List(), func(att store.Attachment) bool {
+	return !slices.ContainsFunc(m.cfg.Attachments.List(), func(att workload.Record) bool {
 		return !att.IsHost() && att.NetworkID == networkID && m.cfg.Machine.Present(att)
 	})
 }

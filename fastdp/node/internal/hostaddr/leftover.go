@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
-	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/link/netmac"
 )
 
@@ -20,7 +20,7 @@ type Leftover struct {
 }
 
 // FindLeftovers returns the host's interfaces in the named networks of a bridge that are not in known.
-func FindLeftovers(m *machine.Machine, bridge string, known []store.Attachment) (list []Leftover, err error) {
+func FindLeftovers(m *machine.Machine, bridge string, known []workload.Record) (list []Leftover, err error) {
 	links, err := m.ReadLinks()
 	if err != nil {
 		return nil, err
@@ -34,7 +34,7 @@ func FindLeftovers(m *machine.Machine, bridge string, known []store.Attachment) 
 		for _, addr := range v4 {
 			port, iface := netmac.HostNames(addr)
 			owner, _ := links.ByName[port].Made()
-			recorded := slices.ContainsFunc(known, func(att store.Attachment) bool { return att.Port == port })
+			recorded := slices.ContainsFunc(known, func(att workload.Record) bool { return att.Port == port })
 			if iface == name && links.Port(port) && !recorded && (owner == bridge || owner == "") {
 				list = append(list, Leftover{port, addr.Masked(), slices.Concat(v4, v6)})
 				break

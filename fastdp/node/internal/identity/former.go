@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
@@ -29,7 +30,7 @@ func (id *Identity) rename(last peer.Name) error {
 	if err != nil {
 		return err
 	}
-	running := slices.DeleteFunc(slices.Clone(connected), store.Attachment.IsHost)
+	running := slices.DeleteFunc(slices.Clone(connected), workload.Record.IsHost)
 	if len(running) > 0 {
 		return id.renameInUse(former, running[0])
 	}
@@ -44,7 +45,7 @@ func (id *Identity) rename(last peer.Name) error {
 }
 
 // renameInUse handles the return to a former peer while a workload of the current peer is running.
-func (id *Identity) renameInUse(former store.FormerPeer, running store.Attachment) error {
+func (id *Identity) renameInUse(former store.FormerPeer, running workload.Record) error {
 	if declared := former.Declared(); len(declared) > 0 {
 		return fmt.Errorf("bring back %s of peer %s: %s is running, and may have the same address; stop or park all workloads first, or reboot",
 			summarize(declared), former.Name, running.ID)
@@ -57,7 +58,7 @@ func (id *Identity) renameInUse(former store.FormerPeer, running store.Attachmen
 }
 
 // Problems reports the former peers that have something that a user has declared.
-func (id *Identity) Problems(current []store.Attachment, pools overlayip.Pools) (list []problem.Problem) {
+func (id *Identity) Problems(current []workload.Record, pools overlayip.Pools) (list []problem.Problem) {
 	peers, err := id.Store.FormerPeers()
 	if err != nil {
 		return []problem.Problem{problem.StateSetAside.New("", "%v", err)}

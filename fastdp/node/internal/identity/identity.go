@@ -9,6 +9,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/hostaddr"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -95,7 +96,7 @@ func (id *Identity) Yield(refusal error, inUse bool, hide func() error) error {
 }
 
 // connected returns the stored attachments whose interface exists.
-func (id *Identity) connected() ([]store.Attachment, error) {
+func (id *Identity) connected() ([]workload.Record, error) {
 	known, err := id.Store.Attachments()
 	if err != nil {
 		return nil, err

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/namespace"
 )
@@ -19,7 +19,7 @@ const (
 
 // Present reports whether the interface of an attachment exists now. If the kernel cannot tell, Present reports
 // true, so that the addresses are not given away.
-func (m *Machine) Present(att store.Attachment) bool {
+func (m *Machine) Present(att workload.Record) bool {
 	if att.Port == "" {
 		return false
 	}
@@ -50,7 +50,7 @@ func (m *Machine) Gone(ns namespace.Ref) bool {
 // PathIntact reports whether the path of an attachment still leads to its namespace. It is much cheaper than Gone,
 // but the answer is valid only if the attachment's interface exists: the kernel removes the interfaces of a namespace
 // before it reuses the inode number.
-func (m *Machine) PathIntact(att store.Attachment) bool {
+func (m *Machine) PathIntact(att workload.Record) bool {
 	return !att.Namespace.IsZero() && m.Inode(att.Path()) == att.Namespace.Inode
 }
 
@@ -77,17 +77,17 @@ func (m *Machine) BridgeAddr(name string) net.HardwareAddr {
 }
 
 // Connected returns the attachments whose interface exists.
-func (m *Machine) Connected(list []store.Attachment) ([]store.Attachment, error) {
+func (m *Machine) Connected(list []workload.Record) ([]workload.Record, error) {
 	if len(list) == 0 {
 		return nil, nil
 	}
 	links, err := m.ReadLinks()
-	return slices.DeleteFunc(slices.Clone(list), func(att store.Attachment) bool { return !links.Port(att.Port) }), err
+	return slices.DeleteFunc(slices.Clone(list), func(att workload.Record) bool { return !links.Port(att.Port) }), err
 }
 
 // Running is like Connected, but first waits for the kernel to remove the interfaces of containers that have exited.
-func (m *Machine) Running(list []store.Attachment) ([]store.Attachment, error) {
-	exited := func(att store.Attachment) bool {
+func (m *Machine) Running(list []workload.Record) ([]workload.Record, error) {
+	exited := func(att workload.Record) bool {
 		return !att.TAP && !att.IsHost() && !m.PathIntact(att) && m.Gone(att.Ref())
 	}
 	for end := time.Now().Add(TeardownTime); ; time.Sleep(TeardownPoll) {

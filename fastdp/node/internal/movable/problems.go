@@ -3,7 +3,6 @@ package movable
 import (
 	"net/netip"
 
-	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/diagnose"
@@ -11,7 +10,7 @@ import (
 
 // Problems returns the workloads whose host is unreachable or has another workload with the same ID, and the
 // reserved addresses that have or may get a second owner.
-func (d *Directory) Problems(attachments []store.Attachment) (list []problem.Problem) {
+func (d *Directory) Problems(attachments []workload.Record) (list []problem.Problem) {
 	list = d.gatewayConflicts()
 	records := d.list(Record.Live)
 	if len(records) == 0 {

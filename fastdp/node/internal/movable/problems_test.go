@@ -5,7 +5,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/problem"
 )
@@ -22,12 +21,12 @@ func TestSecondOwnerIsListedWithoutAllocation(t *testing.T) {
 	d.Learn(encode(r))
 	require.Empty(t, d.Problems(nil))
 
-	parked := store.Attachment{
+	parked := workload.Record{
 		ID:       "parked",
 		Lifetime: workload.Lifetime{Keep: true},
 		Identity: workload.Identity{Addresses: r.Addresses},
 	}
-	requireConflict(d.Problems([]store.Attachment{parked}), "parked")
+	requireConflict(d.Problems([]workload.Record{parked}), "parked")
 
 	r.ID = "second"
 	d.Learn(encode(r))

@@ -14,7 +14,7 @@ import (
 
 	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
-	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
@@ -266,7 +266,7 @@ func (n *Service) listensAt(addr netip.Addr) bool {
 }
 
 // ResolverFor returns the first of the host's addresses at which a workload can query the server, or zero.
-func (n *Service) ResolverFor(att store.Attachment, host []netip.Prefix) netip.Addr {
+func (n *Service) ResolverFor(att workload.Record, host []netip.Prefix) netip.Addr {
 	v4, v6 := overlayip.Split(host)
 	for _, p := range append(v4, v6...) {
 		addr := p.Addr()

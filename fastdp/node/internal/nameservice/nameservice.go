@@ -19,6 +19,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/rules"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
@@ -212,7 +213,7 @@ func (n *Service) isNamed(e dns.Entry) bool {
 	case overlayip.Host:
 		return overlayip.Has(n.cfg.HostAddrs.Addresses(), e.Addr)
 	}
-	return n.attachments != nil && slices.ContainsFunc(n.attachments.WithAddress(e.Addr), func(att store.Attachment) bool {
+	return n.attachments != nil && slices.ContainsFunc(n.attachments.WithAddress(e.Addr), func(att workload.Record) bool {
 		if e.Owner != att.ID && e.Owner != att.Container || att.Health == nodeext.Exited {
 			return false
 		}

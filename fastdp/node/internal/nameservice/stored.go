@@ -9,6 +9,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
 	"github.com/overweave/overweave/fastdp/node/internal/rules"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/engine/chans"
 )
@@ -31,7 +32,7 @@ func (n *Service) Add(name, id string, addr netip.Addr) error {
 // isAttached reports whether id is the ID or the container of an attachment.
 func (n *Service) isAttached(id string) bool {
 	_, known := n.attachments.Get(id)
-	return known || slices.ContainsFunc(n.attachments.OfContainer(id), func(att store.Attachment) bool { return att.Container == id })
+	return known || slices.ContainsFunc(n.attachments.OfContainer(id), func(att workload.Record) bool { return att.Container == id })
 }
 
 // syncStoredNames applies changes of the DNS table to the stored names. Detaching a container removes

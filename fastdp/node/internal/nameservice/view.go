@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/dns/dnsserver"
-	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/ipam/network"
 )
@@ -58,8 +58,8 @@ func (n *Service) view(client netip.Addr) dnsserver.Zone {
 
 // combine returns the networks and the addresses of a workload with several interfaces. Their order
 // does not depend on the interface through which the query arrived.
-func combine(list []store.Attachment) (memberships, addrs []netip.Prefix, networkIDs string) {
-	slices.SortFunc(list, func(a, b store.Attachment) int { return strings.Compare(a.ID, b.ID) })
+func combine(list []workload.Record) (memberships, addrs []netip.Prefix, networkIDs string) {
+	slices.SortFunc(list, func(a, b workload.Record) int { return strings.Compare(a.ID, b.ID) })
 	var ids []string
 	for _, att := range list {
 		memberships, addrs, ids = append(memberships, att.NetworkSubnet()), append(addrs, att.Addresses...), append(ids, att.NetworkID)

@@ -8,13 +8,13 @@ import (
 
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/node/internal/rules/answers"
-	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/internal/engine/dnsscreen"
 )
 
 // Screen implements dnsscreen.Screener for the queries of an attachment.
-func (m *Manager) Screen(att store.Attachment, q dnsscreen.Query) dnsscreen.Verdict {
+func (m *Manager) Screen(att workload.Record, q dnsscreen.Query) dnsscreen.Verdict {
 	h := m.histories.of(att.Port)
 	spare := att.AllowTo != nil && !m.isListed(att, h, q.Name) // the public internet is open without answers
 	if spare && !slices.ContainsFunc(att.AllowTo.Rules, allow.Rule.IsInternet) {
@@ -30,7 +30,7 @@ func (m *Manager) Screen(att store.Attachment, q dnsscreen.Query) dnsscreen.Verd
 
 // isListed reports whether the allow-to list of an attachment has a name. It also accepts the target of an alias
 // that the list has, because a cache that holds the alias asks only for the target.
-func (m *Manager) isListed(att store.Attachment, h *history, query string) bool {
+func (m *Manager) isListed(att workload.Record, h *history, query string) bool {
 	s := m.scopeOf(att)
 	hasAny := func(names ...string) bool {
 		return len(names) > 0 && slices.ContainsFunc(att.AllowTo.Rules, func(r allow.Rule) bool {
@@ -122,7 +122,7 @@ func (m *Manager) expiryOf(r dnsscreen.Record, now time.Time) time.Time {
 }
 
 // adoptHistory connects a workload, which may be nil, to the history of its port. The caller holds mu.
-func (m *Manager) adoptHistory(port string, w *workload) {
+func (m *Manager) adoptHistory(port string, w *restrictedWorkload) {
 	h := m.histories.of(port)
 	restricted := w != nil && w.lists[acl.Egress] != nil
 	changed := h.setRestricted(restricted)
@@ -147,20 +147,20 @@ func (m *Manager) adoptHistory(port string, w *workload) {
 }
 
 // closeAnswers closes the addresses that answers have opened for a workload. The history stays with the port.
-func (m *Manager) closeAnswers(w *workload) {
+func (m *Manager) closeAnswers(w *restrictedWorkload) {
 	w.expiry.stop()
 	if w.lists[acl.Egress] != nil {
-		m.classifyAll(&workload{addrs: w.addrs, history: w.history})
+		m.classifyAll(&restrictedWorkload{addrs: w.addrs, history: w.history})
 	}
 }
 
 // answered reports whether a rule's outside name has resolved to an address, with an answer that is valid at the given time.
-func (w *workload) answered(r rule, addr netip.Addr, at time.Time) bool {
+func (w *restrictedWorkload) answered(r rule, addr netip.Addr, at time.Time) bool {
 	return r.isOutside() && slices.ContainsFunc(w.history.namesOf(addr, at), r.name.key.covers)
 }
 
 // classify puts an outside address into the class for the workload's names that resolve to that address now.
-func (m *Manager) classify(w *workload, addr netip.Addr) {
+func (m *Manager) classify(w *restrictedWorkload, addr netip.Addr) {
 	var features []acl.Feature
 	if l := w.lists[acl.Egress]; l != nil {
 		names := w.history.namesOf(addr, time.Now())
@@ -178,7 +178,7 @@ func (m *Manager) classify(w *workload, addr netip.Addr) {
 	}
 }
 
-func (m *Manager) classifyAll(w *workload) {
+func (m *Manager) classifyAll(w *restrictedWorkload) {
 	for _, addr := range w.history.addrs() {
 		m.classify(w, addr)
 	}
@@ -199,7 +199,7 @@ func (e *expiry) stop() {
 
 // expireBy makes sure that the workload's answers are checked by the given time, unless that time is zero. The check is
 // up to a second late, so that a workload causes at most one check a second.
-func (m *Manager) expireBy(w *workload, due time.Time) {
+func (m *Manager) expireBy(w *restrictedWorkload, due time.Time) {
 	e := &w.expiry
 	if due.IsZero() || w.lists[acl.Egress] == nil || m.stopped || e.timer != nil && !due.Before(e.due) {
 		return

@@ -11,8 +11,8 @@ import (
 	"github.com/overweave/overweave/internal/host/gate"
 )
 
-// A workload is an attachment that has at least one list.
-type workload struct {
+// A restrictedWorkload is an attachment that has at least one list.
+type restrictedWorkload struct {
 	id, port string
 	addrs    []netip.Addr
 	lists    [2]*list // by direction; nil if that direction is open
@@ -143,7 +143,7 @@ func (m *Manager) release(l *list) {
 }
 
 // subjects returns an address and a chain for each restricted direction of a workload, which may be nil.
-func (w *workload) subjects() (subjects []acl.Subject) {
+func (w *restrictedWorkload) subjects() (subjects []acl.Subject) {
 	if w == nil {
 		return nil
 	}
@@ -158,7 +158,7 @@ func (w *workload) subjects() (subjects []acl.Subject) {
 }
 
 // replaceSubjects records the difference between two states of a workload, either of which may be nil.
-func (c *compiler) replaceSubjects(before, after *workload) {
+func (c *compiler) replaceSubjects(before, after *restrictedWorkload) {
 	old, next := before.subjects(), after.subjects()
 	c.pending.RemovedSubjects = append(c.pending.RemovedSubjects, without(old, next)...)
 	c.pending.AddedSubjects = append(c.pending.AddedSubjects, without(next, old)...)

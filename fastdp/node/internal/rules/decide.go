@@ -52,7 +52,7 @@ func (m *Manager) Decide(c allow.Connection) allow.Decision {
 }
 
 // restricted returns the workload whose list applies to a connection in a direction, or nil.
-func (m *Manager) restricted(c allow.Connection, dir acl.Direction) *workload {
+func (m *Manager) restricted(c allow.Connection, dir acl.Direction) *restrictedWorkload {
 	subject, peer := ends(c, dir)
 	if w := m.byAddr[subject]; w != nil && w.lists[dir] != nil && subject != peer {
 		return w
@@ -65,7 +65,7 @@ func (m *Manager) isQuery(c allow.Connection) bool {
 }
 
 // match returns a rule of a workload that allows a connection, or nil.
-func (m *Manager) match(w *workload, c allow.Connection, dir acl.Direction) *rule {
+func (m *Manager) match(w *restrictedWorkload, c allow.Connection, dir acl.Direction) *rule {
 	_, peer := ends(c, dir)
 	now := time.Now()
 	rules := w.lists[dir].rules
@@ -101,7 +101,7 @@ func (l *list) summary() string {
 	return l.key.text
 }
 
-func (m *Manager) denial(w *workload, c allow.Connection, dir acl.Direction) allow.Decision {
+func (m *Manager) denial(w *restrictedWorkload, c allow.Connection, dir acl.Direction) allow.Decision {
 	l := w.lists[dir]
 	reason := fmt.Sprintf("the %s list of %s (%s) has no rule for it", listNames[dir], w.id, l.summary())
 	if w.hadAnswer(c, dir) {
@@ -115,7 +115,7 @@ func (m *Manager) denial(w *workload, c allow.Connection, dir acl.Direction) all
 }
 
 // hadAnswer reports whether an outside name has allowed a connection at any time that the host remembers.
-func (w *workload) hadAnswer(c allow.Connection, dir acl.Direction) bool {
+func (w *restrictedWorkload) hadAnswer(c allow.Connection, dir acl.Direction) bool {
 	return slices.ContainsFunc(w.lists[dir].rules, func(r rule) bool { return r.hasPort(c) && w.answered(r, c.Destination, time.Time{}) })
 }
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/hostnet"
-	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/ipam/network"
 )
@@ -22,7 +22,7 @@ type scope struct {
 	subnet, subnet6 netip.Prefix
 }
 
-func (m *Manager) scopeOf(att store.Attachment) scope {
+func (m *Manager) scopeOf(att workload.Record) scope {
 	s := scope{domain: m.cfg.Domain, network: att.Network, subnet: att.NetworkSubnet()}
 	for _, addr := range att.Addresses {
 		if att.Network != "" && addr.Addr().Is6() {
@@ -58,12 +58,12 @@ func (k nameKey) admits(addr netip.Addr) bool {
 	return !k.subnet.IsValid() || k.subnet.Contains(addr) || k.subnet6.Contains(addr)
 }
 
-func listsOf(att store.Attachment) [2]*allow.List {
+func listsOf(att workload.Record) [2]*allow.List {
 	return [2]*allow.List{acl.Ingress: att.AllowFrom, acl.Egress: att.AllowTo}
 }
 
 // Check returns an error unless the host can enforce the lists of an attachment. It does not ask the kernel.
-func (m *Manager) Check(att store.Attachment) error {
+func (m *Manager) Check(att workload.Record) error {
 	switch {
 	case !att.Restricted():
 		return nil
@@ -92,7 +92,7 @@ func rulesOf(list *allow.List) []allow.Rule {
 	return list.Rules
 }
 
-func (m *Manager) checkName(att store.Attachment, dir acl.Direction, name string) error {
+func (m *Manager) checkName(att workload.Record, dir acl.Direction, name string) error {
 	const exitRoutes = "exit"
 	switch key := m.scopeOf(att).key(name); {
 	case name == "", name == allow.Internet, name == allow.Host:

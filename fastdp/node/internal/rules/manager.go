@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/internal/engine/ratelimit"
 	"github.com/overweave/overweave/internal/host/gate"
@@ -27,10 +28,10 @@ import (
 type Config struct {
 	Machine  *machine.Machine
 	Host     machine.Host
-	Running  []store.Attachment // the attachments of previous runs whose interfaces exist
-	Kept     []string           // the ports of the workloads that outlast their devices
-	Store    *store.Store       // keeps the addresses of outside names across a restart
-	Bypassed bool               // the mode of the host bypasses netfilter
+	Running  []workload.Record // the attachments of previous runs whose interfaces exist
+	Kept     []string          // the ports of the workloads that outlast their devices
+	Store    *store.Store      // keeps the addresses of outside names across a restart
+	Bypassed bool              // the mode of the host bypasses netfilter
 
 	Bus        gossip.Bus
 	Names      *dns.Table // nil if DNS is disabled
@@ -64,8 +65,8 @@ type Manager struct {
 	deniedNames *deniedNames
 
 	mu        sync.Mutex // guards the fields below, and the kernel
-	byPort    map[string]*workload
-	byAddr    map[netip.Addr]*workload
+	byPort    map[string]*restrictedWorkload
+	byAddr    map[netip.Addr]*restrictedWorkload
 	lost      map[string]string // the IDs of the workloads that are sealed but have no lists, by port
 	resolvers []netip.Addr
 	range6    netip.Prefix
@@ -85,7 +86,7 @@ func New(c Config) *Manager {
 	m := &Manager{
 		cfg: c, wake: make(chan struct{}, 1), insideChanged: make(chan struct{}, 1),
 		histories: histories{byPort: map[string]*history{}}, savers: newSavers(), deniedNames: newDeniedNames(),
-		byPort: map[string]*workload{}, byAddr: map[netip.Addr]*workload{}, lost: map[string]string{},
+		byPort: map[string]*restrictedWorkload{}, byAddr: map[netip.Addr]*restrictedWorkload{}, lost: map[string]string{},
 		compiler: compiler{lists: map[listKey]*list{}, mentions: map[uint32]map[*list]bool{}},
 		names: names{
 			byKey: map[nameKey]*name{}, features: map[netip.Addr][]acl.Feature{}, departed: map[netip.Addr]bool{},
@@ -121,7 +122,7 @@ func New(c Config) *Manager {
 	return m
 }
 
-func restrictionOf(att store.Attachment) gate.PortChange {
+func restrictionOf(att workload.Record) gate.PortChange {
 	mac, _ := net.ParseMAC(att.MAC) // it is empty for a new interface
 	return gate.PortChange{Restriction: gate.Restriction{Sent: att.AllowTo != nil, Received: att.AllowFrom != nil}, MAC: mac}
 }
@@ -130,7 +131,7 @@ func portChange(port string, c gate.PortChange) gate.Change {
 	return gate.Change{Ports: map[string]gate.PortChange{port: c}}
 }
 
-func addrsOf(att store.Attachment) (addrs []netip.Addr) {
+func addrsOf(att workload.Record) (addrs []netip.Addr) {
 	for _, addr := range att.Addresses {
 		if !slices.Contains(addrs, addr.Addr()) {
 			addrs = append(addrs, addr.Addr())
@@ -141,7 +142,7 @@ func addrsOf(att store.Attachment) (addrs []netip.Addr) {
 
 // Set enforces the lists of an attachment, and ends the open connections that they deny. If the attachment is pending,
 // its port need not exist yet, and the lists take effect when the host attaches the port.
-func (m *Manager) Set(ctx context.Context, att store.Attachment) error {
+func (m *Manager) Set(ctx context.Context, att workload.Record) error {
 	if err := m.awaitNames(ctx); err != nil {
 		return err
 	}
@@ -175,7 +176,7 @@ func resumeIf(untracked bool, fate gate.Fate) gate.Fate {
 	return fate
 }
 
-func (m *Manager) set(att store.Attachment) (before, after *workload, err error) {
+func (m *Manager) set(att workload.Record) (before, after *restrictedWorkload, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !att.Restricted() && m.byPort[att.Port] == nil {
@@ -199,7 +200,7 @@ func (m *Manager) set(att store.Attachment) (before, after *workload, err error)
 	return before, after, explain(att, err)
 }
 
-func (m *Manager) prepare(att store.Attachment) error {
+func (m *Manager) prepare(att workload.Record) error {
 	var own []netip.Prefix
 	for _, addr := range att.Addresses {
 		if other := m.byAddr[addr.Addr()]; other != nil && other.port != att.Port {
@@ -218,7 +219,7 @@ type refusal struct{ error }
 
 func (r refusal) Unwrap() []error { return []error{r.error, machine.ErrUnsupported} }
 
-func explain(att store.Attachment, err error) error {
+func explain(att workload.Record, err error) error {
 	if errors.Is(err, errors.ErrUnsupported) {
 		err = refusal{err}
 	}
@@ -229,7 +230,7 @@ func explain(att store.Attachment, err error) error {
 }
 
 // Explain returns the error of an attach. If the host could not protect a port with lists, the error says so.
-func Explain(att store.Attachment, err error) error {
+func Explain(att workload.Record, err error) error {
 	if att.Restricted() && errors.Is(err, errors.ErrUnsupported) {
 		return explain(att, err)
 	}
@@ -250,7 +251,7 @@ func (m *Manager) MarkLost(port, id string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	var withoutLists store.Attachment
+	var withoutLists workload.Record
 	withoutLists.Port = port
 	m.replace(withoutLists)
 	m.lost[port] = id
@@ -270,7 +271,7 @@ func (m *Manager) Remove(port string) {
 	delete(m.lost, port)
 	m.mu.Unlock()
 	if known {
-		var open store.Attachment
+		var open workload.Record
 		open.Port = port
 		_ = m.Set(context.Background(), open) // the rules of a missing port do no harm, and the host retries
 	}
@@ -282,10 +283,10 @@ func (m *Manager) Remove(port string) {
 }
 
 // replace replaces the workload at a port, and returns its two states. A workload without lists is nil.
-func (m *Manager) replace(att store.Attachment) (before, after *workload) {
+func (m *Manager) replace(att workload.Record) (before, after *restrictedWorkload) {
 	before, wasEmpty := m.byPort[att.Port], len(m.byPort) == 0
 	if att.Restricted() {
-		after = &workload{id: att.ID, port: att.Port, addrs: addrsOf(att)}
+		after = &restrictedWorkload{id: att.ID, port: att.Port, addrs: addrsOf(att)}
 		for dir, text := range listsOf(att) {
 			after.lists[dir] = m.acquire(m.scopeOf(att), acl.Direction(dir), text)
 		}
@@ -306,7 +307,7 @@ func (m *Manager) replace(att store.Attachment) (before, after *workload) {
 }
 
 // forget removes a workload.
-func (m *Manager) forget(w *workload) {
+func (m *Manager) forget(w *restrictedWorkload) {
 	delete(m.byPort, w.port)
 	for _, addr := range w.addrs {
 		delete(m.byAddr, addr)

@@ -17,7 +17,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/rules/answers"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
-	record "github.com/overweave/overweave/fastdp/node/internal/workload"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/internal/engine/dnsscreen"
@@ -87,18 +87,18 @@ type rig struct {
 
 	t            *testing.T
 	fake         *fakeKernel
-	job          store.Attachment
+	job          workload.Record
 	kept         []string
 	leftShortcut bool
 	log          bytes.Buffer
 }
 
-func running(id, port string, addrs ...netip.Prefix) store.Attachment {
-	return store.Attachment{
+func running(id, port string, addrs ...netip.Prefix) workload.Record {
+	return workload.Record{
 		ID:       id,
-		Phase:    record.Running,
-		Identity: record.Identity{Addresses: addrs},
-		Device:   record.Device{Port: port},
+		Phase:    workload.Running,
+		Identity: workload.Identity{Addresses: addrs},
+		Device:   workload.Device{Port: port},
 	}
 }
 
@@ -111,7 +111,7 @@ func withRig(t *testing.T, test func(*testing.T, *rig)) {
 	})
 }
 
-func (r *rig) start(s *store.Store, running ...store.Attachment) {
+func (r *rig) start(s *store.Store, running ...workload.Record) {
 	r.fake = &fakeKernel{opened: map[gate.Answer]bool{}}
 	r.Manager = New(Config{
 		Host:          fakeHost{kernel: r.fake},

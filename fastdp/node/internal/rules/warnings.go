@@ -10,7 +10,7 @@ import (
 )
 
 // logWarnings logs the warnings about the lists that a workload has just got. Either state may be nil.
-func (m *Manager) logWarnings(before, after *workload) {
+func (m *Manager) logWarnings(before, after *restrictedWorkload) {
 	if after == nil {
 		return
 	}

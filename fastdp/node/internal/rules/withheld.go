@@ -17,7 +17,7 @@ const maxWithheld = 64
 // withhold notes that names have resolved to a protected address, so that the denial of a
 // connection can be explained. It logs the first such answer for a name that the workload's list
 // allows, because the list then does less than it seems to. The caller holds mu.
-func (m *Manager) withhold(w *workload, addr netip.Addr, names []string) {
+func (m *Manager) withhold(w *restrictedWorkload, addr netip.Addr, names []string) {
 	l := w.lists[acl.Egress]
 	if l == nil {
 		return
@@ -60,7 +60,7 @@ func (m *Manager) remedyFor(addr netip.Addr) string {
 
 // explainWithheld returns a further clause for the reason of a denial if an allowed name has
 // resolved to the connection's destination, and otherwise "".
-func (m *Manager) explainWithheld(w *workload, c allow.Connection, dir acl.Direction) string {
+func (m *Manager) explainWithheld(w *restrictedWorkload, c allow.Connection, dir acl.Direction) string {
 	name, withheld := w.history.withheld[c.Destination]
 	if !withheld || !slices.ContainsFunc(w.lists[dir].rules, func(r rule) bool { return r.covers(name) && r.hasPort(c) }) {
 		return ""
@@ -70,7 +70,7 @@ func (m *Manager) explainWithheld(w *workload, c allow.Connection, dir acl.Direc
 }
 
 // removeProtected removes an address from a workload's history, and closes it. The caller holds mu.
-func (m *Manager) removeProtected(w *workload, addr netip.Addr) {
+func (m *Manager) removeProtected(w *restrictedWorkload, addr netip.Addr) {
 	m.withhold(w, addr, w.history.namesOf(addr, time.Now()))
 	w.history.removeAddr(addr)
 	m.classify(w, addr)

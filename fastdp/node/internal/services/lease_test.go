@@ -7,7 +7,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/ipam/network"
 )
@@ -26,7 +25,7 @@ func TestLeaseRoutes(t *testing.T) {
 		},
 		"other": {route("192.168.10.0/24", gateway, gateway)},
 	}}
-	att := store.Attachment{Identity: workload.Identity{Addresses: []netip.Prefix{p("fd00::2/64"), p("10.32.0.2/24")}}}
+	att := workload.Record{Identity: workload.Identity{Addresses: []netip.Prefix{p("fd00::2/64"), p("10.32.0.2/24")}}}
 	routes := func() string { return fmt.Sprint(s.Lease(att).Routes) }
 	const unreachable = "{192.168.8.0/24 10.32.0.9} {192.168.9.0/24 169.254.0.67}]"
 	require.Equal(t, "[{172.16.0.0/16 10.32.0.9} {192.168.7.0/24 10.32.0.9} "+unreachable, routes())

@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/ipam"
@@ -19,9 +19,9 @@ type Changes struct {
 	// Origins lists the running workloads that were attached under other settings, by ID; see [Stored.Inherit].
 	Origins map[string]Origin
 	// Lookup returns the current record of a workload.
-	Lookup func(id string) (att store.Attachment, known bool)
+	Lookup func(id string) (att workload.Record, known bool)
 	// Running reports whether a workload still runs. It may make system calls.
-	Running func(store.Attachment) bool
+	Running func(workload.Record) bool
 }
 
 // Problems returns the changes that still have an effect. ring is nil without an IPv4 allocator.

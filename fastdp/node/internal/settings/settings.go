@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
-	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -47,7 +47,7 @@ type Record struct {
 // CheckMode returns an error if the mode of this run cannot isolate the running members of named networks, or
 // enforce the access rules of running workloads. Call
 // it before the host is changed, because a change of the mode removes the bridge to which they are attached.
-func CheckMode(previous, now hostnet.Mode, running []store.Attachment) error {
+func CheckMode(previous, now hostnet.Mode, running []workload.Record) error {
 	for _, att := range running {
 		if att.Restricted() && now == hostnet.ModeFastdp {
 			return fmt.Errorf("mode changed from %s to %s, which cannot enforce the access rules of %s; restore the mode, or first detach the workloads that have rules",

@@ -7,7 +7,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/internal/host/namespace"
@@ -41,13 +41,13 @@ func (r Record) environment() environment {
 	return e
 }
 
-func (o Origin) describes(att store.Attachment) bool {
+func (o Origin) describes(att workload.Record) bool {
 	return (o.Namespace.IsZero() || o.Namespace == att.Namespace) && (o.MAC == "" || att.MAC == "" || o.MAC == att.MAC)
 }
 
 // Inherit returns the origins of the workloads that are running at a start. A workload without a stored origin was
 // attached under the settings of the previous run.
-func (s Stored) Inherit(running []store.Attachment) map[string]Origin {
+func (s Stored) Inherit(running []workload.Record) map[string]Origin {
 	if s.Name == 0 { // earlier releases store no record
 		return nil
 	}
@@ -72,7 +72,7 @@ func (c *Changes) Start(now Record) {
 }
 
 // FormerSubnet returns the default subnet under which a workload was attached, or zero if the settings are unchanged.
-func (c Changes) FormerSubnet(att store.Attachment) netip.Prefix {
+func (c Changes) FormerSubnet(att workload.Record) netip.Prefix {
 	if o, ok := c.Origins[att.ID]; ok && o.describes(att) {
 		return o.Settings.DefaultSubnet
 	}
@@ -114,7 +114,7 @@ func (c Changes) workloadProblems() (list []problem.Problem) {
 }
 
 // affecting returns the changes between two environments that affect a workload.
-func affecting(att store.Attachment, was, now environment) (list []change) {
+func affecting(att workload.Record, was, now environment) (list []change) {
 	check := func(setting, from, to, effect string, affected bool) {
 		if affected && from != to {
 			list = append(list, change{setting: setting, from: from, to: to, effect: effect})

@@ -9,6 +9,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/ipam"
@@ -41,15 +42,15 @@ func (p FormerPeer) Declared() (list []string) {
 	return list
 }
 
-// Attachment returns the peer's attachment with an ID, or the zero Attachment.
-func (p FormerPeer) Attachment(id string) Attachment {
+// Attachment returns the peer's attachment with an ID, or the zero Record.
+func (p FormerPeer) Attachment(id string) workload.Record {
 	r := p.Attachments[id]
 	r.Labels = maps.Clone(r.Labels) // decoding modifies them
 	return r.attachment()
 }
 
 // KeptAddresses returns the peer's allocations for those current attachments that are kept.
-func (p FormerPeer) KeptAddresses(current []Attachment) (list []ipam.Holding) {
+func (p FormerPeer) KeptAddresses(current []workload.Record) (list []ipam.Holding) {
 	if p.Complete { // the current attachments are other workloads, even if they have the same IDs
 		return nil
 	}

@@ -16,7 +16,7 @@ import (
 
 var (
 	keptAddr  = netip.MustParsePrefix("fd00::7/64")
-	keptGuest = Attachment{
+	keptGuest = workload.Record{
 		ID: "vm", Phase: workload.Running,
 		Lifetime: workload.Lifetime{Keep: true},
 		Identity: workload.Identity{Addresses: []netip.Prefix{keptAddr}},
@@ -69,7 +69,7 @@ func openWithGuest(t *testing.T) *Store {
 func requireGuest(t *testing.T, s *Store) {
 	attachments, err := s.Attachments()
 	require.NoError(t, err)
-	require.Equal(t, []Attachment{keptGuest}, attachments)
+	require.Equal(t, []workload.Record{keptGuest}, attachments)
 
 	names, err := s.Names()
 	require.NoError(t, err)
@@ -126,12 +126,12 @@ func TestBringBackReplacesNoWorkload(t *testing.T) {
 	s := openWithGuest(t)
 	require.NoError(t, startAs(t, s, 2))
 	require.NoError(t, s.SetName(1))
-	require.NoError(t, s.PutAttachments(Attachment{ID: "vm", Phase: workload.Running}))
+	require.NoError(t, s.PutAttachments(workload.Record{ID: "vm", Phase: workload.Running}))
 
 	require.NoError(t, startAs(t, s, 1))
 	attachments, err := s.Attachments()
 	require.NoError(t, err)
-	require.Equal(t, []Attachment{{ID: "vm", Phase: workload.Running}}, attachments)
+	require.Equal(t, []workload.Record{{ID: "vm", Phase: workload.Running}}, attachments)
 
 	require.NoError(t, s.DeleteAttachment("vm"))
 	require.NoError(t, startAs(t, s, 1))

@@ -17,9 +17,6 @@ import (
 	"github.com/overweave/overweave/internal/format/boltfile"
 )
 
-// Attachment is the record of an interface on the overlay.
-type Attachment = workload.Record
-
 // attachmentRecord is the stored form of a record, which every release must be able to read. Where a
 // field has the same JSON key as a field of an embedded struct, encoding/json ignores the embedded field.
 type attachmentRecord struct {
@@ -132,7 +129,7 @@ func SameEncoding(a, b workload.Record) bool {
 }
 
 // Attachments returns all stored attachments.
-func (s *Store) Attachments() (out []Attachment, err error) {
+func (s *Store) Attachments() (out []workload.Record, err error) {
 	err = s.view(func(tx *bolt.Tx) error {
 		return tx.Bucket(bucketAttachments).ForEach(func(id, value []byte) error {
 			var a attachmentRecord
@@ -147,7 +144,7 @@ func (s *Store) Attachments() (out []Attachment, err error) {
 }
 
 // PutAttachments stores attachments. They are on disk when it returns without an error.
-func (s *Store) PutAttachments(list ...Attachment) error {
+func (s *Store) PutAttachments(list ...workload.Record) error {
 	return s.update(func(tx *bolt.Tx) error {
 		for _, a := range list {
 			s.deferred.cancel(tx, bucketAttachments, a.ID)

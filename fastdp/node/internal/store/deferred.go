@@ -7,6 +7,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/engine/chans"
 )
 
@@ -98,7 +99,7 @@ func (s *Store) SetLater(key string, v any) {
 
 // PutAttachmentLater is like [Store.SetLater] for an attachment. PutAttachments and DeleteAttachment do replace the
 // deferred record.
-func (s *Store) PutAttachmentLater(a Attachment) {
+func (s *Store) PutAttachmentLater(a workload.Record) {
 	if s != nil {
 		s.deferred.put(bucketAttachments, a.ID, recordOf(a))
 	}

@@ -18,10 +18,10 @@ func TestDirectWriteReplacesDeferredRecord(t *testing.T) {
 	s, err := Open(prefix)
 	require.NoError(t, err)
 	for _, id := range []string{"deleted", "kept", "replaced"} {
-		s.PutAttachmentLater(Attachment{ID: id, Phase: workload.Running, Identity: workload.Identity{Health: "old"}})
+		s.PutAttachmentLater(workload.Record{ID: id, Phase: workload.Running, Identity: workload.Identity{Health: "old"}})
 	}
 	require.NoError(t, s.DeleteAttachment("deleted"))
-	require.NoError(t, s.PutAttachments(Attachment{ID: "replaced", Phase: workload.Running, Identity: workload.Identity{Health: "new"}}))
+	require.NoError(t, s.PutAttachments(workload.Record{ID: "replaced", Phase: workload.Running, Identity: workload.Identity{Health: "new"}}))
 	require.NoError(t, s.Close())
 
 	s, err = Open(prefix)
@@ -29,7 +29,7 @@ func TestDirectWriteReplacesDeferredRecord(t *testing.T) {
 	defer s.Close()
 	stored, err := s.Attachments()
 	require.NoError(t, err)
-	require.Equal(t, []Attachment{
+	require.Equal(t, []workload.Record{
 		{ID: "kept", Phase: workload.Running, Identity: workload.Identity{Health: "old"}},
 		{ID: "replaced", Phase: workload.Running, Identity: workload.Identity{Health: "new"}},
 	}, stored)
@@ -54,20 +54,20 @@ func TestFailedWriteKeepsDeferredRecord(t *testing.T) {
 	s, err := Open(nodeext.Prefix(t.TempDir() + "/"))
 	require.NoError(t, err)
 	defer s.Close()
-	current := Attachment{ID: "web", Phase: workload.Running, Identity: workload.Identity{Health: "unhealthy"}}
+	current := workload.Record{ID: "web", Phase: workload.Running, Identity: workload.Identity{Health: "unhealthy"}}
 	s.PutAttachmentLater(current)
-	require.Error(t, s.PutAttachments(Attachment{ID: "web", Phase: workload.Running}, Attachment{}))
+	require.Error(t, s.PutAttachments(workload.Record{ID: "web", Phase: workload.Running}, workload.Record{}))
 	require.NoError(t, s.Flush())
 	stored, err := s.Attachments()
 	require.NoError(t, err)
-	require.Equal(t, []Attachment{current}, stored)
+	require.Equal(t, []workload.Record{current}, stored)
 }
 
 func TestFlushSkipsRecordReplacedInSameTransaction(t *testing.T) {
 	s, err := Open(nodeext.Prefix(t.TempDir() + "/"))
 	require.NoError(t, err)
 	defer s.Close()
-	s.PutAttachmentLater(Attachment{ID: "web", Phase: workload.Running})
+	s.PutAttachmentLater(workload.Record{ID: "web", Phase: workload.Running})
 	require.NoError(t, s.update(func(tx *bolt.Tx) error {
 		s.deferred.cancel(tx, bucketAttachments, "web")
 		return s.deferred.write(tx)

@@ -79,7 +79,7 @@ func TestCloneKeepsNothingOfItsOriginal(t *testing.T) {
 	original, err := s.IdentityKey(1)
 	require.NoError(t, err)
 	require.NoError(t, s.PutName(dbName))
-	s.PutAttachmentLater(Attachment{ID: "db", Phase: workload.Running})
+	s.PutAttachmentLater(workload.Record{ID: "db", Phase: workload.Running})
 
 	require.NoError(t, s.StartOver(2))
 	require.NoError(t, s.Flush())

@@ -11,7 +11,7 @@ import (
 )
 
 func TestListsSurviveRollback(t *testing.T) {
-	load := func(data []byte) Attachment {
+	load := func(data []byte) workload.Record {
 		var r attachmentRecord
 		require.NoError(t, json.Unmarshal(data, &r))
 		return r.attachment()
@@ -27,9 +27,9 @@ func TestListsSurviveRollback(t *testing.T) {
 	} {
 		list, err := allow.Parse(text)
 		require.NoError(t, err)
-		data, err := json.Marshal(recordOf(Attachment{Phase: workload.Running, Identity: workload.Identity{AllowFrom: list, AllowTo: list}}))
+		data, err := json.Marshal(recordOf(workload.Record{Phase: workload.Running, Identity: workload.Identity{AllowFrom: list, AllowTo: list}}))
 		require.NoError(t, err)
-		require.Equal(t, Attachment{Phase: workload.Running, Identity: workload.Identity{AllowFrom: list, AllowTo: list}}, load(data))
+		require.Equal(t, workload.Record{Phase: workload.Running, Identity: workload.Identity{AllowFrom: list, AllowTo: list}}, load(data))
 
 		require.NotContains(t, string(data), allow.Host)
 

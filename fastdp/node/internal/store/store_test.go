@@ -19,19 +19,19 @@ func TestAttachmentOfOldFile(t *testing.T) {
 	defer s.Close()
 	old := `{"id":"c1","netns":"/run/netns/c1","interface":"ethwe","port":"vethweplabc","addresses":["10.32.0.1/12"],"names":["web"]}`
 	require.NoError(t, s.db.Update(func(tx *bolt.Tx) error { return tx.Bucket(bucketAttachments).Put([]byte("c1"), []byte(old)) }))
-	want := Attachment{
+	want := workload.Record{
 		ID: "c1", Phase: workload.Running,
 		Identity: workload.Identity{Addresses: []netip.Prefix{netip.MustParsePrefix("10.32.0.1/12")}, Names: []string{"web"}},
 		Device:   workload.Device{NetNS: "/run/netns/c1", Interface: "ethwe", Port: "vethweplabc"},
 	}
 	got, err := s.Attachments()
 	require.NoError(t, err)
-	require.Equal(t, []Attachment{want}, got)
+	require.Equal(t, []workload.Record{want}, got)
 	want.Gateway = netip.MustParseAddr("10.32.0.2")
 	require.NoError(t, s.PutAttachments(want))
 	got, err = s.Attachments()
 	require.NoError(t, err)
-	require.Equal(t, []Attachment{want}, got)
+	require.Equal(t, []workload.Record{want}, got)
 }
 
 // TestRecordsSurviveRollback checks what releases without labels see of a record, and what they leave of it.
@@ -48,16 +48,16 @@ func TestRecordsSurviveRollback(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, json.Unmarshal(data, to))
 	}
-	running := func(id, mac string, labels map[string]string) Attachment {
-		return Attachment{ID: id, Phase: workload.Running, Identity: workload.Identity{MAC: mac, Labels: labels}}
+	running := func(id, mac string, labels map[string]string) workload.Record {
+		return workload.Record{ID: id, Phase: workload.Running, Identity: workload.Identity{MAC: mac, Labels: labels}}
 	}
 	adopted := running("adopted", mac, nil)
 	adopted.Adopted = true
 
 	for _, tt := range []struct {
-		att      Attachment
+		att      workload.Record
 		seen     released
-		returned Attachment
+		returned workload.Record
 	}{
 		{running("pod", mac, labels), released{"pod", mac, &pod{"shop", "web", "1"}}, running("pod", mac, labels)},
 		{adopted, released{"adopted", mac, nil}, adopted},
