@@ -24,7 +24,7 @@ type Config struct {
 }
 
 // Complete returns the records of a survey as this run should have them. It sets each phase according to
-// the device, and fills in what an earlier release has not recorded or has dropped.
+// the device, and fills in the fields that an earlier release has omitted or dropped.
 //
 // Some records may still lack their named network, because the state file has lost the list of networks
 // too. unjoined has the subnets in which the kernel isolates them, by ID.

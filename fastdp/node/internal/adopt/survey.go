@@ -1,5 +1,5 @@
-// Package adopt finds what a previous run has left behind. [Survey] compares the state file with the devices
-// on the bridge, and [Complete] adds what earlier releases did not record. Neither writes anything.
+// Package adopt finds the workloads of previous runs. [Survey] compares the state file with the devices
+// on the bridge, and [Complete] adds the fields that earlier releases lack. Neither writes anything.
 package adopt
 
 import (
@@ -48,7 +48,7 @@ type Strays struct {
 	Addrs []netip.Addr // as far as the MAC addresses show them, which is in named networks
 }
 
-// Survey loads the stored records, and adds a record for each container on the bridge that has none.
+// Survey loads the stored records, and adds a record for each container on the bridge without a record.
 func Survey(cfg SurveyConfig) (inv Inventory, err error) {
 	inv.Known, err = cfg.Store.Attachments()
 	if err != nil {

@@ -68,7 +68,7 @@ func (m *Manager) memberAddresses(ctx context.Context, att workload.Record, req 
 
 	wanted4, wanted6 := overlayip.Split(req.Addresses)
 
-	// A member's MAC address contains its IPv4 address, and we cannot change what a hypervisor has configured.
+	// A member's MAC address contains its IPv4 address, and only the hypervisor can change the MAC address.
 	mac, _ := net.ParseMAC(req.MAC) // it may be empty
 	if addr := netmac.Addr(mac); att.Existing && len(wanted4) == 0 && joined.Subnet.Contains(addr) {
 		wanted4 = []netip.Prefix{netip.PrefixFrom(addr, joined.Subnet.Bits())}
@@ -82,7 +82,7 @@ func (m *Manager) memberAddresses(ctx context.Context, att workload.Record, req 
 	return slices.Concat(v4, v6), err
 }
 
-// addresses claims the wanted addresses. If there are none, it allocates addresses in a subnet, which may be zero.
+// addresses claims the wanted addresses. If wanted is empty, it allocates addresses in a subnet, which may be zero.
 func (m *Manager) addresses(ctx context.Context, id string, wanted []netip.Prefix, subnet netip.Prefix) ([]netip.Prefix, error) {
 	m.Extras.Reserve(ctx)
 	if len(wanted) == 0 {

@@ -11,7 +11,7 @@ import (
 	"github.com/overweave/overweave/internal/host/dhcp"
 )
 
-// allocate gets from the cluster what the next record lacks. That may take a long time, so it does not
+// allocate adds addresses, gateways and a service to the next record. That may take a long time, so it does not
 // touch the device.
 func (c *change) allocate(ctx context.Context) error {
 	switch intent := c.intent.(type) {
@@ -52,7 +52,7 @@ func (c *change) allocateRequested(ctx context.Context, a workload.Attach) error
 		}
 	}
 
-	// The wait for addresses may have ended because this host has reached the other hosts.
+	// This host may have connected to the cluster while the allocation was waiting.
 	if err := c.m.mover.CheckUnknown(ctx, c.prev, a); err != nil {
 		return err
 	}

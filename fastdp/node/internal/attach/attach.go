@@ -14,7 +14,7 @@ import (
 	"github.com/overweave/overweave/ipam/network"
 )
 
-// Attach gives a workload a device, or adds to what the workload has. If it fails, the workload stays as
+// Attach creates or resumes a workload, or adds the request's settings to it. If it fails, the workload stays as
 // it was, on every host.
 //
 // req.Entry may be a path that is valid only during the call.
@@ -153,7 +153,7 @@ func (m *Manager) resolveDevice(att workload.Record, a *workload.Attach, ns targ
 	}
 }
 
-// makeWay deals with what an earlier workload with the same ID has left behind, and returns the record that
+// makeWay cleans up after an earlier workload with the same ID or device, and returns the record that
 // the request builds on.
 func (m *Manager) makeWay(ctx context.Context, att workload.Record, a workload.Attach, ns target) (workload.Record, error) {
 	// A hypervisor may reuse the name of a device for another guest.

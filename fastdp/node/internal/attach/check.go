@@ -102,7 +102,7 @@ func (m *Manager) checkVacant(att workload.Record) error {
 
 // checkRules refuses access rules that could not hold.
 //
-// Unless the device is new, it checks only what the request adds. Otherwise a workload could prevent the
+// Unless the device is new, it checks only the added rules. Otherwise a workload could prevent the
 // tightening of its list, for example by creating a TAP device. The workload's repair job reports that instead.
 func (m *Manager) checkRules(before, next workload.Record, newDevice bool) error {
 	if newDevice {

@@ -26,12 +26,12 @@ type change struct {
 	intent workload.Intent
 	move   *movable.Move // not nil for a request to attach
 
-	// The steps note here what an undo has to reverse.
+	// The steps record their progress in these fields, for the undo.
 	held      []netip.Prefix // the addresses that were allocated to the ID before the change
 	applied   bool           // the kernel or the DNS table may have a part of next
 	creating  bool           // the device is new
 	connected bool           // the host has the next record's device
-	notified  bool           // the hooks have seen something else than prev
+	notified  bool           // the hooks have seen a record other than prev
 	rulesLost bool           // the port was cut off, because its access rules were lost
 	byHand    []dns.Match    // DNS records that next names, but that a client had added before
 
@@ -52,11 +52,13 @@ func (m *Manager) commit(ctx context.Context, c *change) (workload.Record, error
 
 	c.m = m
 	c.next = next
-	if _, isFact := c.intent.(workload.Fact); !isFact {
-		c.next.CutOff = m.isCutOff(next)
-	}
+	c.creating = c.createsDevice()
 	c.rulesLost = m.cfg.Rules.IsLost(next.Port)
 	c.held = m.cfg.Pools.Addresses(next.ID)
+	if !c.isFact() {
+		c.next.CutOff = m.isCutOff(next)
+	}
+
 	if err := c.check(); err != nil {
 		return c.prev, err
 	}
@@ -136,7 +138,7 @@ func (c *change) undo(ctx context.Context) error {
 	return err
 }
 
-// retract tells the hooks that what they have heard about a workload no longer holds. They hear of the
+// retract tells the hooks that the change has failed. They receive the
 // previous record first, so that they cover an address before the interface gets the address back.
 func (c *change) retract(ctx context.Context) {
 	hooks := c.m.cfg.Hooks
@@ -155,13 +157,13 @@ func (c *change) retract(ctx context.Context) {
 	}
 }
 
-// announce tells those who follow the table that a change has ended.
+// announce notifies the hooks, the watchers and the reconciler when a change has ended.
 func (c *change) announce() {
 	if c.releaseGateway != nil {
 		c.releaseGateway()
 	}
 
-	if _, isFact := c.intent.(workload.Fact); !isFact {
+	if !c.isFact() {
 		c.m.cfg.Hooks.Readdressed()
 	}
 

@@ -65,7 +65,7 @@ func (m *Manager) Share(ctx context.Context, netns string, sharer nodeext.Sharer
 	return len(list) > 0, err
 }
 
-// share adds, updates or removes a sharer of a workload, unless the workload has got another port.
+// share adds, updates or removes a sharer of a workload, unless the workload's port has changed.
 func (m *Manager) share(ctx context.Context, of workload.Record, sharer nodeext.Sharer) error {
 	return m.Update(ctx, of.ID, func(att workload.Record) (err error) {
 		if att.Phase != workload.Running || att.Port != of.Port {

@@ -125,9 +125,8 @@ func (c *change) connect(ctx context.Context) (err error) {
 
 	// The lists of other workloads may mention the names, and an address must have the names of its new
 	// owner before it is used.
-	_, isFact := c.intent.(workload.Fact)
 	_, isRepair := c.intent.(workload.Repair)
-	if needed || (c.next.Phase.Forwards() && !isFact && !isRepair) {
+	if needed || (c.next.Phase.Forwards() && !c.isFact() && !isRepair) {
 		if err := c.m.cfg.Rules.Sync(ctx, needed); err != nil {
 			return err
 		}
@@ -217,7 +216,7 @@ func (c *change) attachDevice(ctx context.Context) error {
 	return c.m.inside(att, func(string) error { return nil })
 }
 
-// AttachmentOf returns what the host needs to know about the device in a record.
+// AttachmentOf converts a record for package hostnet.
 func AttachmentOf(att workload.Record) hostnet.Attachment {
 	return hostnet.Attachment{
 		Port:          att.Port,

@@ -8,7 +8,7 @@
 //  3. Run the steps that lead from one record to the other (plan.go and steps.go). If a step fails, one
 //     undo runs the steps that lead back (commit.go).
 //
-// Only those steps write a record, and only they change what is derived from it: access rules, devices, DNS
+// Only those steps write a record, and only they update the derived state: access rules, devices, DNS
 // records, gateways and services. The one exception is a port whose network has gone, which the reconciler
 // closes without waiting for the lock.
 //

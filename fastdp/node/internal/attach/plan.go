@@ -32,7 +32,7 @@ const (
 	gateways step = "gateways" // answer for the shared gateway
 	confine  step = "confine"  // route a pending container to its exit gateway
 	clients  step = "clients"  // update backends, services and routes
-	forget   step = "forget"   // drop what belonged to the previous device
+	forget   step = "forget"   // drop the previous device's rules, answers and manual names
 )
 
 // A plan lists the steps of a change.
@@ -48,10 +48,10 @@ var restoreSteps = []step{suspend, protect, configure, stage, names, gateways, c
 
 // plan returns the steps that lead from c.prev to c.next.
 //
-// Whatever restricts a workload comes before whatever it restricts. The access rules also come before the
+// The access rules come before the device, so that they see its first frame. They also come before the
 // disk, so that a later run never finds a list without its effects.
 func (c *change) plan() plan {
-	if _, isFact := c.intent.(workload.Fact); isFact {
+	if c.isFact() {
 		return plan{finish: []step{protect, saveLater, names, forget, gateways, suspend, connect, clients}}
 	}
 
@@ -62,9 +62,8 @@ func (c *change) plan() plan {
 	case c.next.Phase == workload.Absent:
 		return plan{try: []step{notify, free, save}, finish: []step{forget, gateways}}
 
-	case c.next.Phase.Forwards() && !hadDevice && !c.found():
+	case c.creating:
 		// The hooks come last, because they may need the device.
-		c.creating = true
 		return plan{
 			try:    []step{take, reserve, allocate, protect, stage, names, gateways, connect, confine, admit, protect, save, clients},
 			finish: []step{forget},
@@ -108,6 +107,17 @@ func (c *change) planUpdate() plan {
 		steps = append(steps, admit)
 	}
 	return plan{try: steps}
+}
+
+// createsDevice reports whether the next record needs a device that does not exist yet.
+func (c *change) createsDevice() bool {
+	exists := c.prev.Phase.HasDevice() || c.prev.Phase == workload.Pending || c.found()
+	return c.next.Phase.Forwards() && !exists && !c.isFact()
+}
+
+func (c *change) isFact() bool {
+	_, isFact := c.intent.(workload.Fact)
+	return isFact
 }
 
 // request returns the intent if it is a request to attach.

@@ -316,7 +316,7 @@ func (r *reconciler) removeClosed(ctx context.Context, att workload.Record) erro
 	return nil
 }
 
-// forget drops what the reconciler remembers about a record that has been deleted.
+// forget drops the timers and the job of a record that has been deleted.
 func (r *reconciler) forget(id string) {
 	if timer := r.timers[id]; timer != nil {
 		timer.Stop()

@@ -7,8 +7,8 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 )
 
-// This file has the steps that write the record, call the hooks, and update what is derived from the
-// record. The steps for addresses are in allocate.go, and the steps for devices in device.go.
+// This file has the steps that write the record, call the hooks, and update names, gateways and
+// services. The steps for addresses are in allocate.go, and the steps for devices in device.go.
 
 func (c *change) run(ctx context.Context, s step) error {
 	switch s {
@@ -163,7 +163,7 @@ func (c *change) begin() {
 	}
 	c.applied = true
 
-	if _, isFact := c.intent.(workload.Fact); !isFact {
+	if !c.isFact() {
 		c.byHand = c.m.Names.AddedByHand(c.prev, c.next)
 	}
 }
@@ -180,11 +180,10 @@ func (c *change) confine(ctx context.Context) error {
 }
 
 // setClients updates the workload's backends, and the services and routes in its namespace. It waits for
-// the namespace if the caller may be about to use what has changed there.
+// the namespace if its addresses or routes have changed, because the caller may use them at once.
 func (c *change) setClients(ctx context.Context) error {
-	_, isFact := c.intent.(workload.Fact)
 	changed := c.needsConnect() || c.prev.Routes != c.next.Routes || c.prev.Phase != c.next.Phase
-	if changed && !isFact && c.next.Phase.Forwards() {
+	if changed && !c.isFact() && c.next.Phase.Forwards() {
 		return c.m.Clients.Await(ctx, c.next)
 	}
 
@@ -192,7 +191,8 @@ func (c *change) setClients(ctx context.Context) error {
 	return nil
 }
 
-// forget drops what belongs to a previous device that no longer forwards. An undo could not bring that back.
+// forget drops the rules, DNS answers and manual names of a device that no longer forwards. It runs last,
+// because an undo could not restore them.
 func (c *change) forget(ctx context.Context) error {
 	prev, next := c.prev, c.next
 

@@ -38,7 +38,7 @@ type Table struct {
 
 type row struct {
 	record workload.Record
-	stored workload.Record // what the store was last given; only the holder of the ID's lock uses it
+	stored workload.Record // the last record passed to the store; only the holder of the ID's lock uses it
 
 	since       time.Time // when the record entered its phase
 	readdressed time.Time // when its addresses last changed, or zero if that was in a previous run

@@ -27,10 +27,10 @@ const (
 type fetchRequest struct {
 	ID   string `json:"id"`
 	Take bool   `json:"take,omitempty"` // the caller wants the workload if it is parked
-	Idle bool   `json:"idle,omitempty"` // with Take: and also if no hypervisor holds its device
+	Idle bool   `json:"idle,omitempty"` // Take also applies if no hypervisor holds the device
 }
 
-// A handover is what the previous host of a workload knows about it.
+// A handover is the state that the previous host of a workload passes to the next host.
 type handover struct {
 	Record      json.RawMessage      `json:"record,omitempty"`
 	Answers     []rules.Answer       `json:"answers,omitempty"`
@@ -78,7 +78,7 @@ func (v *Mover) handleFetch(ctx context.Context, from peer.Name, request fetchRe
 	return h, err
 }
 
-// handoverOf collects what the next host of a workload needs.
+// handoverOf collects the record, the DNS answers and the connections of a workload.
 func (v *Mover) handoverOf(att workload.Record, r Record) handover {
 	h := handover{Record: v.directory.Encoded(att.ID)}
 	if att.Port != "" {

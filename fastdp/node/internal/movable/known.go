@@ -15,7 +15,7 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// A host is informed once it has got the records of a cluster that has addresses. Until then, it cannot tell
+// A host is informed once it has received the records of a cluster that has addresses. Until then, it cannot tell
 // whether an unknown ID is new. The answer of another new host does not count, because two new hosts may
 // meet before they reach the cluster.
 
@@ -57,8 +57,8 @@ func (d *Directory) witnesses() (hosts []peer.Name) {
 	return hosts[:min(len(hosts), maxWitnesses)]
 }
 
-// explainWait returns the error of WaitKnown. A new host usually lacks the address ring too, which is what
-// callers test for.
+// explainWait returns the error of WaitKnown. A new host usually lacks the address ring too, and callers
+// test for ipam.ErrNoRing.
 func (d *Directory) explainWait(cause error) error {
 	if ring := d.readRing(); ring.universe.IsValid() && len(ring.entries) == 0 {
 		return fmt.Errorf("this host has never reached its peers, and is %w: %w", ipam.ErrNoRing, cause)

@@ -31,7 +31,7 @@ const (
 
 // WaitSync waits until this run has the records of another host, or for syncTimeout after the start.
 func (d *Directory) WaitSync(ctx context.Context) error {
-	if chans.IsClosed(d.synced) { // even if ctx is done, so that the caller reports what it really waits for
+	if chans.IsClosed(d.synced) { // even if ctx is done, so that the caller reports the real cause of its timeout
 		return nil
 	}
 

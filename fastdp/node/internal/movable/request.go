@@ -228,7 +228,7 @@ func (v *Mover) askFor(ctx context.Context, m *Move) error {
 	return nil
 }
 
-// GiveBack returns a workload to the host from which Take has got it.
+// GiveBack reverses Take: it returns the workload to its previous host.
 func (v *Mover) GiveBack(ctx context.Context, m *Move) error {
 	r := v.directory.Get(m.record.ID)
 	if !m.taken || !v.directory.IsHere(r) {

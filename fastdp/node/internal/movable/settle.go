@@ -8,7 +8,7 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// An action is what a host must do to bring a workload and the cluster's record with its ID into line.
+// An action reconciles a workload with the cluster's record that has its ID.
 type action int
 
 const (
@@ -112,7 +112,7 @@ func (v *Mover) restore(ctx context.Context, att workload.Record, r Record) (wor
 		return att, err
 	}
 
-	// The guest may have outlasted the state file, or may have got its place back.
+	// The guest may have outlasted the state file, or may have returned to its closed device.
 	intent := workload.Restore{Source: source, Device: v.cfg.NewDevice(r.ID)}
 	guest := workload.Record{Identity: source.Identity, Device: intent.Device}
 	intent.Found = att.Phase == workload.Closed || (r.TAP && v.cfg.Machine.Present(guest))

@@ -1,4 +1,4 @@
-// Package services derives from the records of workloads what other workloads and hosts see of them:
+// Package services keeps the state that is derived from the records of workloads:
 // [Names] their DNS records, [Clients] their backends, routes and leases, and [Gateways] the addresses
 // at which they reach their host. Each type is told about every changed record, and never asks for one.
 package services
@@ -147,7 +147,7 @@ func (s *Clients) Set(att workload.Record) {
 	}
 }
 
-// Suspend makes the engine forget what it knows about a namespace that is about to get an interface.
+// Suspend makes the engine drop its cached state for a namespace that is about to get an interface.
 // The engine leaves the namespace alone until Set or resume is called.
 func (s *Clients) Suspend(id namespace.Identity) (resume func()) {
 	s.rules.Forget(id)

@@ -35,7 +35,7 @@ func (a Attach) apply(r Record) (Record, error) {
 	return next, nil
 }
 
-// base returns what the workload brings along from its earlier life, here or on another host.
+// base returns the record that the request builds on: a new record, this host's record, or the source's.
 func (a Attach) base(r Record) (Record, error) {
 	switch {
 	case r.Phase == Closed && (a.Source == nil || !a.Force || a.Incoming):
@@ -80,7 +80,7 @@ func (a Attach) newRecord() Record {
 	return r
 }
 
-// restarted returns what a workload that is not kept inherits from its previous run. That includes its
+// restarted returns the record for the next run of a workload that is not kept. It inherits its
 // addresses and its access rules, unless the request asks for other addresses or for another network.
 func (a Attach) restarted(r Record) Record {
 	ownAddresses := len(a.Addresses) > 0 || a.NoAddress
@@ -179,7 +179,7 @@ func (a Attach) mergeIdentity(r Record) Identity {
 		next.FallbackRoute = a.FallbackRoute
 	}
 
-	// The health of an incoming guest is what its host has observed.
+	// Only the current host of an incoming guest can observe its health.
 	if !r.Phase.Forwards() && a.phase(r) != Incoming {
 		next.Health = a.Health
 	}

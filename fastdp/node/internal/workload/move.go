@@ -138,7 +138,7 @@ func (d Depart) apply(r Record) (Record, error) {
 	return r.left(Departed), nil
 }
 
-// left returns what remains of a workload that is no longer on this host. The lists stay, so that the
+// left returns the record of a workload that is no longer on this host. The lists stay, so that the
 // port is still protected if anybody opens it.
 func (r Record) left(phase Phase) Record {
 	next := Record{ID: r.ID, Phase: phase, Device: r.Device, Lifetime: r.Lifetime}

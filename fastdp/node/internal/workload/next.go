@@ -26,7 +26,7 @@ type Intent interface {
 	apply(Record) (Record, error)
 }
 
-// A Fact is an Intent that reports what has already happened. It is never undone, and it takes effect
+// A Fact is an Intent that reports a past event. It is never undone, and it takes effect
 // even if the disk is full.
 type Fact interface {
 	Intent

@@ -37,7 +37,7 @@ func (p Phase) Forwards() bool { return p == Running || p == Incoming }
 // Exists reports whether users see a workload on this host in this phase.
 func (p Phase) Exists() bool { return p != Absent && p != Closed && p != Departed }
 
-// A Kind says what is behind a device.
+// A Kind is the type of a workload.
 type Kind uint8
 
 const (

@@ -121,7 +121,7 @@ type Lifetime struct {
 // Movable reports whether the workload's identity belongs to the cluster.
 func (l Lifetime) Movable() bool { return l.Born != 0 }
 
-// Kind returns what is behind the record's device.
+// Kind returns the type of the workload.
 func (r Record) Kind() Kind {
 	switch {
 	case r.IsHost():

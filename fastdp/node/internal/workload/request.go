@@ -31,7 +31,7 @@ type Request struct {
 	IngressQdisc     bool
 }
 
-// Attach gives a workload a device, or adds to what the workload has. It does not allocate anything:
+// Attach creates or resumes a workload, or adds the request's settings to it. It does not allocate anything:
 // the next record lacks the new addresses, the gateways and the MAC address of a new device.
 //
 // The caller has resolved the names in Request: Network and NetworkID denote a network that exists,
