@@ -38,7 +38,7 @@ type Request struct {
 	// the guest the backends of a service instead of its virtual address.
 	TAP bool
 	// Device is the name of a TAP device that a hypervisor has created, to use instead of a new device. The node
-	// protects that device, and never deletes it.
+	// protects that device, and never deletes it. Name the device again whenever you resume the guest.
 	Device string
 	// DHCP makes the node answer the guest's DHCPv4 requests with its first IPv4 address, the MTU, the resolver, the
 	// search domain, the gateway and the subnet routes. The guest must use [Workload.MAC]. No other DHCP packets

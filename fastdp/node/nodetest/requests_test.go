@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/nodetest"
 	"github.com/overweave/overweave/internal/lab/labtest"
@@ -230,5 +231,41 @@ func TestNetworkReturnsDuringARequest(t *testing.T) {
 
 		time.Sleep(2 * time.Second)
 		require.False(t, c.isCutOff(db))
+	})
+}
+
+// TestDeviceNamesChangeBetweenStarts follows a hypervisor that numbers its devices in the order of their creation.
+func TestDeviceNamesChangeBetweenStarts(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		start := func(id, device string) node.Workload {
+			return c.attach("a", node.Request{ID: id, TAP: true, Keep: true, Device: device, AllowTo: mustParse(t, "none")})
+		}
+		one, two := start("one", "tap0"), start("two", "tap1")
+
+		_, err := c.nodes["a"].Attach(t.Context(), node.Request{ID: "three", TAP: true, Device: "tap0"})
+		require.ErrorContains(t, err, "belongs to one")
+		_, err = c.nodes["a"].Attach(t.Context(), node.Request{ID: "one", TAP: true, Queues: 2})
+		require.ErrorContains(t, err, "chooses its owner and its queues")
+
+		c.Host("a").Reboot()
+		c.join("a")
+		require.Equal(t, two.Addresses, start("two", "tap0").Addresses)
+		require.Equal(t, one.Addresses, start("one", "tap1").Addresses)
+
+		require.NoError(t, c.nodes["a"].Unplug(t.Context(), "one"))
+		require.Equal(t, hostnet.PortName("", "one"), start("one", "").Port)
+	})
+}
+
+func TestGuestCannotCopyAMACAddress(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		local := c.attach("a", node.Request{ID: "local", TAP: true})
+		remote := c.attach("b", node.Request{ID: "remote", TAP: true, Movable: true})
+
+		for _, original := range []node.Workload{local, remote} {
+			_, err := c.nodes["a"].Attach(t.Context(), node.Request{ID: "clone", TAP: true, MAC: original.MAC})
+			require.ErrorContains(t, err, original.ID+" has the MAC address")
+		}
+		c.attach("a", node.Request{ID: "remote", TAP: true, Incoming: true, MAC: remote.MAC})
 	})
 }

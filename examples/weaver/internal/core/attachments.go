@@ -171,7 +171,7 @@ func (a Attachments) Detach(ctx context.Context, r api.DetachRequest) (err error
 			w.Keep = true
 			return nil
 		})
-		if err != nil {
+		if err != nil && !errors.Is(err, node.ErrNotAttached) { // a guest that has left may still have its device
 			return Reword(err)
 		}
 	}

@@ -44,6 +44,7 @@ func TestHypervisorKeepsItsDevice(t *testing.T) {
 	require.False(t, isUp(), "after a restart")
 
 	t.Log("the source takes the guest back")
+	c.a.refuses("take the guest back with", "attach", "--tap", "--resume", "migrant")
 	c.a.says("attach", "--tap", "--force", "migrant")
 	vm.exchange()
 	vm.awaitResolver()
@@ -54,4 +55,5 @@ func TestHypervisorKeepsItsDevice(t *testing.T) {
 	waitFor(t, func() bool { return !isUp() })
 	require.NoError(t, vm.hypervisor.Close())
 	waitFor(t, func() bool { return !slices.Contains(c.a.devices(), vm.att.Port) })
+	c.a.says("detach", "--keep", "migrant") // as a stop script does
 }

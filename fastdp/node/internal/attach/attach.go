@@ -139,7 +139,8 @@ func (m *Manager) resolveDevice(att workload.Record, a *workload.Attach, ns targ
 		return
 	}
 
-	if att.TAP && (att.Keep || att.Phase.HasDevice()) {
+	// A hypervisor's device is remembered only while it exists, because its name may pass to another guest.
+	if att.TAP && att.Phase.HasDevice() {
 		a.Port = cmp.Or(a.Port, att.Port)
 	}
 	a.Port = cmp.Or(a.Port, own.Port)
@@ -156,9 +157,10 @@ func (m *Manager) resolveDevice(att workload.Record, a *workload.Attach, ns targ
 // makeWay cleans up after an earlier workload with the same ID or device, and returns the record that
 // the request builds on.
 func (m *Manager) makeWay(ctx context.Context, att workload.Record, a workload.Attach, ns target) (workload.Record, error) {
-	// A hypervisor may reuse the name of a device for another guest.
-	if other, _ := m.OfPort(a.Port); other != att.ID && m.record(other).Phase == workload.Departed {
-		_ = m.tryUpdate(ctx, other, func(other workload.Record) error { return m.dropDeparted(ctx, other) }) // check reports the port
+	if other, taken := m.OfPort(a.Port); taken && other != att.ID && a.Existing {
+		if err := m.freeDeviceName(ctx, other); err != nil {
+			return att, err
+		}
 	}
 
 	switch {
@@ -180,6 +182,25 @@ func (m *Manager) makeWay(ctx context.Context, att workload.Record, a workload.A
 		return m.Apply(ctx, att, workload.Locate{Device: located})
 	}
 	return att, nil
+}
+
+// freeDeviceName makes a guest without a device give up the name of its previous device, which the hypervisor
+// has given to another guest.
+func (m *Manager) freeDeviceName(ctx context.Context, id string) error {
+	err := m.tryUpdate(ctx, id, func(att workload.Record) error {
+		if !att.Existing || att.Phase != workload.Unplugged {
+			return m.dropDeparted(ctx, att)
+		}
+
+		// Two records on the disk must never have the same port.
+		err := m.do(ctx, att, workload.Vacate{Port: m.newDevice(id).Port})
+		return errors.Join(err, m.cfg.Store.Flush())
+	})
+
+	if err == errLater { // the request is refused, because the port is still taken
+		return nil
+	}
+	return err
 }
 
 // awaitRestart handles a container that was restarted with the same ID in a new namespace. It waits for the

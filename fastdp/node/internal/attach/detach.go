@@ -21,6 +21,11 @@ func (m *Manager) Detach(ctx context.Context, id string, park bool) error {
 	err := m.Update(ctx, id, func(att workload.Record) error {
 		ns = att.Namespace
 
+		// A hypervisor runs its stop script on the source after a migration.
+		if park && att.Phase == workload.Departed {
+			return nil
+		}
+
 		known := att.Phase.Exists() || att.Phase == workload.Closed
 		if !known && len(m.cfg.Pools.Addresses(id)) == 0 {
 			return m.notAttached(id)

@@ -9,7 +9,7 @@ import (
 // A lockKey names an ID, a namespace, or a hypervisor's device. A request locks its ID last.
 type lockKey struct {
 	id        string
-	device string
+	device    string
 	namespace namespace.Identity
 }
 

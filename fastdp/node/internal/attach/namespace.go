@@ -84,7 +84,7 @@ func (t *Table) identify(ns target, asked string, keep bool) (string, error) {
 func (m *Manager) Find(ref string) (string, error) {
 	ns, err := m.machine.Identify(ref)
 	if err != nil {
-		if _, known := m.Get(ref); known {
+		if m.record(ref).Phase != workload.Absent { // a guest that has left may still have its device
 			return ref, nil
 		}
 		return "", err

@@ -205,7 +205,7 @@ func (c *change) forget(ctx context.Context) error {
 		return nil
 	}
 
-	if prev.Phase != next.Phase || next.Phase == workload.Absent {
+	if prev.Phase != next.Phase || prev.Port != next.Port || next.Phase == workload.Absent {
 		c.m.Names.WithdrawAll(prev)
 		c.dropDevice()
 	}

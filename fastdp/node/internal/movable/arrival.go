@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
+	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -25,10 +26,14 @@ func (v *Mover) Watch(att workload.Record) {
 	v.watched[att.Port] = cancel
 	v.running.Go(func() {
 		err := v.awaitGuest(ctx, att)
-		if err != nil && ctx.Err() == nil {
-			v.cfg.Log.Warn("guest not announced", "attachment", att.ID, "err", err)
-			v.Unwatch(att.Port) // the next sweep tries again
+		if err == nil || ctx.Err() != nil {
+			return
 		}
+
+		if !errors.Is(err, device.ErrNoDevice) { // otherwise the guest has just been parked
+			v.cfg.Log.Warn("guest not announced", "attachment", att.ID, "err", err)
+		}
+		v.Unwatch(att.Port) // the next sweep tries again
 	})
 }
 

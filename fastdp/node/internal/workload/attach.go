@@ -40,6 +40,9 @@ func (a Attach) base(r Record) (Record, error) {
 	switch {
 	case r.Phase == Closed && (a.Source == nil || !a.Force || a.Incoming):
 		// The hypervisor may run an outdated copy, whose next frame would take the workload over.
+		if a.Source != nil {
+			return r, fmt.Errorf("%w; if it runs the right copy, take the guest back with %s", heldError(r), a.Terms.Of(nodeext.TermForce))
+		}
 		return r, heldError(r)
 
 	case a.Source != nil && r.Phase != Closed:
@@ -51,7 +54,7 @@ func (a Attach) base(r Record) (Record, error) {
 		return a.Source.record(r)
 
 	case a.Resume && !r.Phase.Forwards() && !(r.Phase == Unplugged && r.Keep):
-		return r, fmt.Errorf("%s is %w, so there is nothing to resume", r.ID, ErrNotAttached)
+		return r, fmt.Errorf("cannot resume %s, which is %w here; only a movable workload can come from another host", r.ID, ErrNotAttached)
 
 	case !r.Phase.Exists():
 		return a.newRecord(), nil
@@ -112,6 +115,9 @@ func (a Attach) check(r Record) error {
 
 	case a.Incoming && r.Phase == Running:
 		return fmt.Errorf("%s cannot be incoming, because it is on this host already", r.ID)
+
+	case a.Existing && (a.Owner != 0 || a.Queues != 0):
+		return fmt.Errorf("the hypervisor has created the device %s, and chooses its owner and its queues", a.Port)
 
 	case a.NoOwner && r.Owner != 0 && r.Phase.Forwards():
 		return fmt.Errorf("the device of %s belongs to user %d; to change that, first park it with %s", r.ID, r.Owner, a.Terms.Of(nodeext.TermPark))

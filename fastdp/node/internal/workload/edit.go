@@ -96,15 +96,23 @@ func (FreeSurplus) apply(r Record) (Record, error) {
 	return r, nil
 }
 
-// Vacate makes the host give up the name of its interface in a network that is cut off, because
-// another network may need that name. The addresses stay allocated, and Attach gets them again.
-type Vacate struct{}
+// Vacate makes a record give up the name of its device, because another record needs that name. That happens
+// to a parked guest whose hypervisor has reused the name, and to the host in a network that is cut off.
+type Vacate struct {
+	// Port is the name for the next device of a guest.
+	Port string
+}
 
-func (Vacate) apply(r Record) (Record, error) {
+func (v Vacate) apply(r Record) (Record, error) {
 	r.Phase = Unplugged
-	r.Port = ""
-	r.Interface = ""
-	r.Addresses = nil
+	r.Port = v.Port
+	r.Existing = false
+
+	// The host's addresses stay allocated, and Attach gets them again.
+	if r.IsHost() {
+		r.Interface = ""
+		r.Addresses = nil
+	}
 	return r, nil
 }
 

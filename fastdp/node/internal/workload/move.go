@@ -34,7 +34,7 @@ func (s Source) record(r Record) (Record, error) {
 }
 
 func heldError(r Record) error {
-	return fmt.Errorf("a hypervisor still holds the device %s of %s, which has left this host; stop the hypervisor, or detach the device", r.Port, r.ID)
+	return fmt.Errorf("a hypervisor still holds the device %s of %s, which has left this host", r.Port, r.ID)
 }
 
 // checkUnchanged returns an error if a request would change the identity of an incoming workload. The
