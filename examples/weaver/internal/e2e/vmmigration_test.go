@@ -58,7 +58,7 @@ func checkLiveMigration(c *pathCluster, vm *qemuProcess, guest api.Attachment, a
 		waitFor(t, func() bool {
 			return !slices.ContainsFunc(from.report().Attachments, func(att api.Attachment) bool { return att.TAP })
 		})
-		require.NotContains(t, from.devices(), guest.Port)
+		waitFor(t, func() bool { return !slices.Contains(from.devices(), guest.Port) }) // once QEMU has exited
 		requireServedBy(to)
 	}
 	migrate(a, b)
