@@ -3,11 +3,17 @@ package movable
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
+	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/mesh/peer"
 )
+
+// namesLead is the head start that the names of an arriving guest get over the news of its move. The two travel
+// on different gossip channels, which are not ordered. Frames follow the guest at once in any case.
+const namesLead = 250 * time.Millisecond
 
 // Watch waits in the background for the first frame of a kept guest, which may have been saved on another
 // host. It does that once for each device in each run.
@@ -95,6 +101,9 @@ func (v *Mover) welcome(ctx context.Context, att workload.Record) error {
 
 	// The names are registered here before the previous host learns of the move and withdraws its own.
 	att, errNames := v.cfg.Workloads.Apply(ctx, att, workload.Arrive{})
+	if len(att.Names) > 0 || att.Service != "" {
+		_ = backoff.Sleep(ctx, namesLead)
+	}
 	_ = publish() // the store keeps trying
 	v.arrived(att.ID, r)
 
