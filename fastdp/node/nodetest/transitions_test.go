@@ -44,6 +44,8 @@ type stepRig struct {
 	allowed int      // the number of steps that still succeed, or -1 for all
 	failed  []string // the steps that have failed
 	held    map[string]bool
+
+	beforeDetach func() // may be nil; runs before the host b removes a device
 }
 
 func withStepRig(t *testing.T, test func(*stepRig)) {
@@ -127,7 +129,25 @@ func (k steppedKernel) Held(string) bool {
 
 func (k steppedKernel) OpenHost(c hostnet.Config) (machine.Host, error) {
 	h, err := k.Kernel.OpenHost(c)
-	return dockerHost{h}, err
+	return dockerHost{watchedHost{h, k}}, err
+}
+
+// A watchedHost lets a test look at the cluster while a device still exists.
+type watchedHost struct {
+	machine.Host
+	kernel steppedKernel
+}
+
+func (h watchedHost) Detach(ctx context.Context, port string) error {
+	rig := h.kernel.rig
+	rig.mu.Lock()
+	before := rig.beforeDetach
+	rig.mu.Unlock()
+
+	if before != nil && h.kernel.host == "b" {
+		before()
+	}
+	return h.Host.Detach(ctx, port)
 }
 
 // A dockerHost moves the interface of an endpoint into the namespace "w" at once.
@@ -455,4 +475,27 @@ func TestEveryStepOfADepartureCanFail(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Removing a device takes a real kernel tens of milliseconds, and the services must not wait for that.
+func TestBackendIsWithdrawnBeforeItsDevice(t *testing.T) {
+	withStepRig(t, func(r *stepRig) {
+		backends := func() []netip.Addr {
+			time.Sleep(time.Second)
+			return slices.Concat(slices.Collect(maps.Values(r.Host("a").Services("client")))...)
+		}
+
+		w := r.attach("b", workloadKinds(r.t)["container"])
+		addr := addrsOf(w)[0]
+		require.Contains(r.t, backends(), addr)
+
+		var remaining []netip.Addr
+		r.mu.Lock()
+		r.beforeDetach = func() { remaining = backends() }
+		r.mu.Unlock()
+
+		require.NoError(r.t, r.nodes["b"].Detach(r.t.Context(), "w"))
+		require.NotEmpty(r.t, remaining, "the other backend")
+		require.NotContains(r.t, remaining, addr)
+	})
 }

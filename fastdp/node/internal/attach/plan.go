@@ -74,7 +74,9 @@ func (c *change) plan() plan {
 
 	case hadDevice || isUnplug || isVacate || !c.next.Phase.Exists():
 		// A device cannot be brought back, and a full disk must not keep a container from stopping.
-		return plan{try: []step{names, notify, disconnect}, finish: []step{saveLater, forget, gateways, clients, free}}
+		// Removing a device takes the kernel tens of milliseconds. Meanwhile, clients already turn to other
+		// backends, and the namespace loses its rules.
+		return plan{try: []step{names, notify, clients, disconnect}, finish: []step{saveLater, forget, gateways, free}}
 	}
 
 	// Only the record changes.
