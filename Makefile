@@ -97,8 +97,8 @@ test-floods: gate-tools ## flood the conntrack table through a daemon, in a gues
 test-upgrade: gate-tools ## upgrade a cluster from the previous release, and roll one host back
 	@$(NAMED) -timeout=10m -run='^TestUpgrade$$/^$(PREVIOUS)$$' $(E2E)
 
-test-readme: gate-tools ## follow the README on two machines with Docker and systemd, and reboot them; needs root
-	@$(NAMED) -tags=docker -timeout=10m -run='^TestDockerReboot$$/^debian$$' $(E2E)
+test-readme: gate-tools ## follow the README and the guides on machines with Docker and systemd, and reboot them; needs root
+	@$(NAMED) -tags=docker -timeout=10m -run='^(TestDockerReboot|TestDockerSecondWeek)$$/^debian$$' $(E2E)
 
 ##@ The nightly tier
 
@@ -148,7 +148,7 @@ else
 endif
 
 test-docker: ## test the network driver and the proxy with three Docker engines, and Podman; needs root
-	@$(FETCH) nft $(DOCKER_TOOLS) weaver-33b41f34 weaver-13f03ddf
+	@$(FETCH) nft $(DOCKER_TOOLS) weaver-33b41f34 weaver-13f03ddf weaver-$(PREVIOUS)
 	@$(NAMED) -tags=docker -timeout=25m -parallel=16 -run='^(TestDocker|TestEngine|TestPodman)' ./internal/lab/docker $(E2E)
 
 test-kubernetes: ## test the add-on in a real cluster of two nodes; needs root, and Kubernetes in PATH or micromamba

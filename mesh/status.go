@@ -162,6 +162,10 @@ type TargetStatus struct {
 	Next   time.Time `json:"next,omitzero"`    // next attempt
 	Self   bool      `json:"self,omitempty"`   // the address leads to this very router
 
+	// Refused reports that the last attempt has reached a peer, but that the two ends cannot work
+	// together, for example because their passwords differ. Waiting does not help then.
+	Refused bool `json:"refused,omitempty"`
+
 	// Err is Reason as an error. Use errors.Is to test for ErrPassword, ErrNameTaken and so on.
 	Err error `json:"-"`
 }

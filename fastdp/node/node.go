@@ -62,6 +62,7 @@ type Node struct {
 	hosts       *hosts.Tracker
 	announced   *settings.Peers
 	terms       nodeext.Terms
+	supervised  bool // see nodeext.Options
 	found       adopt.Inventory
 	leftovers   []hostaddr.Leftover
 	hooks       []Hooks
@@ -93,7 +94,14 @@ func Join(ctx context.Context, c Config) (*Node, error) {
 	if err = cmp.Or(err, c.checkAccess(), ctx.Err()); err != nil {
 		return nil, err
 	}
-	n := &Node{machine: m, terms: options.Terms, log: cmp.Or(c.Log, slog.New(slog.DiscardHandler)), done: make(chan struct{}), watchers: newWatchers()}
+	n := &Node{
+		machine:    m,
+		terms:      options.Terms,
+		supervised: options.Supervised,
+		log:        cmp.Or(c.Log, slog.New(slog.DiscardHandler)),
+		done:       make(chan struct{}),
+		watchers:   newWatchers(),
+	}
 	if n.settings, err = c.settings(); err != nil {
 		return nil, err
 	}
@@ -192,7 +200,7 @@ func (n *Node) startEngines(ctx context.Context) *group.Group {
 		return nil
 	})
 	g.Task("peers", func(ctx context.Context) error {
-		return targets.CheckStart(ctx, e.Router, func() bool { return len(n.workloadSubnets()) > 0 }) // a waiting request does not count
+		return targets.CheckStart(ctx, e.Router, n.supervised, func() bool { return len(n.workloadSubnets()) > 0 }) // a waiting request does not count
 	})
 	g.Service("short id", func(ctx context.Context) error { return n.identity.KeepShortID(ctx, e.Switch.Forwarder()) })
 	return g

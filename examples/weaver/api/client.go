@@ -343,7 +343,7 @@ func (c *Client) interim(_ int, header textproto.MIMEHeader) error {
 func (c *Client) explain(err error) error {
 	switch {
 	case errors.Is(err, os.ErrPermission):
-		return fmt.Errorf("no permission to open the control socket %s; run this command as the daemon's user, usually root", c.address)
+		return fmt.Errorf("no permission to open the control socket %s; run this command with sudo, or as the daemon's user", c.address)
 	case errors.Is(err, os.ErrNotExist):
 		return fmt.Errorf("%w at %s: there is no such socket; start `weaver launch`, or pass the daemon's --http-addr", ErrNoDaemon, c.address)
 	case errors.Is(err, syscall.ECONNREFUSED) && strings.HasPrefix(c.address, "/"):

@@ -28,6 +28,9 @@ type Options struct {
 	Resume bool
 	// A new LaunchID discards the changes that Node.Connect and Node.Forget made in previous runs.
 	LaunchID string
+	// Supervised keeps the node running although all peers refuse its password. A service manager would
+	// only restart it, and nobody could ask it for the cause in between.
+	Supervised bool
 	// Terms are the phrases with which errors and the status refer to settings.
 	Terms Terms
 

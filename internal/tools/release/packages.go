@@ -13,13 +13,16 @@ import (
 	_ "github.com/goreleaser/nfpm/v2/rpm" // registers the format
 )
 
-// installed are the files that packages install beside the binary, and their scripts.
+// installed are the scripts of the packages, and the template of the settings file.
 //
 //go:embed files
 var installed embed.FS
 
-// unitFile is the systemd unit in the checkout. It belongs to the daemon, which embeds it.
-const unitFile = "examples/weaver/internal/systemdunit/weaver.service"
+// These paths in the checkout belong to the daemon, which embeds the files for "weaver install".
+const (
+	unitFile  = "examples/weaver/internal/systemdunit/weaver.service"
+	extrasDir = "examples/weaver/internal/install/files"
+)
 
 // packages writes a .deb and an .rpm for each architecture.
 func (r *release) packages() error {
@@ -87,9 +90,9 @@ func (r *release) describe(format, arch, dir string) *nfpm.Info {
 		file(filepath.Join(r.root, unitFile), "/usr/lib/systemd/system/weaver.service", files.TypeFile, 0o644),
 		file(filepath.Join(dir, "weaver.default"), "/etc/default/weaver", files.TypeConfigNoReplace, 0o600),
 		// The first file that matches a device applies, so these names sort before the names of netplan and cloud-init.
-		file(filepath.Join(dir, "weaver.network"), "/usr/lib/systemd/network/00-weaver.network", files.TypeFile, 0o644),
-		file(filepath.Join(dir, "weaver.link"), "/usr/lib/systemd/network/00-weaver.link", files.TypeFile, 0o644),
-		file(filepath.Join(dir, "weaver.networkmanager"), "/usr/lib/NetworkManager/conf.d/90-weaver.conf", files.TypeFile, 0o644),
+		file(filepath.Join(r.root, extrasDir, "weaver.network"), "/usr/lib/systemd/network/00-weaver.network", files.TypeFile, 0o644),
+		file(filepath.Join(r.root, extrasDir, "weaver.link"), "/usr/lib/systemd/network/00-weaver.link", files.TypeFile, 0o644),
+		file(filepath.Join(r.root, extrasDir, "weaver.networkmanager"), "/usr/lib/NetworkManager/conf.d/90-weaver.conf", files.TypeFile, 0o644),
 	}
 	for _, c := range []struct{ shell, destination, format string }{
 		{"bash", "/usr/share/bash-completion/completions/weaver", ""},
@@ -97,7 +100,7 @@ func (r *release) describe(format, arch, dir string) *nfpm.Info {
 		{"zsh", "/usr/share/zsh/vendor-completions/_weaver", "deb"},
 		{"zsh", "/usr/share/zsh/site-functions/_weaver", "rpm"},
 	} {
-		content := file(filepath.Join(dir, "completion."+c.shell), c.destination, files.TypeFile, 0o644)
+		content := file(filepath.Join(r.root, extrasDir, "completion."+c.shell), c.destination, files.TypeFile, 0o644)
 		content.Packager = c.format
 		info.Contents = append(info.Contents, content)
 	}

@@ -22,6 +22,7 @@ type Status struct {
 	State, Reason string
 	Next          time.Time
 	Self          bool
+	Refused       bool
 	Err           error
 }
 
@@ -42,7 +43,7 @@ func (p *Planner) Status() (list []Status) {
 }
 
 func (t *Target) status(address string) Status {
-	st := Status{Address: address, Direct: t.Direct, State: t.state.String(), Err: t.err}
+	st := Status{Address: address, Direct: t.Direct, State: t.state.String(), Refused: reason.Refused(t.err), Err: t.err}
 	if errors.Is(t.err, reason.ErrSurplus) {
 		st.Err = nil
 	} else if t.err != nil {

@@ -18,11 +18,15 @@ import (
 func withClient(cmd *cobra.Command, run func(ctx context.Context, client *api.Client, args []string) error) *cobra.Command {
 	socket := cmd.Flags().String("http-addr", api.DefaultSocket, "the daemon's control socket, as a path or host:port")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if !cmd.Flags().Changed("http-addr") {
+			*socket = socketOfService(cmd)
+		}
 		client, err := newClient(*socket)
 		if err != nil {
 			return err
 		}
-		return run(cmd.Context(), client, args)
+
+		return explainAbsence(cmd, run(cmd.Context(), client, args))
 	}
 	return cmd
 }

@@ -15,7 +15,7 @@ import (
 // launchFlagGroups sorts the flags of launch into the sections of its help. A flag belongs to the
 // first group with a matching pattern.
 var launchFlagGroups = []struct{ title, patterns string }{
-	{"General", "config log-level db-prefix name nickname"},
+	{"General", "unset remove-peer force json config log-level db-prefix name nickname"},
 	{"Peer", "host port no-discovery port-mapping conn-limit full-mesh resume min-protocol-version"},
 	{"Encryption", "password* min-security operator-key trusted-subnets"},
 	{"Network", "mode shortcut overlays mtu no-tap weave-bridge expose no-masq* routes *-snooping max-port-macs *-guard no-backstop network-policies"},
@@ -27,16 +27,41 @@ var launchFlagGroups = []struct{ title, patterns string }{
 	{"Migration", "import replace-weave-net"},
 }
 
+// commonFlags are the flags that the help of install and set shows without --help-all.
+var commonFlags = map[string]string{
+	"install": "password-file plugin expose host-dns spoof-guard ipv6 ipalloc-range nickname min-security force",
+	"set":     "unset remove-peer password-file plugin expose host-dns spoof-guard ipv6 min-security force",
+}
+
+const helpAll = "help-all"
+
+// addHelpAll adds --help-all to a command that is listed in commonFlags, and whose RunE is already defined.
+func addHelpAll(cmd *cobra.Command) {
+	all := cmd.Flags().Bool(helpAll, false, "show the help with all flags")
+	run := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if *all {
+			return cmd.Help()
+		}
+		return run(cmd, args)
+	}
+}
+
+// isAbridged reports whether the help of a command leaves out flags.
+func isAbridged(cmd *cobra.Command) bool {
+	return cmd.Flags().Lookup(helpAll) != nil && !cmd.Flags().Changed(helpAll)
+}
+
 // A flagSection is a list of flags under one heading.
 type flagSection struct {
 	title string
 	flags *pflag.FlagSet
 }
 
-// flagSections returns the visible flags of a command, without --help. Only launch and install have so
-// many that they need more than one section.
+// flagSections returns the visible flags of a command, without --help. Only the commands that take
+// the flags of launch have so many that they need more than one section.
 func flagSections(cmd *cobra.Command) (sections []flagSection) {
-	placed := map[string]bool{"help": true}
+	placed := map[string]bool{"help": true, helpAll: true}
 	add := func(title, patterns string) {
 		set := pflag.NewFlagSet(title, pflag.ContinueOnError)
 		set.SortFlags = false
@@ -52,7 +77,11 @@ func flagSections(cmd *cobra.Command) (sections []flagSection) {
 			sections = append(sections, flagSection{title, set})
 		}
 	}
-	if cmd.Name() != "launch" && cmd.Name() != "install" {
+	if isAbridged(cmd) {
+		add("Common flags", commonFlags[cmd.Name()])
+		return sections
+	}
+	if cmd.Name() != "launch" && cmd.Flags().Lookup(helpAll) == nil {
 		add("Flags", "*")
 		return sections
 	}
@@ -90,6 +119,9 @@ func writeUsage(cmd *cobra.Command) error {
 	}
 	for _, s := range flagSections(cmd) {
 		fmt.Fprintf(&b, "\n%s:\n%s", s.title, s.flags.FlagUsagesWrapped(width))
+	}
+	if isAbridged(cmd) {
+		fmt.Fprintf(&b, "\nRun \"%s --%s\" to see all flags.\n", cmd.CommandPath(), helpAll)
 	}
 	if cmd.HasAvailableSubCommands() {
 		fmt.Fprintf(&b, "\nRun \"%s COMMAND --help\" for more information about a command.\n", cmd.CommandPath())

@@ -6,20 +6,18 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"time"
+	"os"
+	"slices"
 
-	"github.com/containerd/errdefs"
-	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
-	engine "github.com/overweave/overweave/examples/weaver/docker"
 	"github.com/overweave/overweave/examples/weaver/docker/plugin"
+	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/docker"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/systemd"
 	"github.com/overweave/overweave/examples/weaver/internal/install"
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
 	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
-	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/mesh"
 )
 
@@ -27,96 +25,139 @@ func newInstall() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "install [PEER...]",
 		Short: "Run the daemon as a service that starts at boot",
-		Long: `Run the daemon as a systemd service that starts at boot, before Docker. The command takes the same peers
-and flags as "weaver launch", and returns when the daemon is ready. Repeat it to replace all settings.
-If the daemon does not start, the previous settings are restored.
+		Long: `Run the daemon as a systemd service that starts at boot, before Docker, and report on each peer. The
+command takes the peers and flags of "weaver launch", but requires a password. It copies the password to
+` + install.PasswordFile + `, unless its file is below /etc.
 
-Unlike "weaver launch", it requires a password and sets --min-security pake. Pass --min-security legacy
-to admit older peers, or --min-security none to run without a password.
-
-The password is copied to ` + servicePasswordFile + `, unless its file is below /etc. An executable outside the
-system's directories is copied to /usr/local/bin.`,
+On an installed host, the command upgrades the program if it has no arguments. With arguments, it replaces
+all settings; "weaver set" changes only some. It undoes a change that cuts the host off.`,
 		Example: `  weaver install --password-file weaver-password --plugin host2
-  weaver install --password-file ` + servicePasswordFile + ` --plugin host2 host3`,
+  weaver install    # upgrade to this executable, and keep the settings`,
 	}
-	f := addLaunchFlags(cmd.Flags())
-	f.Lookup("min-security").DefValue = string(mesh.SecurityPAKE) // for the help; newServiceConfig sets the value
-	f.Lookup("password-file").Usage = "take the passwords from this file, one per line; the first is used for dialling"
+	force := addServiceFlags(cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, peers []string) error {
-		s, err := newServiceConfig(f, peers)
-		if err != nil {
-			return err
-		}
-		return installService(cmd.Context(), cmd.OutOrStdout(), s)
+		return installService(cmd.Context(), cmd.OutOrStdout(), givenOptions(cmd.Flags(), peers), *force)
 	}
 	addConfigFlag(cmd, "copy flags and peers from the YAML file that launch uses")
+	addHelpAll(cmd)
+
 	return cmd
 }
 
-func installService(ctx context.Context, out io.Writer, s serviceConfig) error {
-	service, err := install.Find(ctx)
+// addServiceFlags defines the flags of launch, and --force.
+func addServiceFlags(cmd *cobra.Command) (force *bool) {
+	f := addLaunchFlags(cmd.Flags())
+	f.Lookup("password-file").Usage = "take the passwords from this file, one per line; the first is used for dialling"
+
+	security := f.Lookup("min-security")
+	security.DefValue = string(mesh.SecurityPAKE) // for the help; requirePAKE sets the value
+	security.Usage = "weakest handshake to accept: pake, legacy (admits older peers) or none (needs no password)"
+
+	return f.Bool("force", false, "keep the change even if it drops something that is in use, or cuts the host off")
+}
+
+func installService(ctx context.Context, out io.Writer, given install.Options, force bool) error {
+	unlock, err := install.Lock()
 	if errors.Is(err, systemdunit.ErrNoSystemd) {
-		return fmt.Errorf("%w; have its init system run this command before Docker, and restart it when it exits: %s", err, s.launchCommand())
+		return explainNoSystemd(given)
 	}
 	if err != nil {
 		return err
 	}
-	previous, err := systemd.ReadSettings(systemdunit.EnvironmentFile)
+	defer unlock()
+
+	c, err := beginChange(ctx, out, force)
 	if err != nil {
 		return err
 	}
-	settings, err := previous.With(s.flags, s.peers)
-	if err != nil {
-		return fmt.Errorf("%s: %w", systemdunit.EnvironmentFile, err)
-	}
-	if err := makeWay(ctx, service, s.daemon); err != nil {
-		return err
-	}
-	var files []install.File
-	if s.password != "" {
-		files = append(files, install.File{Path: servicePasswordFile, Content: []byte(s.password), Mode: 0o600})
-	}
-	replaced := s.replacesPassword()
-	program, err := service.Install(ctx, append(files, settingsFile(settings))...)
-	if err != nil {
-		return err
-	}
-	fmt.Fprintf(out, "%s is running, and starts at boot.\n  Program:   %s\n  Settings:  %s\n  Password:  %s\n",
-		install.Unit, program, systemdunit.EnvironmentFile, cmp.Or(s.passwordFile, "none; traffic is unencrypted"))
-	if replaced {
-		fmt.Fprintln(out, "The password has changed, so this host connects only to hosts that have the new password.")
-	}
-	if s.daemon.Docker.Plugin && s.daemon.Range.IsValid() && !s.daemon.IPv6 { // an IPv6 subnet may have to wait for the peers
-		if err := awaitDockerNetwork(ctx, s.daemon.Docker.API); err != nil {
-			fmt.Fprintf(out, "The Docker network %s is not available yet: %v\n", engine.DefaultNetwork, err)
+	c.program = true
+
+	if isInstalled(c.service, c.old) && isBare(given, c.old) {
+		if c.old.invalid != nil {
+			return fmt.Errorf("%w; nothing was changed", c.old.invalid)
 		}
+		c.next = c.old
+		return c.apply(ctx)
 	}
-	_, err = fmt.Fprintln(out, `Run "weaver status" to see the peers, and "journalctl -u weaver" to read the log.`)
-	return err
+
+	c.next, err = newServiceConfig(c.old.file, given)
+	if err != nil {
+		return err
+	}
+	c.newSettings = true
+	c.newPeers = !c.next.daemon.Resume
+
+	if err := c.checkOmitted(); err != nil {
+		return err
+	}
+	return c.apply(ctx)
 }
 
-// awaitDockerNetwork waits until the daemon has created its Docker network, so that the user's next
-// command can be "docker run". If systemd starts Docker on demand, the first request starts it.
-func awaitDockerNetwork(ctx context.Context, address string) error {
-	const timeout, poll = time.Minute, 100 * time.Millisecond
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	api, err := engine.Dial(cmp.Or(address, client.DefaultDockerHost)) // the service does not have the user's DOCKER_HOST
+// isBare reports whether a command asks for no settings. A password in the environment is a setting,
+// unless the service has that password already.
+func isBare(given install.Options, installed serviceConfig) bool {
+	if len(given.Flags) > 0 || len(given.Peers) > 0 {
+		return false
+	}
+	password := os.Getenv(core.PasswordVariable)
+	return password == "" || slices.Contains(installed.passwords(), password)
+}
+
+// newServiceConfig returns the configuration that consists of the given options alone. Of the
+// settings file, it keeps the comments and the other variables. It changes nothing on the host.
+func newServiceConfig(file systemd.Settings, given install.Options) (serviceConfig, error) {
+	s := serviceConfig{file: file.WithoutPassword(), options: given.Clone()}
+
+	if password := os.Getenv(core.PasswordVariable); password != "" && !hasPasswordFlag(s.options) {
+		s.options.Flags["password"] = []string{"--password=" + password}
+	}
+	hasPassword := hasPasswordFlag(s.options)
+	if hasPassword {
+		s.requirePAKE()
+	} else {
+		delete(s.options.Flags, "password") // it is empty
+	}
+
+	s.evaluate()
+	if s.invalid != nil {
+		return s, s.invalid
+	}
+
+	if hasPassword {
+		s.placePassword()
+	}
+	return s, s.checkPassword()
+}
+
+func explainNoSystemd(given install.Options) error {
+	s, err := newServiceConfig(systemd.Settings{}, given)
 	if err != nil {
 		return err
 	}
-	defer api.Close()
-	for {
-		_, err := api.NetworkInspect(ctx, engine.DefaultNetwork, client.NetworkInspectOptions{})
-		if !errdefs.IsNotFound(err) || backoff.Sleep(ctx, poll) != nil {
-			return err
-		}
-	}
+	return fmt.Errorf("%w; have its init system run this command before Docker, and restart it when it exits: %s",
+		systemdunit.ErrNoSystemd, s.launchCommand())
 }
 
-func settingsFile(text string) install.File {
-	return install.File{Path: systemdunit.EnvironmentFile, Content: []byte(text), Mode: 0o600}
+// checkOmitted refuses settings that leave out a flag on which something depends. A user who copies a
+// command from a guide does not mean to turn off whatever that command lacks.
+func (c *serviceChange) checkOmitted() error {
+	if c.force || !isInstalled(c.service, c.old) {
+		return nil
+	}
+	if c.before == nil && !c.old.daemon.HasStore() { // the service has never run
+		return nil
+	}
+
+	dropped := install.DroppedInUse(c.old.effective, c.next.options, c.before)
+	if len(dropped) == 0 {
+		return nil
+	}
+	return fmt.Errorf("this command would drop %s; %s", install.Abridge(dropped), keepAdvice)
 }
+
+// keepAdvice is the remedy for an omitted flag.
+const keepAdvice = `use "weaver set" to change only some settings, repeat the missing flags, or pass --force`
 
 // makeWay fails if this host has a daemon other than the service. Otherwise it stops the Docker relay
 // that such a daemon has left behind.
@@ -135,60 +176,4 @@ func makeWay(ctx context.Context, service install.Service, c launch.Config) erro
 	}
 	// The service would adopt the relay, but it belongs to a login session and may be killed at logout.
 	return plugin.Relay{Socket: cmp.Or(c.Docker.PluginSocket, docker.DefaultPluginSocket), Control: c.HTTPAddr}.End(ctx)
-}
-
-func newUninstall() *cobra.Command {
-	return &cobra.Command{
-		Use:   "uninstall",
-		Short: "Stop and remove the service",
-		Long: `Undo "weaver install": stop the service, remove its unit and settings, and remove the daemon's devices
-and firewall rules, which disconnects all containers. Remove your containers and Docker networks first.
-
-The executable stays, and so do the password and the daemon's data in /var/lib/weaver. The host's address
-ranges stay reserved, so run "weaver leave" first if the host will not return.`,
-		Example: "  weaver leave && weaver uninstall",
-		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return uninstallService(cmd.Context(), cmd.OutOrStdout())
-		},
-	}
-}
-
-func uninstallService(ctx context.Context, out io.Writer) error {
-	service, err := install.Find(ctx)
-	if err != nil {
-		return err
-	}
-	if service.File == "" {
-		_, err := fmt.Fprintln(out, install.Unit, "is not installed.")
-		return err
-	}
-	settings, err := systemd.ReadSettings(systemdunit.EnvironmentFile)
-	if err != nil {
-		return err
-	}
-	if err := service.Stop(ctx); err != nil {
-		return err
-	}
-	if err := service.Remove(ctx, settingsFile(settings.Rest+settings.Password)); err != nil {
-		return err
-	}
-	if err := resetDaemon(settings.Flags); err != nil {
-		return fmt.Errorf(`the service is removed, but its devices remain: %w; run "weaver reset"`, err)
-	}
-	_, err = fmt.Fprintln(out, install.Unit, "is removed. The password and the daemon's data remain on this host.")
-	return err
-}
-
-// resetDaemon removes the devices and rules of a stopped daemon that had the given flags.
-func resetDaemon(flags []string) error {
-	cmd := newLaunchWith(func(_ *cobra.Command, f *launchFlags, _ []string) error {
-		c, _ := f.values(nil) // an invalid value must not prevent the cleanup
-		return launch.Reset(c)
-	})
-	acceptYesAndNo(cmd.Flags())
-	if err := cmd.ParseFlags(flags); err != nil {
-		return err
-	}
-	return cmd.RunE(cmd, nil)
 }

@@ -15,7 +15,11 @@ func newLaunch() *cobra.Command {
 		if err != nil {
 			return err
 		}
+
+		// "weave launch", which sets the launch ID, learns of a wrong password from the daemon's exit.
+		c.Supervised = c.Systemd.Socket != "" && c.LaunchID == ""
 		c.Handover = c.Systemd.Handover(c.Log)
+
 		surviveHangups(cmd.Context(), c.Log)
 		return launch.Run(cmd.Context(), c)
 	})

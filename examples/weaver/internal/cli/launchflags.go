@@ -16,7 +16,7 @@ import (
 // launchFlags are the daemon's flags together with --password-file.
 type launchFlags struct {
 	*pflag.FlagSet
-	read   func() error // sets daemon
+	reader *userinput.FlagSet // its Read method sets daemon
 	daemon launch.Config
 	secret string // the add-on's mounted Secret, which applies unless a flag gives the password
 }
@@ -24,7 +24,7 @@ type launchFlags struct {
 // addLaunchFlags defines the flags of launch in set.
 func addLaunchFlags(set *pflag.FlagSet) *launchFlags {
 	flags := &userinput.FlagSet{FlagSet: set}
-	f := &launchFlags{FlagSet: set, read: flags.Read}
+	f := &launchFlags{FlagSet: set, reader: flags}
 	f.daemon.AddFlags(flags)
 	set.String("password-file", "", "read passwords from this file, one per line, and follow its changes; the first is used for dialling")
 	return f
@@ -58,7 +58,7 @@ func (f *launchFlags) config(peers []string) (launch.Config, error) {
 
 // values is like config, but does not read the password file.
 func (f *launchFlags) values(peers []string) (launch.Config, error) {
-	err := f.read()
+	err := f.reader.Read()
 	c := f.daemon
 	c.Version, c.Systemd, c.Gaps = version, systemd.FromEnvironment(), append(c.Gaps, c.Docker.Gaps()...)
 	for _, p := range input.List(peers...) {

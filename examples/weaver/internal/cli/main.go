@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"runtime/debug"
 
@@ -73,10 +74,18 @@ func Main(customVersion string) int {
 		fmt.Fprintln(stderr, "weaver: interrupted")
 		return 130 // the exit status that shells report for SIGINT
 	case err != nil:
-		fmt.Fprintln(stderr, "weaver:", status.OneLine(err.Error()))
+		fmt.Fprintln(stderr, "weaver:", status.OneLine(suggestSudo(err).Error()))
 		return 1
 	}
 	return 0
+}
+
+// suggestSudo names the likely cause if an ordinary user lacks a permission.
+func suggestSudo(err error) error {
+	if os.Geteuid() > 0 && errors.Is(err, fs.ErrPermission) {
+		return fmt.Errorf("%w; run the command with sudo", err)
+	}
+	return err
 }
 
 // exitCode is an error that ends the process with an exit code, and prints nothing.

@@ -47,7 +47,7 @@ Newlines at the end of a password file are not part of the password.
 
 ## Shell completion
 
-The Debian and RPM packages install completion for bash, zsh and fish. Without a package, add this
+The packages and ~weaver install~ set up completion for bash, zsh and fish. Otherwise add this
 line to your shell's startup file, with the name of your shell:
 
     source <(weaver completion bash)
@@ -84,8 +84,9 @@ func describeCommand(b *strings.Builder, cmd *cobra.Command) {
 		fmt.Fprintf(b, "    %s\n\n", useLine(cmd))
 	}
 	fmt.Fprintln(b, description)
-	if cmd.Name() == "install" {
-		return // the page lists the same flags under launch
+	if cmd.Flags().Lookup(helpAll) != nil {
+		b.WriteString("\n" + describeFlags(beyondLaunch(cmd.Flags())))
+		return
 	}
 	sections := flagSections(cmd)
 	for _, section := range sections {
@@ -96,6 +97,19 @@ func describeCommand(b *strings.Builder, cmd *cobra.Command) {
 			b.WriteString("\n" + list)
 		}
 	}
+}
+
+// beyondLaunch returns the flags that the page does not list under launch.
+func beyondLaunch(flags *pflag.FlagSet) *pflag.FlagSet {
+	ofLaunch := newLaunch().Flags()
+
+	own := pflag.NewFlagSet("", pflag.ContinueOnError)
+	flags.VisitAll(func(f *pflag.Flag) {
+		if ofLaunch.Lookup(f.Name) == nil && f.Name != helpAll {
+			own.AddFlag(f)
+		}
+	})
+	return own
 }
 
 // describeFlags lists the flags, except for the clients' --http-addr, which the introduction covers.

@@ -26,10 +26,10 @@ func newRoot(stdout, stderr io.Writer) *cobra.Command {
 		Short: "Connect containers on many hosts to one Ethernet network",
 		Long: "Weaver connects containers on many hosts to one Ethernet network, with address allocation, DNS\n" +
 			"and encryption. It needs no central store.",
-		Example: `  weaver demo                     # try it on this machine
-  weaver launch host2             # run the daemon and connect to host2
-  weaver attach --name web web    # put the container "web" on the network
-  weaver status                   # see whether everything works`,
+		Example: `  weaver install --password-file FILE host2    # join host2 in an encrypted network
+  weaver attach --name web web                 # put the container "web" on the network
+  weaver status                                # see whether everything works
+  weaver demo                                  # try it on this machine alone`,
 		Version:       version,
 		SilenceUsage:  true,
 		SilenceErrors: true,
@@ -47,7 +47,7 @@ func newRoot(stdout, stderr io.Writer) *cobra.Command {
 			root.AddCommand(cmd)
 		}
 	}
-	group("Getting started", newDemo(), newInstall(), newLaunch(), newStatus())
+	group("Getting started", newDemo(), newInstall(), newSet(), newLaunch(), newStatus())
 	group("Containers", newAttach(), newDetach(), newList(), newNetwork(), newRoute(), newExpose(), newHide(), newNameCommand(false), newNameCommand(true))
 	group("Peers", newConnect(), newForget(), newLeave(), newRemovePeer(), newPrime())
 	group("Security", newPassword(), newPeers(), newOperatorKey())

@@ -29,14 +29,18 @@ func eachCommand(f func(cmd *cobra.Command, path []string)) {
 
 func TestHelp(t *testing.T) {
 	eachCommand(func(cmd *cobra.Command, path []string) {
-		out, err := weaver(t, append(path, "--help")...)
+		help := "--help"
+		if isAbridged(cmd) {
+			help = "--help-all"
+		}
+		out, err := weaver(t, append(path, help)...)
 		require.NoError(t, err, path)
 		require.Contains(t, out, "Usage:\n", path)
 		require.LessOrEqual(t, len(cmd.Short), 60, path)
 		require.NotContains(t, out, "Other flags", "add the flag to launchFlagGroups")
 		cmd.Flags().VisitAll(func(f *pflag.Flag) {
 			require.NotContains(t, f.Usage, "`", "pflag takes a backquoted word for the name of the value: %s --%s", path, f.Name)
-			if !f.Hidden {
+			if !f.Hidden && f.Name != helpAll {
 				require.Contains(t, out, "--"+f.Name, path)
 			}
 		})
@@ -44,6 +48,20 @@ func TestHelp(t *testing.T) {
 	out, err := weaver(t, "check", "--help")
 	require.NoError(t, err)
 	require.Less(t, strings.Count(out, "\n"), 25, out)
+}
+
+func TestShortHelp(t *testing.T) {
+	for name := range commonFlags {
+		out, err := weaver(t, name, "--help")
+		require.NoError(t, err)
+		require.Equal(t, 10, strings.Count(out, "\n      --"), out)
+		require.Less(t, strings.Count(out, "\n"), 45, out)
+		require.Contains(t, out, "--help-all")
+	}
+
+	out, err := weaver(t, "--help")
+	require.NoError(t, err)
+	require.Contains(t, out, "Examples:\n  weaver install --password-file")
 }
 
 // TestExamples checks that the examples in the help use existing commands and flags.

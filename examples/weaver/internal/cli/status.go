@@ -13,6 +13,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
+	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/examples/weaver/status"
 )
@@ -37,34 +38,52 @@ that scripts can rely on. An argument selects one part of the status.`,
 	details := cmd.Flags().Bool("details", false, "print the full status even on a terminal")
 	return withClient(cmd, func(ctx context.Context, client *api.Client, args []string) error {
 		out, part := cmd.OutOrStdout(), strings.Join(args, "")
-		if *asJSON || part == "" && !*details && isTerminal(os.Stdout) {
-			report, err := client.Report(ctx)
-			if err != nil {
-				return err
-			}
-			if !*asJSON {
-				_, err = io.WriteString(escape.Raw(out), overview(report, painter(colourAllowed())))
-				return err
-			}
-			encoder := json.NewEncoder(out)
-			encoder.SetIndent("", "  ")
-			return encoder.Encode(report)
+		forPerson := part == "" && !*details && isTerminal(os.Stdout)
+
+		// The problems are formatted here, because a daemon of release 0.5 does not have that part.
+		if !*asJSON && !forPerson && part != "problems" {
+			return printStatusText(cmd, client, part)
 		}
-		if part == "problems" { // formatted here, because a daemon of release 0.5 does not have this part
-			report, err := client.Report(ctx)
-			if err == nil {
-				_, err = io.WriteString(out, status.Parts[part](report))
-			}
-			return err
-		}
-		text, err := client.StatusText(ctx, part)
-		if match := userinput.Closest(part, statusParts); errors.As(err, new(*api.Error)) && match != "" && match != part {
-			return fmt.Errorf("%w; did you mean %q?", err, match)
-		}
+
+		report, err := client.Report(ctx)
 		if err != nil {
 			return err
 		}
-		_, err = io.WriteString(out, text)
+		if more := serviceProblems(cmd); len(more) > 0 {
+			report.Problems = append(problems.Of(report), more...)
+		}
+
+		switch {
+		case *asJSON:
+			encoder := json.NewEncoder(out)
+			encoder.SetIndent("", "  ")
+			err = encoder.Encode(report)
+		case forPerson:
+			_, err = io.WriteString(escape.Raw(out), overview(report, painter(colourAllowed())))
+		default:
+			_, err = io.WriteString(out, status.Parts[part](report))
+		}
 		return err
 	})
+}
+
+// printStatusText prints a part of the status as the daemon formats it.
+func printStatusText(cmd *cobra.Command, client *api.Client, part string) error {
+	text, err := client.StatusText(cmd.Context(), part)
+	if match := userinput.Closest(part, statusParts); errors.As(err, new(*api.Error)) && match != "" && match != part {
+		return fmt.Errorf("%w; did you mean %q?", err, match)
+	}
+	if err != nil {
+		return err
+	}
+
+	// Scripts rely on the layout of the text, so the service's problems go to standard error.
+	if part == "" {
+		for _, p := range serviceProblems(cmd) {
+			fmt.Fprintf(cmd.ErrOrStderr(), "weaver: %s; %s\n", status.OneLine(p.Text), p.Remedy)
+		}
+	}
+
+	_, err = io.WriteString(cmd.OutOrStdout(), text)
+	return err
 }

@@ -89,6 +89,9 @@ type Config struct {
 	DockerBridge      string
 	AllowDockerBridge bool
 
+	// Supervised is as in nodeext.Options. This field has no counterpart in daemon.Config.
+	Supervised bool
+
 	// Gaps lists the protection that the flags and the environment ask for in vain. The daemon logs
 	// and reports it. This field has no counterpart in daemon.Config.
 	Gaps []api.ProtectionGap

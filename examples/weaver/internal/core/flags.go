@@ -50,7 +50,7 @@ func (c *Config) AddFlags(s *userinput.FlagSet) {
 	userinput.Var(s, &c.Host, "host", "", "address to listen on for peers (default: all)", input.Addr)
 	password := s.String("password", "", "encrypt traffic with this password, which all peers must share (default: $"+PasswordVariable+")")
 	s.OnRead(func() error {
-		c.Password = []byte(cmp.Or(*password, os.Getenv(PasswordVariable)))
+		c.Password = []byte(cmp.Or(*password, s.Getenv(PasswordVariable)))
 		return nil
 	})
 	userinput.Var(s, &c.MinSecurity, "min-security", string(mesh.SecurityLegacy), "weakest handshake to accept if there is a password: none, legacy (admits older peers) or pake; none also lets a host with containers that had a password start without it", c.parseMinSecurity)
@@ -103,7 +103,7 @@ func (c *Config) AddFlags(s *userinput.FlagSet) {
 		// Config reserves zero for its defaults, and takes a negative value for a flag's zero.
 		c.ConnLimit, c.FullMesh, c.MaxPortMACs = cmp.Or(*connLimit, -1), cmp.Or(*fullMesh, -1), cmp.Or(*maxPortMACs, -1)
 		c.DNSTTL, c.DNSCacheSize = cmp.Or(time.Duration(*dnsTTL)*time.Second, -1), cmp.Or(*dnsCache, -1)
-		c.Gaps = EncryptionGaps(*c, s.Changed("password"), os.Environ())
+		c.Gaps = EncryptionGaps(*c, s.Changed("password"), s.Environ())
 		if c.Log == nil {
 			c.Log, _ = newLogger("info")
 		}

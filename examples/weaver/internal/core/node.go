@@ -56,7 +56,14 @@ func nodeConfig(c Config, hostExists func(netip.Addr) bool) node.Config {
 
 // options returns the settings of the node that are not public API.
 func (c Config) options() nodeext.Options {
-	return nodeext.Options{Prefix: c.Files(), Identity: c.Identity, Resume: c.Resume, LaunchID: c.LaunchID, Terms: problems.Terms}
+	return nodeext.Options{
+		Prefix:     c.Files(),
+		Identity:   c.Identity,
+		Resume:     c.Resume,
+		LaunchID:   c.LaunchID,
+		Supervised: c.Supervised,
+		Terms:      problems.Terms,
+	}
 }
 
 // The values of --shortcut. The empty string means shortcutAuto.

@@ -31,6 +31,7 @@ type machine struct {
 	lan   *lab.Switch
 	addr  netip.Prefix
 	boots int
+	host  *lab.Host // the network stack of the current boot
 	link  *lab.Link
 
 	bootIDs []string // of the boots that requireNewBoot has checked
@@ -95,6 +96,7 @@ func (m *machine) boot() {
 	m.boots++
 	host, err := m.lab.Host(fmt.Sprintf("%s boot %d", m.addr, m.boots))
 	require.NoError(m.t, err)
+	m.host = host
 	m.link, err = m.lan.Join(host, m.addr)
 	require.NoError(m.t, err)
 	// A real network card keeps its MAC address, so its neighbours' ARP entries stay valid.

@@ -35,17 +35,21 @@ func TestDockerHostInstall(t *testing.T) {
 	m := newMachines(t, docker.Old)[0]
 	m.boot()
 	m.sh(`mkdir "my files"; head -c 24 /dev/urandom | base64 >"my files/password"`)
-	for _, step := range []func(*machine){installIsRefused, installBesideOtherDaemons, installAndChange, installWithPackage} {
+	for _, step := range []func(*machine){installIsRefused, installBesideOtherDaemons, installAndChange, settingsWithMistakes, uninstallInSteps, installWithPackage} {
 		step(m)
 	}
 }
 
-const installDownloaded = `Downloads/weaver install --password-file "my files/password" `
+const (
+	installDownloaded = `Downloads/weaver install --password-file "my files/password" `
+	asNobody          = "setpriv --reuid 65534 "
+)
 
 func installIsRefused(m *machine) {
 	m.refuses(installDownloaded+"--mtu 5", "MTU 5 is not between")
 	m.refuses("Downloads/weaver install host2", "needs a password")
-	m.refuses("setpriv --reuid 65534 "+installDownloaded, "sudo")
+	m.refuses(asNobody+installDownloaded, "sudo")
+	m.refuses("Downloads/weaver set --plugin", "not installed")
 	m.refuses("unshare --mount sh -c 'mount -t tmpfs tmpfs /run/systemd; "+installDownloaded+"host2'",
 		"does not run systemd.*weaver launch '--password-file=/root/my files/password' --min-security=pake host2")
 	m.refuses(installDownloaded+"--host 192.0.2.99", "did not start: .*192.0.2.99.*; the service was not installed")
@@ -85,7 +89,7 @@ func installAndChange(m *machine) {
 
 	before := m.daemonArgs()
 	m.refuses("weaver install 192.0.2.8", "--password-file /var/lib/weaver/password to keep")
-	m.refuses("WEAVE_PASSWORD=another weaver install --host 192.0.2.99", "did not start: .*192.0.2.99.*; the service runs with its previous settings")
+	m.refuses("WEAVE_PASSWORD=another weaver install --host 192.0.2.99", "did not start: .*192.0.2.99.*the service runs with its previous settings")
 	require.Equal(t, before, m.daemonArgs())
 	require.Equal(t, []string{"192.0.2.7"}, m.report().Targets)
 
@@ -93,10 +97,97 @@ func installAndChange(m *machine) {
 	require.Contains(t, out, "The password has changed")
 	require.Equal(t, "/usr/local/bin/weaver|launch|--password-file=/var/lib/weaver/password|--min-security=legacy|--plugin|--port=7000|192.0.2.8|", m.daemonArgs())
 
-	m.sh("weaver uninstall")
+	m.sh(`cmp "my files/password" /var/lib/weaver/password.previous`)
+
+	// The files that a package would bring.
+	require.Contains(t, m.sh("cat /etc/systemd/network/00-weaver.network"), "Unmanaged=yes")
+	require.Contains(t, m.sh("bash -c '. /usr/local/share/bash-completion/completions/weaver; complete -p weaver'"), "weaver")
+	m.sh("echo mine >/etc/systemd/network/00-weaver.link; weaver install; grep -x mine /etc/systemd/network/00-weaver.link")
+
+	// The daemon remembers connect and forget. "set" builds on them, and "install" overrides them.
+	m.sh("weaver connect 192.0.2.9; weaver set --nickname other; weaver install")
+	require.Equal(t, []string{"192.0.2.8", "192.0.2.9"}, m.report().Targets)
+	m.refuses("weaver set 192.0.2.10 --host 192.0.2.99", "was undone")
+	require.Contains(t, m.sh("weaver set 192.0.2.10 --remove-peer 192.0.2.8"), "remove peer 192.0.2.8\n  add peer 192.0.2.10\n")
+	require.Equal(t, []string{"192.0.2.9", "192.0.2.10"}, m.report().Targets)
+
+	m.sh("weaver forget 192.0.2.9")
+	out = m.sh("weaver install --password-file /var/lib/weaver/password --plugin 192.0.2.9 192.0.2.10")
+	require.Contains(t, out, "remove --nickname=other")
+	require.Regexp(t, `192.0.2.9:6783 +not up yet`, out)
+	require.Equal(t, []string{"192.0.2.9", "192.0.2.10"}, m.report().Targets)
+	m.sh("weaver set --remove-peer 192.0.2.9,192.0.2.10")
+}
+
+// settingsWithMistakes checks that status and check lead the user to the service.
+func settingsWithMistakes(m *machine) {
+	t := m.t
+	m.sh("ip netns add c; weaver attach /run/netns/c")
+	m.refuses(asNobody+"weaver status", "sudo")
+	m.refuses(asNobody+"weaver check", "sudo")
+
+	m.sh("sed -i 's/--plugin/--plugin --expse/' /etc/default/weaver")
+	require.Contains(t, m.sh("weaver status problems"), "did you mean --expose?", "the running daemon hides the typo until the next boot")
+	m.refuses("weaver install", "expse.*nothing was changed")
+
+	m.refuses("systemctl restart weaver", "")
+	m.refuses("weaver status", "weaver.service cannot start: /etc/default/weaver: unknown flag: --expse")
+	m.refuses("weaver check", `^failed +service +weaver.service cannot start: .*expse.*\n +Remedy: [^:]*$`)
+	m.refuses(asNobody+"weaver status", "weaver.service .*sudo")
+	m.sh("weaver set --unset expse")
+
+	// A lost password is a mistake too, and turning encryption off is not its cure.
+	m.sh("cp /etc/default/weaver settings; echo WEAVER_FLAGS=--plugin >/etc/default/weaver")
+	m.refuses("systemctl restart weaver", "")
+	for _, command := range []string{"weaver status", "weaver check"} {
+		out, err := m.try(command)
+		require.Error(t, err)
+		require.Contains(t, out, "weaver.service does not start: the previous run had a password")
+		require.NotContains(t, out, "none once")
+	}
+	m.sh("cp settings /etc/default/weaver; systemctl restart weaver; weaver detach /run/netns/c")
+
+	m.sh("systemctl disable weaver")
+	require.Contains(t, m.sh("weaver status"), "does not start at boot")
+	m.sh("systemctl stop weaver")
+	m.refuses("weaver ps", `is stopped; start it with "systemctl start weaver"`)
+	require.Contains(t, m.sh("weaver set --http-addr /run/other.sock"), "saved but not tried")
+	require.Equal(t, "inactive", m.sh("systemctl show --value --property ActiveState weaver"))
+	m.sh("weaver install; weaver status; weaver set --unset http-addr")
+
+	m.sh(`mkdir /etc/systemd/system/weaver.service.d; cd /etc/systemd/system/weaver.service.d
+		printf '[Service]\nExecStart=\nExecStart=/bin/true\n' >override.conf; systemctl daemon-reload`)
+	m.refuses("weaver set --expose", "a drop-in replaces the command line")
+	m.sh("rm -r /etc/systemd/system/weaver.service.d; systemctl daemon-reload")
+}
+
+// uninstallInSteps removes the service before its containers, and reboots in between.
+func uninstallInSteps(m *machine) {
+	t := m.t
+	require.NoError(t, m.Import(m.context(), "busybox", "sleep 999"))
+	m.sh("docker run -d --name web --network weave busybox; docker network create --driver weavemesh --ipam-driver weavemesh shop")
+
+	m.refuses("weaver set --unset plugin", `need: shop, weave \(containers: web\); remove them first`)
+	require.Contains(t, m.sh("weaver set --unset plugin --force"), "docker-plugin-off")
+	m.sh("weaver set --plugin; docker stop web")
+
+	require.Contains(t, m.sh("weaver uninstall"), "\n  shop\n  weave (containers: web)\n")
 	require.Equal(t, "GOMAXPROCS=2", m.sh("cat /etc/default/weaver"))
-	require.Empty(t, m.sh("find /etc/systemd /run/docker/plugins -name 'weaver*' -o -name 'weavemesh*'; docker network ls --quiet --filter driver=weavemesh"))
 	require.NotContains(t, m.sh("ip link"), "weave")
+
+	m.sh("docker network rm shop")
+	m.shutDown()
+	m.boot()
+	m.sh("docker rm web")
+	require.NotContains(t, m.sh("weaver uninstall"), "Docker")
+	require.Empty(t, m.sh("docker network ls --quiet --filter driver=weavemesh; find /run/docker/plugins -name 'weavemesh*'"))
+
+	m.sh("touch /var/lib/weaver/notes")
+	require.Contains(t, m.sh("weaver uninstall --purge"), "remain: /var/lib/weaver/notes")
+	require.Equal(t, "/etc/systemd/network/00-weaver.link\n/var/lib/weaver\n/var/lib/weaver/notes",
+		m.sh("find /etc/systemd /usr/local/bin /usr/local/share /var/lib/weaver -path '*weaver*' | sort"))
+	require.Contains(t, m.sh("Downloads/weaver uninstall --purge"), "not installed")
+	m.sh("install Downloads/weaver /usr/local/bin/")
 }
 
 // installWithPackage adds the package's executable and unit to a host that already has the service.
@@ -107,9 +198,9 @@ func installWithPackage(m *machine) {
 	m.sh(`cp "my files/password" /etc/password; weaver install --password-file /etc/password`)
 	m.sh("cp weaver.service /usr/lib/systemd/system/; cp Downloads/weaver /usr/bin/")
 	m.refuses("/usr/local/bin/weaver install --password-file /etc/password", `run "/usr/bin/weaver install"`)
-	m.sh("/usr/bin/weaver install --password-file /etc/password")
+	m.sh("/usr/bin/weaver install; test ! -e /etc/systemd/network/00-weaver.network")
 	require.Equal(m.t, "/usr/bin/weaver|launch|--weave-addr|127.0.0.1:6784|--password-file=/etc/password|--min-security=pake|", m.daemonArgs())
 	require.Equal(m.t, "/usr/lib/systemd/system/weaver.service", m.sh("realpath /etc/systemd/system/multi-user.target.wants/weaver.service"))
-	m.sh("/usr/bin/weaver uninstall")
+	m.sh("/usr/bin/weaver uninstall --purge; test -s /etc/password; test -x /usr/local/bin/weaver")
 	require.Equal(m.t, "disabled", m.sh("systemctl is-enabled weaver || true"))
 }

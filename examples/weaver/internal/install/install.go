@@ -1,4 +1,8 @@
-// Package install makes the daemon a systemd service that starts at boot, and undoes that.
+// Package install makes the daemon a systemd service that starts at boot, changes that service, and
+// removes it again.
+//
+// [Service.Apply] carries out every change in the same way: it replaces the files, restarts the
+// daemon, and restores the files unless the daemon works. [Trial] decides whether it works.
 package install
 
 import (
@@ -7,83 +11,118 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strings"
-	"time"
 
 	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
-	"github.com/overweave/overweave/internal/format/textfile"
 )
 
-const (
-	// Unit is the name of the service's unit.
-	Unit = "weaver.service"
-
-	ownUnit      = systemdunit.Dir + "/" + Unit
-	packagedUnit = "/usr/lib/systemd/system/" + Unit
-	// mark is the first line of ownUnit. A file without it belongs to the administrator.
-	mark    = `# Written by "weaver install", which replaces this file. To add settings, run: systemctl edit weaver` + "\n"
-	maxUnit = 64 << 10
-)
-
-// Service is the service on this host, in the state in which [Find] found it.
-type Service struct {
-	systemdunit.State
+// A Change is a new state of the service.
+type Change struct {
+	Files []File
+	// Program makes the service run this executable, and start at boot. It also installs the unit and
+	// the other files that a package would bring.
+	Program bool
+	// Verify is called when the daemon has started. An error takes the change back.
+	Verify func(context.Context) error
+	// Undo is called if the change is taken back, while the daemon is stopped.
+	Undo func() error
 }
 
-// Find returns the service, which may not be installed yet. It fails if this process cannot manage
-// the service, or if the administrator has written a unit of the same name.
-func Find(ctx context.Context) (s Service, err error) {
-	if err := systemdunit.Available(); err != nil {
-		return s, err
-	}
-	if _, err := os.Lstat(ownUnit); err == nil {
-		if text, _ := textfile.ReadRegular(ownUnit, maxUnit); !strings.HasPrefix(string(text), mark) {
-			return s, fmt.Errorf(`%s was not written by "weaver install"; remove that file, and repeat this command`, ownUnit)
+// Outcome describes a change that has succeeded.
+type Outcome struct {
+	Program string  // the path of the service's executable, if Change.Program is set
+	Skipped []error // why optional files were not installed
+}
+
+// Apply writes the files of a change, and starts or restarts the service. If the daemon does not
+// start, exits or fails the verification, Apply restores the files and the previous daemon.
+func (s Service) Apply(ctx context.Context, c Change) (o Outcome, err error) {
+	files := c.Files
+	if c.Program {
+		var own []File
+		o.Program, own, err = programAndUnit()
+		if err != nil {
+			return o, err
 		}
+		files = slices.Concat(files, own, extras(o.Program))
 	}
-	s.State, err = systemdunit.Show(ctx, Unit)
-	return s, err
-}
 
-// Install writes the given files and the unit, starts or restarts the service, and enables it. It
-// copies this executable to a permanent place if necessary. If the daemon does not start, Install
-// restores the files and the previous daemon, and the error quotes the daemon's log.
-//
-// Install returns the path of the executable that the service runs.
-func (s Service) Install(ctx context.Context, files ...File) (program string, err error) {
-	program, own, err := programAndUnit()
-	if err != nil {
-		return "", err
-	}
 	var changes transaction
-	if err := changes.apply(append(files, own...)); err != nil {
-		return "", errors.Join(err, changes.rollBack())
+	if err := changes.apply(files); err != nil {
+		return o, errors.Join(err, changes.rollBack())
 	}
-	if err := restart(ctx); err != nil {
-		return "", s.restore(context.WithoutCancel(ctx), &changes, err)
+	o.Skipped = changes.skipped
+
+	// The network managers must know the exclusions before the daemon creates its devices.
+	o.Skipped = append(o.Skipped, reloadManagers(ctx, changes.created)...)
+
+	if err := try(ctx, c.Verify); err != nil {
+		return o, s.restore(context.WithoutCancel(ctx), &changes, c.Undo, err)
 	}
-	// Unlike "enable", this also corrects the link to a unit file that the package's unit has replaced.
-	return program, errors.Join(changes.commit(), systemdunit.Systemctl(ctx, "reenable", "--quiet", Unit))
+
+	err = errors.Join(changes.commit(), recordCreated(changes.created))
+	if c.Program {
+		// Unlike "enable", this also corrects the link to a unit file that the package's unit has replaced.
+		err = errors.Join(err, systemdunit.Systemctl(context.WithoutCancel(ctx), "reenable", "--quiet", Unit))
+	}
+	return o, err
 }
 
-// restore returns the host to its state before the installation that failed with cause.
-func (s Service) restore(ctx context.Context, changes *transaction, cause error) error {
-	err := errors.Join(systemdunit.Systemctl(ctx, "stop", Unit), changes.rollBack())
-	outcome := "the service's settings are unchanged"
+// try restarts the daemon, and calls verify. If the daemon has exited by then, that is the error.
+func try(ctx context.Context, verify func(context.Context) error) error {
+	began, err := restart(ctx)
+	if err != nil {
+		return err
+	}
+	started, err := systemdunit.Show(ctx, Unit)
+	if err != nil {
+		return err
+	}
+
+	failure := verify(ctx)
+
+	now, err := systemdunit.Show(ctx, Unit)
+	if err == nil && (now.PID == 0 || now.PID != started.PID) {
+		return errors.New("the daemon exited after its start: " + failureSince(ctx, began))
+	}
+	return failure
+}
+
+// restore returns the host to its state before the change that failed with cause.
+func (s Service) restore(ctx context.Context, changes *transaction, undo func() error, cause error) error {
+	if errors.Is(cause, context.Canceled) {
+		cause = errors.New("interrupted")
+	}
+
+	err := systemdunit.Systemctl(ctx, "stop", Unit)
+	err = errors.Join(err, undo(), changes.rollBack())
+
+	var outcome string
 	switch {
 	case s.Running:
-		outcome = "the service runs with its previous settings"
-		err = errors.Join(err, restart(ctx))
+		outcome = "the change was undone, and the service runs with its previous settings"
+		_, failure := restart(ctx)
+		err = errors.Join(err, failure)
 	case s.File == "":
 		outcome = "the service was not installed"
-		fallthrough
+		err = errors.Join(err, reload(ctx))
 	default:
+		outcome = "the change was undone, and the service is stopped as before"
 		err = errors.Join(err, reload(ctx))
 	}
+
 	if err != nil {
 		return fmt.Errorf("%w; restore the previous settings: %w", cause, err)
 	}
 	return fmt.Errorf("%w; %s", cause, outcome)
+}
+
+// Write replaces files without starting the service.
+func (Service) Write(files ...File) error {
+	var changes transaction
+	if err := changes.apply(files); err != nil {
+		return errors.Join(err, changes.rollBack())
+	}
+	return changes.commit()
 }
 
 // Stop stops the service, and keeps it from starting at boot.
@@ -91,53 +130,29 @@ func (Service) Stop(ctx context.Context) error {
 	return systemdunit.Systemctl(ctx, "disable", "--quiet", "--now", Unit)
 }
 
-// Remove writes or removes the given files, and removes the unit of a stopped service unless it
-// belongs to the package.
-func (Service) Remove(ctx context.Context, files ...File) error {
-	var changes transaction
-	if err := changes.apply(append(files, File{Path: ownUnit})); err != nil {
-		return errors.Join(err, changes.rollBack())
+// Remove writes or removes the given files, and removes the files that [Change.Program] has
+// installed, apart from the executable. The service must be stopped. A package keeps its files.
+func (s Service) Remove(ctx context.Context, files ...File) error {
+	var removed []string
+	for _, f := range ownExtras() {
+		files = append(files, f)
+		removed = append(removed, f.Path)
 	}
-	return errors.Join(changes.commit(), reload(ctx))
-}
-
-// reload makes systemd read the unit of a stopped service again, and forget its failures.
-func reload(ctx context.Context) error {
-	_ = systemdunit.Systemctl(ctx, "reset-failed", Unit) // it fails if systemd has unloaded the unit already
-	return systemdunit.Systemctl(ctx, "daemon-reload")
-}
-
-// restart starts the daemon with the files on disk, and waits until it is ready.
-func restart(ctx context.Context) error {
-	if err := systemdunit.Systemctl(ctx, "daemon-reload"); err != nil {
+	if err := s.Write(append(files, File{Path: ownUnit})...); err != nil {
 		return err
 	}
-	began := time.Now()
-	err := systemdunit.Systemctl(ctx, "restart", Unit)
-	if ctx.Err() != nil {
-		return ctx.Err()
-	}
-	if err == nil {
-		return nil
-	}
-	if reason := failureSince(ctx, began); reason != "" {
-		return errors.New("the daemon did not start: " + reason)
-	}
-	return err
+
+	r, err := ReadRecord()
+	removeEmptyDirs(r.Created)
+
+	// At worst, the managers ignore devices that no longer exist.
+	_ = reloadManagers(ctx, removed)
+
+	return errors.Join(err, reload(ctx))
 }
 
-// failureSince returns the error with which the daemon exited after the given time. If it printed no
-// error, failureSince returns the end of the unit's log, which is empty if there is no journal.
-func failureSince(ctx context.Context, t time.Time) string {
-	var log strings.Builder
-	since := fmt.Sprintf("--since=@%d.%06d", t.Unix(), t.Nanosecond()/1000)
-	_ = systemdunit.Journal(ctx, &log, "--unit", Unit, since) // the caller has another error to report
-	lines := strings.Split(strings.TrimSpace(log.String()), "\n")
-	for _, line := range slices.Backward(lines) {
-		if reason, found := strings.CutPrefix(line, "weaver: "); found {
-			return reason
-		}
-	}
-	const shown = 5 // systemd adds three or four lines of its own
-	return strings.Join(lines[max(0, len(lines)-shown):], "\n")
+// exists reports whether there is a file or a directory at path.
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
 }

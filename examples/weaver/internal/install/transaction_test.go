@@ -28,7 +28,9 @@ func TestTransaction(t *testing.T) {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
 	require.NoError(t, os.MkdirAll(filepath.Join(dir, "stuck.new", "occupied"), 0o700)) // keeps "stuck" from being replaced
-	write := func(name, text string) File { return File{filepath.Join(dir, name), []byte(text), 0o600} }
+	write := func(name, text string) File {
+		return File{Path: filepath.Join(dir, name), Content: []byte(text), Mode: 0o600}
+	}
 	files := []File{write("changed", "new"), write("removed", ""), write("added", "new"), write("absent", "")}
 
 	var failed transaction
@@ -49,11 +51,39 @@ func TestTransactionAfterInterruptedRun(t *testing.T) {
 	require.NoError(t, os.WriteFile(backup(path), []byte("outdated"), 0o600))
 
 	var changes transaction
-	require.NoError(t, changes.apply([]File{{path, []byte("new"), 0o666}}))
+	require.NoError(t, changes.apply([]File{{Path: path, Content: []byte("new"), Mode: 0o666}}))
 	info, err := os.Stat(path)
 	require.NoError(t, err)
 	require.EqualValues(t, 0o666, info.Mode().Perm(), "regardless of the umask")
 
 	require.NoError(t, changes.rollBack())
 	require.Equal(t, map[string]string{"unit": "current"}, contents(t, dir))
+}
+
+func TestTransactionRemovesItsDirectories(t *testing.T) {
+	dir := t.TempDir()
+	path := filepath.Join(dir, "a", "b", "file")
+
+	var changes transaction
+	require.NoError(t, changes.apply([]File{{Path: path, Content: []byte("new"), Mode: 0o600}}))
+	require.Equal(t, []string{filepath.Join(dir, "a"), filepath.Dir(path), path}, changes.created)
+
+	require.NoError(t, changes.rollBack())
+	require.NoDirExists(t, filepath.Join(dir, "a"))
+	require.DirExists(t, dir)
+}
+
+func TestTransactionSkipsOptionalFile(t *testing.T) {
+	dir := t.TempDir()
+	require.NoError(t, os.MkdirAll(filepath.Join(dir, "stuck.new", "occupied"), 0o700))
+
+	var changes transaction
+	require.NoError(t, changes.apply([]File{
+		{Path: filepath.Join(dir, "stuck"), Content: []byte("new"), Mode: 0o600, optional: true},
+		{Path: filepath.Join(dir, "needed"), Content: []byte("new"), Mode: 0o600},
+	}))
+	require.NoError(t, changes.commit())
+
+	require.Len(t, changes.skipped, 1)
+	require.Equal(t, map[string]string{"needed": "new"}, contents(t, dir))
 }

@@ -67,6 +67,11 @@ var (
 		Remedy:  "create the network or the container again with the right options",
 		Warning: true,
 	}
+	DockerPluginOff = problem.Kind{
+		Code:    "docker-plugin-off",
+		Meaning: "Containers are in Docker networks of the driver, but the daemon runs without --plugin",
+		Remedy:  `run "weaver set --plugin", or remove the containers and their networks`,
+	}
 	FlowsUnrecorded = problem.Kind{
 		Code:    "flows-unrecorded",
 		Meaning: "--flow-records is set, but connections are not recorded",
@@ -89,8 +94,9 @@ func Kinds() []problem.Kind {
 	return append(problem.Kinds(),
 		Outdated,
 		ProtectionMissing, ProtectionWeak, PolicyFailed, PolicyDegraded, PolicyUnused, MetricsUnserved,
-		KubernetesFailed, KubernetesIncomplete, DockerUnreachable, DockerMisconfigured, FlowsUnrecorded, FlowsUnexported,
+		KubernetesFailed, KubernetesIncomplete, DockerUnreachable, DockerMisconfigured, DockerPluginOff, FlowsUnrecorded, FlowsUnexported,
 		HostDNSNoAddress, HostDNSNoResolved, HostDNSFailed, HostDNSFallback, HostDNSBypassed,
 		NoDNSRelay,
+		ServiceDown, ServiceMisconfigured, ServiceDisabled,
 	)
 }

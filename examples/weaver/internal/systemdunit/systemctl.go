@@ -18,6 +18,9 @@ const Dir = "/etc/systemd/system"
 // ErrNoSystemd means that the host was booted with another init system.
 var ErrNoSystemd = errors.New("this host does not run systemd")
 
+// ErrNotRoot means that the user lacks the privileges to manage units.
+var ErrNotRoot = errors.New("only root can manage systemd units; run the command with sudo")
+
 // Available returns an error unless this process can have systemd start a daemon in the network
 // namespace of this process.
 func Available() error {
@@ -25,7 +28,7 @@ func Available() error {
 		return ErrNoSystemd
 	}
 	if os.Geteuid() != 0 {
-		return errors.New("only root can manage systemd units; run the command with sudo")
+		return ErrNotRoot
 	}
 	own, errOwn := os.Readlink("/proc/self/ns/net")
 	init, errInit := os.Readlink("/proc/1/ns/net")
@@ -66,6 +69,7 @@ func Journal(ctx context.Context, out io.Writer, args ...string) error {
 // State is the state of a unit.
 type State struct {
 	File     string // path of the unit file, or empty if there is no such unit
+	Command  string // describes ExecStart, with the command line before the expansion of variables
 	Enabled  bool   // the unit starts at boot
 	Running  bool   // the unit was not stopped; it may be waiting for a restart
 	Failed   bool   // the last run ended with an error
@@ -75,11 +79,13 @@ type State struct {
 
 // Show returns the state of the named unit.
 func Show(ctx context.Context, name string) (st State, err error) {
-	out, err := systemctl(ctx, "show", "--property=FragmentPath,UnitFileState,ActiveState,Result,MainPID,NRestarts", name)
+	out, err := systemctl(ctx, "show", "--property=FragmentPath,ExecStart,UnitFileState,ActiveState,Result,MainPID,NRestarts", name)
 	for line := range strings.Lines(out) {
 		switch key, value, _ := strings.Cut(strings.TrimSpace(line), "="); key {
 		case "FragmentPath":
 			st.File = value
+		case "ExecStart":
+			st.Command = value
 		case "UnitFileState":
 			st.Enabled = value == "enabled"
 		case "ActiveState":

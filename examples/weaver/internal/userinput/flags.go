@@ -3,6 +3,9 @@ package userinput
 import (
 	"errors"
 	"fmt"
+	"os"
+	"slices"
+	"strings"
 
 	"github.com/spf13/pflag"
 
@@ -13,7 +16,29 @@ import (
 // have been applied. Package pflag itself would stop at the first invalid value.
 type FlagSet struct {
 	*pflag.FlagSet
+	// Env replaces the environment of this process, unless it is nil. Set it to read the flags as
+	// another process would.
+	Env []string
+
 	steps []func() error
+}
+
+// Environ is like [os.Environ], for the process that the flags belong to.
+func (s *FlagSet) Environ() []string {
+	if s.Env == nil {
+		return os.Environ()
+	}
+	return s.Env
+}
+
+// Getenv is like [os.Getenv], for the process that the flags belong to.
+func (s *FlagSet) Getenv(name string) string {
+	for _, variable := range slices.Backward(s.Environ()) {
+		if value, found := strings.CutPrefix(variable, name+"="); found {
+			return value
+		}
+	}
+	return ""
 }
 
 // OnRead adds a step to Read. Steps run in the order in which they were added.

@@ -18,7 +18,8 @@ const (
 
 // CheckStart watches the first connections. It returns an error if all peers report a duplicate name or a wrong
 // password, so that the operator notices the mistake. A node with workloads must keep running in any case.
-func CheckStart(ctx context.Context, router *mesh.Router, hasWorkloads func() bool) error {
+// A supervised node fails only for a duplicate name, which the next start changes.
+func CheckStart(ctx context.Context, router *mesh.Router, supervised bool, hasWorkloads func() bool) error {
 	pause := backoff.Delay{Min: startupInterval, Max: time.Second}
 	ctx, cancel := context.WithTimeout(ctx, startupWindow)
 	defer cancel()
@@ -27,7 +28,12 @@ func CheckStart(ctx context.Context, router *mesh.Router, hasWorkloads func() bo
 		if len(st.Connections) > 0 || hasWorkloads() {
 			return nil
 		}
-		if err := hopeless(st.Targets); err != nil {
+
+		err := hopeless(st.Targets)
+		if supervised && errors.Is(err, mesh.ErrPassword) {
+			return nil
+		}
+		if err != nil {
 			return err
 		}
 	}

@@ -10,7 +10,7 @@ elif [ "$(readlink /usr/bin/weave)" != weaver ]; then
 fi
 
 if grep -qs '^# Written by "weaver install"' /etc/systemd/system/weaver.service; then
-	echo "weaver: the service still runs the executable from before the package; to switch, repeat your command as: /usr/bin/weaver install ..." >&2
+	echo "weaver: the service still runs the executable from before the package; to switch, run: /usr/bin/weaver install" >&2
 fi
 
 # An upgrade restarts the running daemons, including those that "weave launch" started. A first

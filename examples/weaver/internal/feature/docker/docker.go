@@ -72,6 +72,9 @@ func (f *Feature) Prepare(s *core.Startup) error {
 func (f *Feature) Init(s Daemon) error {
 	f.core = s
 	c := f.cfg
+	if !c.Plugin {
+		s.Hook(node.Hooks{Problems: f.orphans})
+	}
 	if !c.Plugin && !c.Proxy {
 		return nil
 	}
@@ -137,6 +140,22 @@ func (f *Feature) problems() []problem.Problem {
 		list = append(list, problems.DockerUnreachable.New(host, "not connected to Docker at %s, so its containers get no names", host))
 	}
 	return list
+}
+
+// orphans reports the containers that a previous run has attached through the plugin.
+func (f *Feature) orphans() []problem.Problem {
+	count := 0
+	for _, a := range f.core.Attachments().List() {
+		if overlayip.ParseOwner(a.ID).Kind == overlayip.DockerEndpoint {
+			count++
+		}
+	}
+	if count == 0 {
+		return nil
+	}
+
+	return []problem.Problem{problems.DockerPluginOff.New("",
+		"without --plugin, the containers in Docker networks (%d on this host) cannot resolve the names of other hosts or start again", count)}
 }
 
 // graceDelay postpones the grace period of a container until Docker is available, because Docker may

@@ -21,9 +21,10 @@ type protection struct {
 	Policies         bool     `json:"policies,omitempty"`
 }
 
-// errPasswordLost is the error of a daemon that would have come back unencrypted.
+// errPasswordLost is the error of a daemon that would have come back unencrypted. The cause is nearly always a
+// mistake, so the message does not offer the flag that turns encryption off.
 var errPasswordLost = errors.New("the previous run had a password, and this run has none; " +
-	"restore --password-file or $" + core.PasswordVariable + ", or pass --min-security none once to turn encryption off")
+	"restore --password-file or $" + core.PasswordVariable + ` (to remove the password on purpose, follow the guide "Changing the password")`)
 
 // Prepare implements [core.Preparer]. It refuses to start without the password that the previous run required.
 func (f *Feature) Prepare(s *core.Startup) error {
@@ -56,6 +57,17 @@ func CheckPrevious(c core.Config) error {
 		return err
 	}
 	return nil
+}
+
+// ForgetPassword lets a stopped daemon start without a password again. Call it after taking back a new password
+// with which the daemon has run only for a trial.
+func ForgetPassword(c core.Config) error {
+	return core.Handover(c, func(s core.State) error {
+		var p protection
+		s.Get(protectionKey, &p)
+		p.PasswordRequired = false
+		return s.Set(protectionKey, p)
+	})
 }
 
 // recordProtection stores the protection of this run, and reports the protection that it lacks.

@@ -17,10 +17,11 @@ import (
 const (
 	maxEnvironmentFile = 64 << 10
 	byteOrderMark      = "\ufeff"
+	passwordVariable   = "WEAVE_PASSWORD"
 )
 
 // variables are the variables of the environment file that configure the daemon.
-var variables = []string{"WEAVE_PASSWORD", "WEAVER_FLAGS", "PEERS"}
+var variables = []string{passwordVariable, "WEAVER_FLAGS", "PEERS"}
 
 var (
 	variableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)

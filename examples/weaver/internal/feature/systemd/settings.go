@@ -14,12 +14,19 @@ import (
 )
 
 // heading precedes the variables that [Settings.With] adds.
-const heading = `# Set by "weaver install". Repeat that command, or edit these lines and run: systemctl restart weaver`
+const heading = `# Change these lines with "weaver set", or edit them and run: systemctl restart weaver`
+
+// formerHeading is the heading in the files of release 0.7.
+const formerHeading = `# Set by "weaver install". Repeat that command, or edit these lines and run: systemctl restart weaver`
 
 // Settings is the content of an environment file.
 type Settings struct {
 	// Flags are the words of WEAVER_FLAGS.
 	Flags []string
+	// Peers are the words of PEERS.
+	Peers []string
+	// Env holds all other variables, in the form NAME=value.
+	Env []string
 	// Password is the line that sets WEAVE_PASSWORD, or "".
 	Password string
 	// Rest is the text of the file without the variables that configure the daemon. It holds the
@@ -40,20 +47,7 @@ func parseSettings(text string) (s Settings) {
 	for text != "" {
 		statement, _ := checkStatement(text, map[string]bool{})
 		text = text[min(len(statement)+1, len(text)):]
-		var name string
-		m := assignment.FindStringSubmatch(statement)
-		if m != nil {
-			name = strings.Trim(m[1], " \t")
-		}
-		if name == "WEAVER_FLAGS" {
-			s.Flags = splitWords(unquote(m[2], m[3]))
-		}
-		if name == "WEAVE_PASSWORD" {
-			s.Password = statement + "\n"
-		}
-		if statement != heading && !slices.Contains(variables, name) {
-			s.Rest += statement + "\n"
-		}
+		s.add(statement)
 	}
 	if strings.TrimSpace(s.Rest) == "" {
 		s.Rest = ""
@@ -61,7 +55,41 @@ func parseSettings(text string) (s Settings) {
 	return s
 }
 
-// With returns the text of an environment file that has the given flags and peers, and no password.
+// add adds a line of the file, or an assignment that spans several lines.
+func (s *Settings) add(statement string) {
+	if statement == heading || statement == formerHeading {
+		return
+	}
+	m := assignment.FindStringSubmatch(statement)
+	if m == nil || isComment(statement) {
+		s.Rest += statement + "\n"
+		return
+	}
+
+	name := strings.Trim(m[1], " \t")
+	value := unquote(m[2], m[3])
+	switch name {
+	case "WEAVER_FLAGS":
+		s.Flags = splitWords(value)
+	case "PEERS":
+		s.Peers = splitWords(value)
+	case passwordVariable:
+		s.Password = statement + "\n"
+		s.Env = append(s.Env, name+"="+value)
+	default:
+		s.Rest += statement + "\n"
+		s.Env = append(s.Env, name+"="+value)
+	}
+}
+
+// WithoutPassword returns the settings without WEAVE_PASSWORD.
+func (s Settings) WithoutPassword() Settings {
+	s.Password = ""
+	s.Env = slices.DeleteFunc(slices.Clone(s.Env), func(v string) bool { return strings.HasPrefix(v, passwordVariable+"=") })
+	return s
+}
+
+// With returns the text of an environment file that has the given flags and peers.
 // It fails if [CheckEnvironmentFile] would reject the result.
 func (s Settings) With(flags, peers []string) (string, error) {
 	for _, word := range slices.Concat(flags, peers) {
@@ -69,7 +97,7 @@ func (s Settings) With(flags, peers []string) (string, error) {
 			return "", fmt.Errorf("systemd cannot pass %q to the daemon; avoid control characters and invalid UTF-8", word)
 		}
 	}
-	text := fmt.Sprintf("%s%s\nWEAVER_FLAGS=%s\nPEERS=%s\n", s.Rest, heading, quoteWords(flags), quoteWords(peers))
+	text := fmt.Sprintf("%s%s%s\nWEAVER_FLAGS=%s\nPEERS=%s\n", s.Rest, s.Password, heading, quoteWords(flags), quoteWords(peers))
 	if len(text) > maxEnvironmentFile {
 		return "", fmt.Errorf("the settings are longer than %d bytes", maxEnvironmentFile)
 	}
@@ -110,7 +138,15 @@ func unquote(quoted, rest string) string {
 		}
 		value.WriteString(inner)
 	}
-	return value.String() + escapeOutside.ReplaceAllString(rest, "$1")
+
+	// systemd drops the white space at the end of a value, unless it is quoted or escaped.
+	trimmed := strings.TrimRight(rest, " \t\r")
+	backslashes := len(trimmed) - len(strings.TrimRight(trimmed, `\`))
+	if backslashes%2 == 1 && len(trimmed) < len(rest) {
+		trimmed = rest[:len(trimmed)+1]
+	}
+
+	return value.String() + escapeOutside.ReplaceAllString(trimmed, "$1")
 }
 
 // splitWords splits the value of a variable as systemd does for $NAME in a command line.

@@ -13,14 +13,28 @@ func TestParseSettings(t *testing.T) {
 		"WEAVER_FLAGS=--port 7000":       {Flags: []string{"--port", "7000"}},
 		"WEAVER_FLAGS=--a \\\n  --b\n":   {Flags: []string{"--a", "--b"}},
 		`WEAVER_FLAGS='--a="b c"' --d=$`: {Flags: []string{"--a=b c--d=$"}},
-		"#WEAVER_FLAGS=--a\nWEAVE_PASSWORD='x\ny'\n PEERS = a\nGOMAXPROCS=4": {Password: "WEAVE_PASSWORD='x\ny'\n", Rest: "#WEAVER_FLAGS=--a\nGOMAXPROCS=4\n"},
+		"#WEAVER_FLAGS=--a\nWEAVE_PASSWORD='x\ny'\n PEERS = a\nGOMAXPROCS=4": {
+			Peers:    []string{"a"},
+			Env:      []string{"WEAVE_PASSWORD=x\ny", "GOMAXPROCS=4"},
+			Password: "WEAVE_PASSWORD='x\ny'\n",
+			Rest:     "#WEAVER_FLAGS=--a\nGOMAXPROCS=4\n",
+		},
+		"WEAVE_PASSWORD=a b \r\nPEERS=\"c\"\r\n": {Peers: []string{"c"}, Env: []string{"WEAVE_PASSWORD=a b"}, Password: "WEAVE_PASSWORD=a b \r\n"},
+		`WEAVE_PASSWORD=a\  `:                    {Env: []string{"WEAVE_PASSWORD=a "}, Password: `WEAVE_PASSWORD=a\  ` + "\n"},
+		formerHeading + "\n":                     {},
 	} {
 		require.Equal(t, want, parseSettings(text), text)
 	}
 }
 
 func TestSettingsWith(t *testing.T) {
-	text, err := parseSettings("GOMAXPROCS=4\nWEAVE_PASSWORD=old\nPEERS=a\n").With([]string{"--plugin", "--db-prefix=/a b/"}, []string{"b", "c"})
+	old := parseSettings("GOMAXPROCS=4\nWEAVE_PASSWORD=old\nPEERS=a\n")
+	text, err := old.With(nil, nil)
+	require.NoError(t, err)
+	require.Contains(t, text, "\nWEAVE_PASSWORD=old\n")
+
+	require.Equal(t, []string{"GOMAXPROCS=4"}, old.WithoutPassword().Env)
+	text, err = old.WithoutPassword().With([]string{"--plugin", "--db-prefix=/a b/"}, []string{"b", "c"})
 	require.NoError(t, err)
 	require.Equal(t, "GOMAXPROCS=4\n"+heading+"\nWEAVER_FLAGS=\"--plugin '--db-prefix=/a b/'\"\nPEERS=\"b c\"\n", text)
 
@@ -43,7 +57,7 @@ func TestFlagsSurvive(t *testing.T) {
 		}
 		text, err := Settings{Rest: "# mine\n"}.With(flags, []string{"peer"})
 		require.NoError(t, err)
-		require.Equal(t, Settings{Flags: flags, Rest: "# mine\n"}, parseSettings(text), text)
+		require.Equal(t, Settings{Flags: flags, Peers: []string{"peer"}, Rest: "# mine\n"}, parseSettings(text), text)
 	}
 }
 

@@ -8,6 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/examples/weaver/internal/feature/systemd"
+	"github.com/overweave/overweave/examples/weaver/internal/install"
 )
 
 // TestServiceConfig translates command lines of "weaver install". It does not run the command, which
@@ -18,7 +20,7 @@ func TestServiceConfig(t *testing.T) {
 	t.Setenv(core.PasswordVariable, "")
 	const keyring = "# keyring\nnew\n# comment\nold\n"
 	require.NoError(t, os.WriteFile("keyring", []byte(keyring), 0o600))
-	const file = "--password-file=" + servicePasswordFile
+	const file = "--password-file=" + install.PasswordFile
 	for line, want := range map[string]struct{ flags, password, err string }{
 		"--password secret":                       {file + " --min-security=pake", "secret\n", ""},
 		"--password secret --min-security=":       {file + " --min-security=pake", "secret\n", ""},
@@ -38,14 +40,14 @@ func TestServiceConfig(t *testing.T) {
 	} {
 		f, err := parseLaunchFlags(strings.Fields(line))
 		require.NoError(t, err, line)
-		s, err := newServiceConfig(f, nil)
+		s, err := newServiceConfig(systemd.Settings{}, givenOptions(f.FlagSet, nil))
 		if want.err != "" {
 			require.ErrorContains(t, err, want.err, line)
 			continue
 		}
 		require.NoError(t, err, line)
 		paths := strings.NewReplacer("DIR", dir, "PARENT", dir[:strings.LastIndex(dir, "/")])
-		require.Equal(t, paths.Replace(want.flags), strings.Join(s.flags, " "), line)
+		require.Equal(t, paths.Replace(want.flags), strings.Join(s.options.Words(), " "), line)
 		require.Equal(t, want.password, s.password, line)
 	}
 }

@@ -1,0 +1,308 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/feature/docker"
+	"github.com/overweave/overweave/examples/weaver/internal/feature/security"
+	"github.com/overweave/overweave/examples/weaver/internal/install"
+	"github.com/overweave/overweave/examples/weaver/internal/launch"
+	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
+	"github.com/overweave/overweave/internal/format/passwordfile"
+)
+
+var errOverridden = errors.New("a drop-in replaces the command line of " + install.Unit + ", so the settings in " +
+	systemdunit.EnvironmentFile + ` have no effect; edit or remove it with "systemctl edit weaver"`)
+
+// A serviceChange takes the service from one configuration to another, for "weaver install" and "weaver set".
+type serviceChange struct {
+	out     io.Writer
+	service install.Service
+	force   bool
+
+	old    serviceConfig
+	before *api.Report // of the old daemon; nil if it does not run
+	next   serviceConfig
+
+	program     bool // install this executable, and enable the service
+	newSettings bool // write the settings file
+	newPeers    bool // the peers of next replace the changes that the daemon remembers from connect and forget
+
+	keptPasswords bool        // the old passwords go to install.PreviousPasswordFile
+	after         *api.Report // of the new daemon; nil if it cannot be asked
+	failure       error       // a verdict that fails the command although the change is kept
+}
+
+// beginChange finds out how the service runs now. To change it, the caller must hold [install.Lock], set
+// next, and call apply.
+func beginChange(ctx context.Context, out io.Writer, force bool) (c *serviceChange, err error) {
+	c = &serviceChange{out: out, force: force}
+
+	c.service, err = install.Find(ctx)
+	if err != nil {
+		return nil, err
+	}
+	c.old, err = installedConfig()
+	if err != nil {
+		return nil, err
+	}
+
+	if c.service.PID != 0 {
+		if r, err := reportOf(ctx, c.old.daemon); err == nil {
+			c.before = &r
+		}
+	}
+	return c, nil
+}
+
+// reportOf asks a daemon for its report. A daemon that hangs must not keep the user from replacing it.
+func reportOf(ctx context.Context, daemon launch.Config) (api.Report, error) {
+	const timeout = 10 * time.Second
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	return api.NewClient(daemon.HTTPAddr).Report(ctx)
+}
+
+// currentPeers returns the peers that the old daemon connects to, after any connect and forget.
+func (c *serviceChange) currentPeers() []string {
+	if c.before != nil {
+		return c.before.Targets
+	}
+	return c.old.daemon.Peers
+}
+
+// apply restarts the service with the next configuration, and keeps that configuration if it works.
+func (c *serviceChange) apply(ctx context.Context) error {
+	files, err := c.prepare(ctx)
+	if err != nil {
+		return err
+	}
+	if err := makeWay(ctx, c.service, c.next.daemon); err != nil {
+		return err
+	}
+
+	// The change may end the user's session, and must still be undone then.
+	surviveClosedOutput()
+	c.printChanges()
+
+	outcome, err := c.service.Apply(ctx, install.Change{
+		Files:   files,
+		Program: c.program,
+		Verify:  c.verify,
+		Undo:    c.undo,
+	})
+	if err != nil {
+		return errors.Join(c.advise(err), c.restorePeers(context.WithoutCancel(ctx)))
+	}
+
+	c.printOutcome(outcome)
+	c.settleDocker(ctx)
+	c.printHealth(ctx)
+	return c.failure
+}
+
+// saveOnly writes the next configuration for a service that the administrator has stopped.
+func (c *serviceChange) saveOnly(ctx context.Context) error {
+	files, err := c.prepare(ctx)
+	if err != nil {
+		return err
+	}
+
+	c.printChanges()
+	if err := c.service.Write(files...); err != nil {
+		return err
+	}
+
+	_, err = fmt.Fprintln(c.out, install.Unit, `is stopped, so the settings are saved but not tried. Start it with "systemctl start weaver".`)
+	return err
+}
+
+// prepare makes the checks that precede any change, and returns the files to write.
+func (c *serviceChange) prepare(ctx context.Context) (files []install.File, err error) {
+	if !c.newSettings {
+		return nil, nil
+	}
+	if c.service.File != "" && !c.service.UsesSettings() {
+		return nil, errOverridden
+	}
+	if err := c.checkPlugin(ctx); err != nil {
+		return nil, err
+	}
+
+	text, err := c.next.file.With(c.next.options.Words(), c.next.options.Peers)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", systemdunit.EnvironmentFile, err)
+	}
+	files = append(files, settingsFile(text))
+
+	if lost := c.replacedPasswords(); lost != nil {
+		files = append(files, secretFile(install.PreviousPasswordFile, passwordfile.Format(lost)))
+		c.keptPasswords = true
+	}
+	if c.next.password != "" {
+		files = append(files, secretFile(install.PasswordFile, c.next.password))
+	}
+	return files, nil
+}
+
+func settingsFile(text string) install.File { return secretFile(systemdunit.EnvironmentFile, text) }
+
+func secretFile(path, text string) install.File {
+	return install.File{Path: path, Content: []byte(text), Mode: 0o600}
+}
+
+// replacedPasswords returns the old passwords if the change would destroy the only copy of any of them.
+func (c *serviceChange) replacedPasswords() []string {
+	var old []string
+	if c.old.daemon.Security.File.Path == "" { // the password is in the settings file
+		old = c.old.passwords()
+	}
+	if c.next.password != "" {
+		copied, _ := passwordfile.File{Path: install.PasswordFile}.ReadAgain() // an unreadable copy is of no use
+		old = slices.Concat(old, copied.Listed)
+	}
+
+	for _, p := range old {
+		if !slices.Contains(c.next.passwords(), p) {
+			return old
+		}
+	}
+	return nil
+}
+
+func (c *serviceChange) dropsPlugin() bool {
+	return c.old.daemon.Docker.Plugin && !c.next.daemon.Docker.Plugin
+}
+
+// checkPlugin refuses to turn off the Docker plugin while networks need it.
+func (c *serviceChange) checkPlugin(ctx context.Context) error {
+	if c.force || !c.dropsPlugin() {
+		return nil
+	}
+
+	advice := "remove them first, or pass --force"
+	if !c.next.options.Has("plugin") && c.program {
+		advice = keepAdvice
+	}
+
+	networks, err := docker.DriverNetworks(ctx, c.old.daemon.Docker)
+	if err != nil {
+		return fmt.Errorf("this command would drop --plugin, which Docker's networks may need: %w; start Docker, or pass --force", err)
+	}
+	networks = slices.DeleteFunc(networks, docker.DriverNetwork.IsUnusedDefault)
+	if len(networks) > 0 {
+		return fmt.Errorf("this command would drop --plugin, which these Docker networks need: %s; %s", install.Abridge(describeAll(networks)), advice)
+	}
+	return nil
+}
+
+// verify gives the new daemon its peers, and returns an error if the change has to be undone.
+func (c *serviceChange) verify(ctx context.Context) error {
+	daemon := c.next.daemon
+	if daemon.HTTPAddr == "" {
+		return nil
+	}
+
+	// The daemon keeps the effects of connect and forget if its list of peers is the same as before.
+	if c.newPeers {
+		if err := setPeers(ctx, daemon, daemon.Peers); err != nil {
+			return err
+		}
+	}
+
+	trial := install.Trial{Report: func(ctx context.Context) (api.Report, error) { return reportOf(ctx, daemon) }}
+	if c.before != nil && !c.force {
+		trial.Before = *c.before
+	}
+	r, err := trial.Run(ctx)
+
+	isVerdict := errors.Is(err, install.ErrCutOff) || errors.Is(err, install.ErrRefused)
+	if err == nil || isVerdict {
+		c.after = &r
+	}
+
+	switch {
+	case err == nil || ctx.Err() != nil:
+		return err
+	case c.force:
+		return nil
+	case c.before != nil && install.IsRefused(*c.before):
+		// The host was cut off already, so the old settings are no better.
+		c.failure = fmt.Errorf("the new settings are in effect, but %w", err)
+		return nil
+	case daemon.WeaveNet.Replace && c.before == nil:
+		// Weave Net is gone, so the host would be left without any daemon.
+		c.failure = fmt.Errorf("the service is installed, but %w", err)
+		return nil
+	}
+	return err
+}
+
+// setPeers replaces the peers of a running daemon, unless it has exactly these.
+func setPeers(ctx context.Context, daemon launch.Config, peers []string) error {
+	r, err := reportOf(ctx, daemon)
+	if err != nil || slices.Equal(r.Targets, peers) {
+		return err
+	}
+	return api.NewClient(daemon.HTTPAddr).Connect(ctx, true, peers...)
+}
+
+// undo takes back what the new daemon has changed outside the service's files. No daemon runs.
+func (c *serviceChange) undo() (err error) {
+	next := c.next.daemon
+	if next.Config, err = next.WithDefaults(); err != nil {
+		return err
+	}
+
+	// The daemon would refuse to start without the password that it has just had.
+	gainedPassword := len(c.old.passwords()) == 0 && len(next.Password) > 0
+	if gainedPassword && c.before != nil && !c.before.Router.Encryption {
+		err = security.ForgetPassword(next.Config)
+	}
+
+	if next.Docker.Plugin && !c.old.daemon.Docker.Plugin {
+		_, _ = docker.RemoveDriver(context.Background(), next.Docker, next.Config, false) // "weaver reset" also removes the network
+	}
+	return err
+}
+
+// restorePeers repeats the old daemon's connect and forget, which it discards when its list of peers changes.
+func (c *serviceChange) restorePeers(ctx context.Context) error {
+	if c.before == nil || !c.newPeers {
+		return nil
+	}
+	if err := setPeers(ctx, c.old.daemon, c.before.Targets); err != nil {
+		return fmt.Errorf("restore the peers: %w", err)
+	}
+	return nil
+}
+
+// advise adds a remedy to the error of a change that was undone.
+func (c *serviceChange) advise(err error) error {
+	if !errors.Is(err, install.ErrCutOff) && !errors.Is(err, install.ErrRefused) {
+		return err
+	}
+
+	const insist = "pass --force if this is intended"
+	_, noCopy := os.Stat(install.PasswordFile)
+
+	switch {
+	case !c.changesPassword():
+		return fmt.Errorf("%w; %s", err, insist)
+	case errors.Is(err, install.ErrCutOff) && noCopy == nil:
+		return fmt.Errorf("%w; the cluster's password is in %s; %s", err, c.old.passwordSource(), insist)
+	}
+	return fmt.Errorf("%w; all hosts need the same password file; %s", err, insist)
+}
+
+func (c *serviceChange) changesPassword() bool {
+	return !slices.Equal(c.old.passwords(), c.next.passwords())
+}

@@ -1,0 +1,114 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/install"
+	"github.com/overweave/overweave/examples/weaver/internal/problems"
+	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
+	"github.com/overweave/overweave/fastdp/node/problem"
+)
+
+// hostService is the service, as seen by the commands that talk to the daemon.
+type hostService struct {
+	install.Service
+	config serviceConfig
+	unread error // why config is missing; only root can read the settings
+}
+
+// inspectService returns the service, unless it is not installed or the command is aimed at another daemon.
+func inspectService(cmd *cobra.Command) (h hostService, found bool) {
+	if cmd.Flags().Changed("http-addr") {
+		return h, false
+	}
+
+	h.Service = install.Inspect(cmd.Context())
+	if h.File == "" {
+		return h, false
+	}
+
+	if h.UsesSettings() {
+		h.config, h.unread = installedConfig()
+	}
+	return h, isInstalled(h.Service, h.config)
+}
+
+// socketOfService returns the service's control socket if no daemon has the default socket, and
+// otherwise the default socket.
+func socketOfService(cmd *cobra.Command) string {
+	if _, err := os.Stat(api.DefaultSocket); err == nil {
+		return api.DefaultSocket
+	}
+	if h, found := inspectService(cmd); found && h.config.daemon.HTTPAddr != "" {
+		return h.config.daemon.HTTPAddr
+	}
+	return api.DefaultSocket
+}
+
+// explainAbsence replaces the client's advice to launch a daemon, which would run without the service's settings.
+func explainAbsence(cmd *cobra.Command, err error) error {
+	if !errors.Is(err, api.ErrNoDaemon) {
+		return err
+	}
+	h, found := inspectService(cmd)
+	if !found {
+		return err
+	}
+
+	p := h.whyDown(cmd.Context())
+	return fmt.Errorf("%s; %s", p.Text, p.Remedy)
+}
+
+// whyDown describes a service whose daemon does not respond.
+func (h hostService) whyDown(ctx context.Context) problem.Problem {
+	down := func(remedy, format string, args ...any) problem.Problem {
+		p := problems.ServiceDown.New(install.Unit, install.Unit+" "+format, args...)
+		p.Remedy = remedy
+		return p
+	}
+
+	if errors.Is(h.unread, fs.ErrPermission) {
+		return down("run this command with sudo to learn why", "does not respond")
+	}
+	if h.config.invalid != nil {
+		return down(problems.ServiceMisconfigured.Remedy, "cannot start: %v", h.config.invalid)
+	}
+	if failure := h.Failure(ctx); failure != "" {
+		return down(problems.ServiceDown.Remedy, "does not start: %s", failure)
+	}
+	if !h.Running {
+		return down(`start it with "systemctl start weaver"`, "is stopped")
+	}
+	return down(`try again, or read "journalctl -u weaver"`, "is starting or stopping")
+}
+
+// problems returns the faults that the running daemon cannot know, because they affect only its next start.
+func (h hostService) problems() (list []problem.Problem) {
+	if !h.Running {
+		return nil // the daemon was started in another way
+	}
+
+	if err := h.config.invalid; err != nil {
+		list = append(list, problems.ServiceMisconfigured.New(systemdunit.EnvironmentFile, "the next start of %s will fail: %v", install.Unit, err))
+	}
+	if !h.Enabled {
+		list = append(list, problems.ServiceDisabled.New(install.Unit, "%s does not start at boot", install.Unit))
+	}
+	return list
+}
+
+// serviceProblems returns the problems of the service that a command is aimed at, if there is one.
+func serviceProblems(cmd *cobra.Command) []problem.Problem {
+	h, found := inspectService(cmd)
+	if !found {
+		return nil
+	}
+	return h.problems()
+}

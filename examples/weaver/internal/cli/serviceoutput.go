@@ -1,0 +1,188 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"text/tabwriter"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/client"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	engine "github.com/overweave/overweave/examples/weaver/docker"
+	"github.com/overweave/overweave/examples/weaver/internal/escape"
+	"github.com/overweave/overweave/examples/weaver/internal/feature/docker"
+	"github.com/overweave/overweave/examples/weaver/internal/install"
+	"github.com/overweave/overweave/examples/weaver/internal/paths"
+	"github.com/overweave/overweave/examples/weaver/internal/problems"
+	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
+	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/mesh"
+)
+
+// This file tells the user what a serviceChange does, and what has come of it.
+
+// printChanges lists the differences from the installed service.
+func (c *serviceChange) printChanges() {
+	if !isInstalled(c.service, c.old) {
+		return
+	}
+
+	old, next := c.old.options, c.next.options
+	old.Peers, next.Peers = nil, nil
+	if c.newPeers {
+		old.Peers, next.Peers = c.currentPeers(), c.next.daemon.Peers
+	}
+	lines := old.Diff(next)
+
+	if c.changesPassword() && len(c.old.passwords()) > 0 && len(c.next.passwords()) > 0 {
+		lines = append(lines, "replace the password")
+	}
+	if c.program && c.before != nil && c.before.Version != version {
+		lines = append(lines, fmt.Sprintf("replace version %s by %s", escape.Line(c.before.Version), version))
+	}
+
+	if len(lines) == 0 {
+		fmt.Fprintln(c.out, "The settings stay as they are.")
+		return
+	}
+	fmt.Fprint(c.out, "Changes:\n", indented(lines))
+}
+
+func (c *serviceChange) printOutcome(o install.Outcome) {
+	if c.program {
+		fmt.Fprintln(c.out, install.Unit, "is running, and starts at boot.")
+		fmt.Fprintln(c.out, "  Program:  ", o.Program)
+		fmt.Fprintln(c.out, "  Settings: ", systemdunit.EnvironmentFile)
+		fmt.Fprintln(c.out, "  Password: ", c.next.passwordSource())
+	} else {
+		fmt.Fprintln(c.out, install.Unit, "is running with the new settings.")
+	}
+
+	for _, err := range o.Skipped {
+		fmt.Fprintln(c.out, "Left out:", err)
+	}
+	if c.keptPasswords {
+		fmt.Fprintf(c.out, "The password has changed. The previous password is kept in %s.\n", install.PreviousPasswordFile)
+	}
+}
+
+// settleDocker waits for the plugin's network, or removes that network with the plugin.
+func (c *serviceChange) settleDocker(ctx context.Context) {
+	old, next := c.old.daemon, c.next.daemon
+
+	if c.dropsPlugin() {
+		remaining, err := docker.RemoveDriver(ctx, old.Docker, old.Config, false)
+		printLeftovers(c.out, remaining, err, `"docker network rm"`)
+	}
+
+	if next.Docker.Plugin && next.Range.IsValid() && !next.IPv6 { // an IPv6 subnet may have to wait for the peers
+		if err := awaitDockerNetwork(ctx, next.Docker.API); err != nil {
+			fmt.Fprintf(c.out, "The Docker network %s is not available yet: %v\n", engine.DefaultNetwork, err)
+		}
+	}
+}
+
+// awaitDockerNetwork waits until the daemon has created its Docker network, so that the user's next
+// command can be "docker run". If systemd starts Docker on demand, the first request starts it.
+func awaitDockerNetwork(ctx context.Context, address string) error {
+	const timeout, poll = time.Minute, 100 * time.Millisecond
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	api, err := engine.Dial(address)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+
+	for {
+		_, err := api.NetworkInspect(ctx, engine.DefaultNetwork, client.NetworkInspectOptions{})
+		if !errdefs.IsNotFound(err) || backoff.Sleep(ctx, poll) != nil {
+			return err
+		}
+	}
+}
+
+// transientProblems are normal in the first seconds of a daemon, or until its peers are up.
+var transientProblems = []problem.Code{
+	problem.PeerUnreachable, // the list of peers has the same information
+	problem.AllocationPaused,
+	problem.HostAddressMissing,
+	problems.HostDNSNoAddress.Code,
+	problems.DockerUnreachable.Code, // settleDocker reports it
+}
+
+// printHealth lists the peers and the problems of the new daemon.
+func (c *serviceChange) printHealth(ctx context.Context) {
+	if c.after != nil {
+		r, err := reportOf(ctx, c.next.daemon) // time has passed since the trial
+		if err != nil {
+			r = *c.after
+		}
+		writeHealth(c.out, escape.Strings(r))
+	}
+	fmt.Fprintln(c.out, `Run "weaver status" to see the peers, and "journalctl -u weaver" to read the log.`)
+}
+
+func writeHealth(out io.Writer, r api.Report) {
+	all := problems.Of(r)
+
+	var rows []string
+	for _, t := range r.Router.Targets {
+		if t.Direct {
+			rows = append(rows, t.Address+"\t"+targetState(t, all))
+		}
+	}
+	for _, p := range paths.Of(r) {
+		if p.Connected && p.Kind != paths.Direct {
+			rows = append(rows, fmt.Sprintf("%s\tconnected, but without a direct path yet (%s); check the UDP ports", p.Host(), p))
+		}
+	}
+	if len(rows) > 0 {
+		fmt.Fprintln(out, "Peers:")
+		table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+		for _, row := range rows {
+			fmt.Fprintln(table, "  "+row)
+		}
+		_ = table.Flush() // the user may have closed the output
+	}
+
+	lasting := slices.DeleteFunc(all, func(p problem.Problem) bool { return slices.Contains(transientProblems, p.Code) })
+	lasting = problems.Abridge(lasting)
+	if len(lasting) > 0 {
+		fmt.Fprint(out, "Problems:\n", problemLines(lasting, false, "!"), problemLines(lasting, true, "!"))
+	}
+}
+
+// targetState describes a configured peer.
+func targetState(t mesh.TargetStatus, list []problem.Problem) string {
+	unreachable := slices.ContainsFunc(list, func(p problem.Problem) bool {
+		return p.Code == problem.PeerUnreachable && p.Subject == t.Address
+	})
+
+	switch {
+	case t.Self:
+		return "this host"
+	case t.Refused:
+		return "refused: " + t.Reason
+	case t.State == "connected" || t.State == "suspended":
+		return "connected"
+	case t.Reason == "":
+		return "not up yet (no answer)"
+	case unreachable:
+		return "not up yet (" + t.Reason + ")"
+	}
+	return "connected" // it cannot be dialled, but has joined from its side
+}
+
+func describeAll[T fmt.Stringer](items []T) (list []string) {
+	for _, item := range items {
+		list = append(list, item.String())
+	}
+	return list
+}

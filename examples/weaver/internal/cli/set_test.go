@@ -1,0 +1,75 @@
+package cli
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/examples/weaver/internal/feature/systemd"
+	"github.com/overweave/overweave/examples/weaver/internal/install"
+)
+
+// TestEdit applies command lines of "weaver set" to settings files. It does not run the command, which
+// would change this host.
+func TestEdit(t *testing.T) {
+	dir := t.TempDir()
+	t.Chdir(dir)
+	t.Setenv(core.PasswordVariable, "the user's variable has no effect")
+	require.NoError(t, os.WriteFile("old", []byte("old\n"), 0o600))
+	require.NoError(t, os.WriteFile("new", []byte("new\n"), 0o600))
+	require.NoError(t, os.WriteFile("yaml", []byte("password: old\npeers: [a]\n"), 0o600))
+
+	const (
+		installed = "WEAVER_FLAGS=--password-file=old --min-security=pake --plugin\nPEERS=a b\n"
+		base      = "--password-file=old --min-security=pake --plugin"
+		byHand    = "WEAVE_PASSWORD=old\nWEAVER_FLAGS=--port 7000\n"
+		copied    = "--password-file=" + install.PasswordFile
+	)
+	for _, c := range []struct{ file, line, want, password, err string }{
+		{file: installed, line: "--spoof-guard", want: base + " --spoof-guard a b", password: "old"},
+		{file: installed, line: "--plugin=no", want: base + "=false a b", password: "old"},
+		{file: installed, line: "--unset=--Plugin,expose", want: "--password-file=old --min-security=pake a b", password: "old"},
+		{file: installed, line: "c B --remove-peer a", want: base + " b c", password: "old"},
+		{file: installed, line: "--password-file new", want: copied + " --min-security=pake --plugin a b", password: "new"},
+		{file: installed, line: "--unset min-security", want: base + " a b", password: "old"},
+		{file: installed, line: "--unset password-file --min-security none", want: "--min-security=none --plugin a b"},
+		{file: byHand, line: "--expose", want: "--expose --port=7000", password: "old"},
+		{file: byHand, line: "--password new", want: copied + " --port=7000", password: "new"},
+		{file: "PEERS=a\n", line: "--expose", want: "--expose a"},
+		{file: "PEERS=a\n", line: "--password-file new", want: copied + " --min-security=pake a", password: "new"},
+		{file: "WEAVER_FLAGS=--config yaml\n", line: "b", want: "--config=yaml a b", password: "old"},
+		{file: "WEAVER_FLAGS=--expse --plugin\n", line: "--unset expse --expose", want: "--expose --plugin"},
+
+		{file: "WEAVER_FLAGS=--expse\n", line: "--plugin", err: "did you mean --expose?"},
+		{file: installed, line: "--unset plugn", err: `did you mean "plugin"?`},
+		{file: installed, line: "--unset plugin --plugin", err: "contradict"},
+		{file: installed, line: "--remove-peer c", err: "not among the peers (a, b)"},
+		{file: installed, line: "--mtu 5", err: "MTU 5 is not between"},
+		{file: installed, line: "--password=", err: "is empty"},
+		{file: installed, line: "--unset password-file", err: "requires a password"},
+		{file: byHand, line: "--unset password", err: "needs a password"},
+	} {
+		require.NoError(t, os.WriteFile("settings", []byte(c.file), 0o600))
+		file, err := systemd.ReadSettings("settings")
+		require.NoError(t, err)
+		old := configOf(file)
+
+		cmd := newSet()
+		acceptYesAndNo(cmd.Flags())
+		require.NoError(t, cmd.ParseFlags(strings.Fields(c.line)))
+
+		next, err := editOf(cmd.Flags(), cmd.Flags().Args()).apply(old, old.daemon.Peers)
+		if c.err != "" {
+			require.ErrorContains(t, err, c.err, c.line)
+			continue
+		}
+		require.NoError(t, err, c.line)
+
+		require.Equal(t, c.want, strings.Join(append(next.options.Words(), next.options.Peers...), " "), c.line)
+		require.Equal(t, c.password, string(next.daemon.Password), c.line)
+		require.Equal(t, c.file == byHand && c.password == "old", next.file.Password != "", c.line)
+	}
+}

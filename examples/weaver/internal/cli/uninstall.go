@@ -1,0 +1,214 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/overweave/overweave/examples/weaver/internal/escape"
+	"github.com/overweave/overweave/examples/weaver/internal/feature/docker"
+	"github.com/overweave/overweave/examples/weaver/internal/install"
+	"github.com/overweave/overweave/examples/weaver/internal/launch"
+	"github.com/overweave/overweave/examples/weaver/topology"
+)
+
+func newUninstall() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "uninstall",
+		Short: "Stop and remove the service",
+		Long: `Undo "weaver install": stop the service, remove its files, and remove the daemon's devices and firewall
+rules, which disconnects all containers. The command names the Docker networks and containers that remain.
+Remove them, and repeat it.
+
+The password and the daemon's data stay, unless you pass --purge. The host's address ranges stay
+reserved, so run "weaver leave" first if the host will not return.`,
+		Example: "  weaver leave && weaver uninstall --purge",
+		Args:    cobra.NoArgs,
+	}
+	purge := cmd.Flags().Bool("purge", false, "also remove the password, the daemon's data, its unused Docker networks, and the executable if install has put it there")
+
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		return uninstallService(cmd.Context(), cmd.OutOrStdout(), *purge)
+	}
+	return cmd
+}
+
+// A removal is one run of "weaver uninstall".
+type removal struct {
+	out     io.Writer
+	service install.Service
+	config  serviceConfig // the last configuration of the service
+	record  install.Record
+}
+
+func uninstallService(ctx context.Context, out io.Writer, purge bool) error {
+	unlock, err := install.Lock()
+	if err != nil {
+		return err
+	}
+	defer unlock()
+
+	service, err := install.Find(ctx)
+	if err != nil {
+		return err
+	}
+	r := removal{out: out, service: service}
+	if err := r.load(); err != nil {
+		return err
+	}
+
+	// Without a trace of the service, any devices and data belong to a daemon that was started in another way.
+	_, noPassword := os.Stat(install.PasswordFile)
+	if service.File == "" && !r.record.Removed && noPassword != nil {
+		_, err := fmt.Fprintln(out, install.Unit, "is not installed.")
+		return err
+	}
+
+	if service.File != "" {
+		if err := r.removeService(ctx); err != nil {
+			return err
+		}
+	}
+	return r.cleanUp(ctx, purge)
+}
+
+// load finds the service's configuration, which is in the record if an earlier run has removed the settings.
+func (r *removal) load() (err error) {
+	r.record, err = install.ReadRecord()
+	if err != nil {
+		return err
+	}
+	r.config, err = installedConfig()
+	if err != nil {
+		return err
+	}
+
+	if r.record.Removed && !isInstalled(r.service, r.config) {
+		r.config.options = parseOptions(r.record.Flags)
+		r.config.evaluate()
+	}
+	return nil
+}
+
+// removeService stops the daemon, and removes the unit, the settings and the files for other programs.
+func (r *removal) removeService(ctx context.Context) error {
+	var workloads []string
+	if r.service.PID != 0 {
+		report, _ := reportOf(ctx, r.config.daemon) // the names are only for the message
+		for _, a := range report.Attachments {
+			workloads = append(workloads, topology.Container{ID: a.ID, Names: a.Names}.Label())
+		}
+	}
+
+	// A full disk must not prevent the removal. A second run then falls back on the default flags.
+	r.record.Removed = true
+	r.record.Flags = r.config.locatingFlags()
+	if err := r.record.Save(); err != nil {
+		fmt.Fprintln(r.out, "The settings are not saved for a second run:", err)
+	}
+
+	if err := r.service.Stop(ctx); err != nil {
+		return err
+	}
+	file := r.config.file
+	if err := r.service.Remove(ctx, settingsFile(file.Rest+file.Password)); err != nil {
+		return err
+	}
+
+	if len(workloads) > 0 {
+		fmt.Fprintln(r.out, "Disconnected:", escape.Line(install.Abridge(workloads)))
+	}
+	return nil
+}
+
+// locatingFlags returns the flags that say where the daemon's files, devices and sockets are.
+func (s serviceConfig) locatingFlags() (words []string) {
+	for name := range strings.FieldsSeq("db-prefix docker-api http-addr plugin plugin-mesh-socket port weave-bridge") {
+		words = append(words, s.effective.Flags[name]...)
+	}
+	return words
+}
+
+// cleanUp removes what the daemon has left on the host.
+func (r *removal) cleanUp(ctx context.Context, purge bool) error {
+	// Other flags may be invalid, or name files that are gone, which must not prevent the cleanup.
+	located := serviceConfig{file: r.config.file, options: parseOptions(r.config.locatingFlags())}
+	located.evaluate()
+	daemon := located.daemon
+
+	if r.service.File == "" && daemon.IsRunning() {
+		if purge {
+			return fmt.Errorf("a daemon that is not the service is running at %s; stop it first", daemon.HTTPAddr)
+		}
+		_, err := fmt.Fprintln(r.out, install.Unit, "is not installed. The running daemon was started in another way.")
+		return err
+	}
+	if err := launch.Reset(daemon); err != nil {
+		return fmt.Errorf(`the service is removed, but its devices remain: %w; repeat this command`, err)
+	}
+
+	remaining, errDocker := docker.RemoveDriver(ctx, daemon.Docker, daemon.Config, purge)
+	finished := len(remaining) == 0 && errDocker == nil
+	if purge && finished && !r.record.Since.IsZero() {
+		errDocker = docker.RemoveGateway(ctx, daemon.Docker, r.record.Since)
+	}
+	if errors.Is(errDocker, docker.ErrStopped) && !daemon.Docker.Plugin {
+		errDocker, finished = nil, true
+	}
+
+	if purge {
+		if err := r.purge(ctx, daemon, finished); err != nil {
+			return err
+		}
+	} else {
+		fmt.Fprintln(r.out, install.Unit, `is removed. The password and the daemon's data remain; "weaver uninstall --purge" removes them.`)
+	}
+
+	printLeftovers(r.out, remaining, errDocker, `"docker network rm", or repeat this command with --purge`)
+	return nil
+}
+
+// purge removes the password and the data. Unless the removal is finished, it keeps what the next run needs.
+func (r *removal) purge(ctx context.Context, daemon launch.Config, finished bool) error {
+	if err := install.Purge(daemon.Files()); err != nil {
+		return err
+	}
+	if file := r.config.file; file.Password != "" {
+		if err := r.service.Remove(ctx, settingsFile(file.Rest)); err != nil {
+			return err
+		}
+	}
+	fmt.Fprintln(r.out, install.Unit, "is removed, with the daemon's data and its copy of the password.")
+
+	if !finished {
+		r.record.Removed = true
+		return r.record.Save()
+	}
+
+	others, err := r.record.Forget()
+	if len(others) > 0 {
+		fmt.Fprintln(r.out, "These files were not created by the service, and remain:", install.Abridge(others))
+	}
+	return err
+}
+
+// printLeftovers names the Docker networks that have lost their driver, or says why they are unknown.
+func printLeftovers(out io.Writer, networks []docker.DriverNetwork, err error, remedy string) {
+	if err != nil {
+		fmt.Fprintf(out, "Docker networks of the driver may remain, and would delay each start of Docker: %v\n", err)
+	}
+	if len(networks) == 0 {
+		return
+	}
+
+	fmt.Fprintln(out, "These Docker networks remain without their driver, which delays each start of Docker:")
+	for _, n := range networks {
+		fmt.Fprintln(out, " ", escape.Line(n.String()))
+	}
+	fmt.Fprintf(out, "Remove their containers with \"docker rm\". Then remove the networks with %s.\n", remedy)
+}

@@ -1,0 +1,8 @@
+//go:build !linux
+
+package install
+
+import "github.com/overweave/overweave/examples/weaver/internal/systemdunit"
+
+// Lock fails, because only Linux has systemd.
+func Lock() (unlock func(), err error) { return nil, systemdunit.ErrNoSystemd }

@@ -1,0 +1,136 @@
+package install
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/overweave/overweave/internal/compose/nodeext"
+)
+
+const (
+	// StateDir is the directory that systemd creates for the service.
+	StateDir = "/var/lib/weaver"
+
+	// PasswordFile is the service's copy of the password. It is not in /etc, because the unit makes
+	// /etc read-only, and the daemon rewrites the file when the password is rotated.
+	PasswordFile = StateDir + "/password"
+	// PreviousPasswordFile keeps the passwords that a command has replaced. After a rotation, there may
+	// be no other copy of them.
+	PreviousPasswordFile = StateDir + "/password.previous"
+
+	recordFile = StateDir + "/install.json"
+)
+
+// stateFiles are the names that the daemon and its features use below --db-prefix.
+var stateFiles = []string{
+	nodeext.StateFile, nodeext.AllocationsFile, nodeext.Allocations6File, nodeext.NamesFile, nodeext.SetAsideFile,
+	"policies.json", // the network policies
+	waitDir + "/w", waitDir + "/no-multicast-route",
+}
+
+// waitDir is the directory that the containers of the Docker proxy mount.
+const waitDir = "w"
+
+// A Record tells "weaver uninstall" what to remove. It outlives the unit and the settings, so that the
+// command can be repeated.
+type Record struct {
+	// Since is the time of the first installation.
+	Since time.Time `json:"since,omitzero"`
+	// Created lists the files and directories that did not exist before the installation.
+	Created []string `json:"created,omitempty"`
+	// Removed is set if the service has been removed. Flags then locates its files, its devices
+	// and its Docker engine.
+	Removed bool     `json:"removed,omitempty"`
+	Flags   []string `json:"flags,omitempty"`
+}
+
+// ReadRecord returns the record of this host, which is empty if no file has been written.
+func ReadRecord() (r Record, err error) {
+	text, err := os.ReadFile(recordFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		return r, nil
+	}
+	if err != nil {
+		return r, err
+	}
+
+	if err := json.Unmarshal(text, &r); err != nil {
+		return Record{}, fmt.Errorf("read %s: %w; remove that file", recordFile, err)
+	}
+	return r, nil
+}
+
+// Save writes the record.
+func (r Record) Save() error {
+	text, err := json.Marshal(r)
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(StateDir, 0o700); err != nil {
+		return err
+	}
+	return File{Path: recordFile, Content: text, Mode: 0o600}.write()
+}
+
+// recordCreated notes that the service is installed, and that paths have been created for it.
+func recordCreated(paths []string) error {
+	old, err := ReadRecord()
+	if err != nil {
+		return err
+	}
+
+	// Sorting puts each directory before its contents.
+	all := slices.Concat(old.Created, paths)
+	slices.Sort(all)
+
+	return Record{Since: cmp.Or(old.Since, time.Now()), Created: slices.Compact(all)}.Save()
+}
+
+// Purge removes the daemon's files, and the service's copies of the password. It removes only files
+// that it knows, because the directories may hold the files of the administrator or of another daemon.
+func Purge(daemon nodeext.Prefix) error {
+	return errors.Join(removeState(daemon), remove(PasswordFile), remove(PreviousPasswordFile))
+}
+
+func removeState(daemon nodeext.Prefix) (err error) {
+	if daemon == "" {
+		return nil
+	}
+
+	// The paths depend on where the state file is, so they are resolved before it is removed.
+	var paths []string
+	for _, name := range stateFiles {
+		paths = append(paths, daemon.Path(name))
+	}
+	dirs := []string{daemon.Path(waitDir)}
+
+	for _, path := range paths {
+		err = errors.Join(err, remove(path))
+	}
+	removeEmptyDirs(dirs)
+
+	return err
+}
+
+// Forget removes the record, the executable if the installation has created it, and the directories
+// that are empty then. It returns the files that remain in [StateDir].
+func (r Record) Forget() (remaining []string, err error) {
+	if slices.Contains(r.Created, localProgram) {
+		if err := remove(localProgram); err != nil {
+			return nil, err
+		}
+	}
+	if err := remove(recordFile); err != nil {
+		return nil, err
+	}
+	removeEmptyDirs(append(r.Created, StateDir))
+
+	return filepath.Glob(StateDir + "/*")
+}
