@@ -130,7 +130,7 @@ func (c *serviceChange) prepare(ctx context.Context) (files []install.File, err 
 	if !c.newSettings {
 		return nil, nil
 	}
-	if c.service.File != "" && !c.service.UsesSettings() {
+	if !c.service.UsesSettings() {
 		return nil, errOverridden
 	}
 	if err := c.checkPlugin(ctx); err != nil {

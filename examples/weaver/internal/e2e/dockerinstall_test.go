@@ -150,7 +150,7 @@ func settingsWithMistakes(m *machine) {
 	m.sh("systemctl disable weaver")
 	require.Contains(t, m.sh("weaver status"), "does not start at boot")
 	m.sh("systemctl stop weaver")
-	m.refuses("weaver ps", `is stopped; start it with "systemctl start weaver"`)
+	m.refuses("weaver status", `is stopped; start it with "systemctl start weaver"`)
 	require.Contains(t, m.sh("weaver set --http-addr /run/other.sock"), "saved but not tried")
 	require.Equal(t, "inactive", m.sh("systemctl show --value --property ActiveState weaver"))
 	m.sh("weaver install; weaver status; weaver set --unset http-addr")

@@ -115,8 +115,8 @@ func (w week) readmeCommand(peer *machine) string {
 	return strings.Replace(command, "PEER", peer.addr.Addr().String(), 1)
 }
 
-// install follows the README. The second host first has a password of its own, and then starts with the
-// previous release.
+// install follows the README. The second host first has a password of its own, and later goes back to the
+// previous release, from which it upgrades with running containers.
 func (w week) install() {
 	t, a, b := w.t, w.a, w.b
 	generate := fromManual(t, "README.md", `(?m)^    (\(umask 077.*)$`)
@@ -128,10 +128,12 @@ func (w week) install() {
 	b.refuses("Downloads/"+w.readmeCommand(a), "password does not match.*the service was not installed")
 	require.Empty(t, b.sh("docker network ls --quiet --filter driver=weavemesh"))
 
+	w.share("weaver-password")
+	require.Regexp(t, `192.0.2.1:6783 +connected`, b.sh("Downloads/"+w.readmeCommand(a)))
+
 	previous, err := os.ReadFile(weaverAt(t, releases[len(releases)-1]))
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(b.Path("/root/previous"), previous, 0o755))
-	w.share("weaver-password")
 	b.sh("./previous" + strings.TrimPrefix(w.readmeCommand(a), "weaver"))
 
 	a.sh("docker run -d --name web --network weave --restart always --env OTHER=db box")

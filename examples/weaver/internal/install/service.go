@@ -19,6 +19,7 @@ const (
 
 	ownUnit      = systemdunit.Dir + "/" + Unit
 	packagedUnit = "/usr/lib/systemd/system/" + Unit
+	bootLink     = systemdunit.Dir + "/multi-user.target.wants/" + Unit
 	// mark is the first line of ownUnit. A file without it belongs to the administrator.
 	mark    = `# Written by "weaver install", which replaces this file. To add settings, run: systemctl edit weaver` + "\n"
 	maxUnit = 64 << 10
@@ -54,13 +55,19 @@ func Inspect(ctx context.Context) Service {
 		return Service{}
 	}
 
-	state, _ := systemdunit.Show(ctx, Unit) // without systemctl, the caller behaves as on a host without the service
+	// On a host without D-Bus, systemd answers only root.
+	state, err := systemdunit.Show(ctx, Unit)
+	if err != nil && exists(bootLink) {
+		state = systemdunit.State{File: bootLink, Enabled: true}
+	}
 	return Service{state}
 }
 
 // UsesSettings reports whether the unit passes the settings file to the daemon. The administrator may
 // have replaced the command line in a drop-in.
-func (s Service) UsesSettings() bool { return strings.Contains(s.Command, "$WEAVER_FLAGS") }
+func (s Service) UsesSettings() bool {
+	return s.Command == "" || strings.Contains(s.Command, "$WEAVER_FLAGS")
+}
 
 // Failure returns the error with which the daemon has exited last during this boot, or "".
 func (s Service) Failure(ctx context.Context) string {
