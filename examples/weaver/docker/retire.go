@@ -43,7 +43,8 @@ func Retire(ctx context.Context, host string, relay plugin.Relay) (busy []string
 		if n.Name != DefaultNetwork {
 			continue
 		}
-		found, err := api.ContainerList(ctx, client.ContainerListOptions{All: true, Filters: client.Filters{}.Add("network", n.ID)})
+		// A container that has never started knows its network only by name.
+		found, err := api.ContainerList(ctx, client.ContainerListOptions{All: true, Filters: client.Filters{}.Add("network", n.ID, n.Name)})
 		if err != nil {
 			return nil, err
 		}

@@ -35,6 +35,7 @@ type serviceChange struct {
 	newSettings bool // write the settings file
 	newPeers    bool // the peers of next replace the changes that the daemon remembers from connect and forget
 
+	hadState      bool        // a daemon has run with the files of next
 	keptPasswords bool        // the old passwords go to install.PreviousPasswordFile
 	after         *api.Report // of the new daemon; nil if it cannot be asked
 	failure       error       // a verdict that fails the command although the change is kept
@@ -88,6 +89,8 @@ func (c *serviceChange) apply(ctx context.Context) error {
 	if err := makeWay(ctx, c.service, c.next.daemon); err != nil {
 		return err
 	}
+
+	c.hadState = install.HasState(c.next.daemon.Files())
 
 	// The change may end the user's session, and must still be undone then.
 	surviveClosedOutput()
@@ -270,6 +273,11 @@ func (c *serviceChange) undo() (err error) {
 
 	if next.Docker.Plugin && !c.old.daemon.Docker.Plugin {
 		_, _ = docker.RemoveDriver(context.Background(), next.Docker, next.Config, false) // "weaver reset" also removes the network
+	}
+
+	// A daemon that was refused at its first start has stored nothing of value.
+	if !c.hadState && c.after != nil && len(c.after.Attachments) == 0 && install.IsRefused(*c.after) {
+		err = errors.Join(err, install.RemoveState(next.Files()))
 	}
 	return err
 }

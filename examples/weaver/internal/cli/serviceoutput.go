@@ -60,7 +60,7 @@ func (c *serviceChange) printOutcome(o install.Outcome) {
 		fmt.Fprintln(c.out, "  Settings: ", systemdunit.EnvironmentFile)
 		fmt.Fprintln(c.out, "  Password: ", c.next.passwordSource())
 	} else {
-		fmt.Fprintln(c.out, install.Unit, "is running with the new settings.")
+		fmt.Fprintln(c.out, install.Unit, "has restarted.")
 	}
 
 	for _, err := range o.Skipped {

@@ -169,20 +169,21 @@ func uninstallInSteps(m *machine) {
 
 	m.refuses("weaver set --unset plugin", `need: shop, weave \(containers: web\); remove them first`)
 	require.Contains(t, m.sh("weaver set --unset plugin --force"), "docker-plugin-off")
-	m.sh("weaver set --plugin; docker stop web")
+	m.sh("weaver set --plugin; docker stop web; docker create --name new --network weave busybox")
 
-	require.Contains(t, m.sh("weaver uninstall"), "\n  shop\n  weave (containers: web)\n")
+	require.Contains(t, m.sh("weaver uninstall"), "\n  shop\n  weave (containers: new web)\n")
 	require.Equal(t, "GOMAXPROCS=2", m.sh("cat /etc/default/weaver"))
 	require.NotContains(t, m.sh("ip link"), "weave")
 
 	m.sh("docker network rm shop")
 	m.shutDown()
 	m.boot()
-	m.sh("docker rm web")
+	require.Contains(t, m.sh("docker rm web; weaver uninstall"), "weave (containers: new)")
+	m.sh("docker rm new")
 	require.NotContains(t, m.sh("weaver uninstall"), "Docker")
 	require.Empty(t, m.sh("docker network ls --quiet --filter driver=weavemesh; find /run/docker/plugins -name 'weavemesh*'"))
 
-	m.sh("touch /var/lib/weaver/notes")
+	m.sh("mv /var/lib/weaver/background.json /var/lib/weaver/notes") // "weave launch" has left that file
 	require.Contains(t, m.sh("weaver uninstall --purge"), "remain: /var/lib/weaver/notes")
 	require.Equal(t, "/etc/systemd/network/00-weaver.link\n/var/lib/weaver\n/var/lib/weaver/notes",
 		m.sh("find /etc/systemd /usr/local/bin /usr/local/share /var/lib/weaver -path '*weaver*' | sort"))

@@ -125,8 +125,9 @@ func (w week) install() {
 	require.Regexp(t, `192.0.2.2:6783 +not up yet`, a.sh("Downloads/"+w.readmeCommand(b)))
 
 	b.sh(generate)
+	untouched := b.snapshot()
 	b.refuses("Downloads/"+w.readmeCommand(a), "password does not match.*the service was not installed")
-	require.Empty(t, b.sh("docker network ls --quiet --filter driver=weavemesh"))
+	require.Equal(t, untouched, b.snapshot())
 
 	w.share("weaver-password")
 	require.Regexp(t, `192.0.2.1:6783 +connected`, b.sh("Downloads/"+w.readmeCommand(a)))
@@ -238,5 +239,6 @@ func (w week) reboot() {
 		m.shutDown()
 		m.boot()
 		w.awaitReachable()
+		m.sh("cmp new-password /var/lib/weaver/password") // the stored rotation must not return
 	}
 }

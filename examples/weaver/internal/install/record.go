@@ -96,10 +96,14 @@ func recordCreated(paths []string) error {
 // Purge removes the daemon's files, and the service's copies of the password. It removes only files
 // that it knows, because the directories may hold the files of the administrator or of another daemon.
 func Purge(daemon nodeext.Prefix) error {
-	return errors.Join(removeState(daemon), remove(PasswordFile), remove(PreviousPasswordFile))
+	return errors.Join(RemoveState(daemon), remove(PasswordFile), remove(PreviousPasswordFile))
 }
 
-func removeState(daemon nodeext.Prefix) (err error) {
+// HasState reports whether a daemon has run with the given files.
+func HasState(daemon nodeext.Prefix) bool { return exists(daemon.Path(nodeext.StateFile)) }
+
+// RemoveState removes the files of a stopped daemon.
+func RemoveState(daemon nodeext.Prefix) (err error) {
 	if daemon == "" {
 		return nil
 	}

@@ -18,7 +18,7 @@ func TestRemoveState(t *testing.T) {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte("x"), 0o600))
 	}
 
-	require.NoError(t, removeState(nodeext.Prefix(filepath.Join(dir, "ww"))))
+	require.NoError(t, RemoveState(nodeext.Prefix(filepath.Join(dir, "ww"))))
 
 	require.Equal(t, map[string]string{"wwnotes": "x"}, contents(t, dir))
 	require.FileExists(t, filepath.Join(dir, "www/index.html"))
