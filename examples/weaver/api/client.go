@@ -339,23 +339,35 @@ func (c *Client) interim(_ int, header textproto.MIMEHeader) error {
 	return nil
 }
 
-// explain returns an error that tells the user what to do if the daemon cannot be reached.
+// explain returns an error that tells the user what to do if the daemon cannot be reached. The
+// result wraps the cause.
 func (c *Client) explain(err error) error {
+	var advice error
 	switch {
 	case errors.Is(err, os.ErrPermission):
-		return fmt.Errorf("no permission to open the control socket %s; run this command with sudo, or as the daemon's user", c.address)
+		advice = fmt.Errorf("no permission to open the control socket %s; run this command with sudo, or as the daemon's user", c.address)
 	case errors.Is(err, os.ErrNotExist):
-		return fmt.Errorf("%w at %s: there is no such socket; start `weaver launch`, or pass the daemon's --http-addr", ErrNoDaemon, c.address)
+		advice = fmt.Errorf("%w at %s: there is no such socket; start `weaver launch`, or pass the daemon's --http-addr", ErrNoDaemon, c.address)
 	case errors.Is(err, syscall.ECONNREFUSED) && strings.HasPrefix(c.address, "/"):
-		return fmt.Errorf("%w at %s: the daemon that created the socket has stopped; start `weaver launch`", ErrNoDaemon, c.address)
+		advice = fmt.Errorf("%w at %s: the daemon that created the socket has stopped; start `weaver launch`", ErrNoDaemon, c.address)
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return fmt.Errorf("%w at %s: start `weaver launch`", ErrNoDaemon, c.address)
+		advice = fmt.Errorf("%w at %s: start `weaver launch`", ErrNoDaemon, c.address)
 	}
+	if advice != nil {
+		return dialError{advice: advice, cause: err}
+	}
+
 	if inner := errors.Unwrap(err); inner != nil {
 		err = inner // without the placeholder URL
 	}
 	return fmt.Errorf("control socket %s: %w", c.address, err)
 }
+
+// A dialError shows advice instead of the system's error, and wraps both.
+type dialError struct{ advice, cause error }
+
+func (e dialError) Error() string   { return e.advice.Error() }
+func (e dialError) Unwrap() []error { return []error{e.advice, e.cause} }
 
 // WeaveNetHost is the Host header that selects Weave Net's API on the control socket, for the paths
 // that both APIs have.
