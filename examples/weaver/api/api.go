@@ -1,6 +1,7 @@
 // Package api defines the protocol of a weaver daemon's control socket and provides a client for
 // it. The protocol is HTTP: attach, detach and report use JSON, and the requests inherited from
-// Weave Net use plain text.
+// Weave Net use plain text. The response to a failed request has a line of text, and a [Code] in the
+// header [CodeHeader].
 //
 //	client := api.NewClient(api.DefaultSocket)
 //	attachment, err := client.Attach(ctx, api.AttachRequest{NetNS: "/run/netns/web"})

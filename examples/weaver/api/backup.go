@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"errors"
 	"net/http"
 
 	"github.com/overweave/overweave/fastdp/node/backup"
@@ -37,8 +36,13 @@ func (c *Client) Apply(ctx context.Context, saved backup.Cluster, o backup.Optio
 }
 
 func explainNoBackups(err error) error {
-	if refusal, ok := errors.AsType[*Error](err); ok && refusal.Status == http.StatusNotFound {
-		return &Error{Status: refusal.Status, Text: "the running daemon is too old to export or apply; restart it with this release"}
+	if CodeOf(err) != CodeUnknownRequest {
+		return err
 	}
-	return err
+
+	return &Error{
+		Status: http.StatusNotFound,
+		Text:   "the running daemon is too old to export or apply; restart it with this release",
+		Code:   CodeUnknownRequest,
+	}
 }

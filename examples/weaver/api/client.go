@@ -18,8 +18,6 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
-
-	"github.com/overweave/overweave/examples/weaver/internal/escape"
 )
 
 // ErrNoDaemon is wrapped by errors of a [Client] if no daemon listens at its address.
@@ -29,26 +27,6 @@ var ErrNoDaemon = errors.New("no daemon listens")
 var ErrNotAttached = errors.New("not attached")
 
 var errTooLarge = fmt.Errorf("response too large: the limit is %d MiB", maxResponse>>20)
-
-// Error is a daemon's response to a request that failed. If a [Client] returns any other error, the
-// daemon was unreachable or the connection was lost, so the outcome of the request is unknown.
-type Error struct {
-	// Status is the HTTP status code: 404 if the object does not exist, 409 if it is in use, 422 if the configuration of the
-	// daemon does not permit the request, 503 if the request may succeed later, 400 otherwise.
-	Status int
-	// Text is the error message, one line.
-	Text string
-}
-
-func (e *Error) Error() string { return e.Text }
-
-// Is reports whether the response matches [ErrNotAttached] or [ErrOtherNetwork].
-func (e *Error) Is(target error) bool {
-	if target == ErrOtherNetwork {
-		return e.Status == http.StatusConflict && strings.Contains(e.Text, target.Error())
-	}
-	return target == ErrNotAttached && e.Status == http.StatusNotFound
-}
 
 // ParseAddress parses the address of a control socket: the absolute path of a Unix socket, host:port, or a URL such as
 // unix:///run/weaver.sock or http://127.0.0.1:6784.
@@ -318,7 +296,7 @@ func (c *Client) request(ctx context.Context, host, method, path string, body []
 	}
 	if cause := resp.Header.Get(CauseHeader); cause != "" && c.Strict {
 		_ = resp.Body.Close()
-		return nil, &Error{Status: http.StatusBadRequest, Text: cause}
+		return nil, &Error{Status: http.StatusBadRequest, Text: cause, Code: CodeOther}
 	}
 	if resp.StatusCode/100 == 2 {
 		return resp, nil
@@ -328,7 +306,7 @@ func (c *Client) request(ctx context.Context, host, method, path string, body []
 	if err != nil {
 		return nil, c.explain(err)
 	}
-	return nil, &Error{Status: resp.StatusCode, Text: escape.Line(strings.TrimSpace(string(text)))}
+	return nil, responseError(resp, string(text))
 }
 
 // interim passes the reason in an interim response to Waiting.

@@ -2,7 +2,6 @@ package cni
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -74,7 +73,7 @@ func release(ctx context.Context, args *skel.CmdArgs) error {
 		_, err := n.client().WeaveNet(ctx, http.MethodDelete, "/ip/"+args.ContainerID)
 		return err
 	})
-	if refused, ok := errors.AsType[*api.Error](err); err == nil || ok && strings.Contains(refused.Text, "no addresses") {
+	if err == nil || api.CodeOf(err) == api.CodeNoAddresses {
 		return nil
 	}
 	return n.failure(err)

@@ -273,7 +273,7 @@ func describe(result *types100.Result, att api.Attachment, netns string) {
 
 // fromOlderDaemon reports whether an error is that of a daemon which is older than this plugin, until it is restarted.
 func fromOlderDaemon(err error) bool {
-	return err != nil && strings.Contains(err.Error(), "unknown field")
+	return api.CodeOf(err) == api.CodeUnknownField
 }
 
 // addonTime returns how long a command waits for the add-on of a cluster.

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
 	"github.com/overweave/overweave/ipam"
 )
@@ -225,6 +226,7 @@ func (s server) freeAll(w http.ResponseWriter, r *http.Request) {
 	id := r.PathValue("id")
 	err := s.IPAM.FreeAll(r.Context(), id)
 	if errors.Is(err, ipam.ErrNotOwned) {
+		w.Header().Set(api.CodeHeader, string(api.CodeNoAddresses))
 		http.Error(w, "Delete: no addresses for "+id, http.StatusBadRequest)
 		return
 	}

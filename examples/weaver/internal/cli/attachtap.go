@@ -2,12 +2,12 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os/user"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -98,9 +98,8 @@ func attachTAP(ctx context.Context, cmd *cobra.Command, client *api.Client, r ap
 
 // lacksField reports whether the daemon has refused a request because it does not know one of the JSON keys.
 func lacksField(err error, keys ...string) bool {
-	return err != nil && slices.ContainsFunc(keys, func(key string) bool {
-		return strings.Contains(err.Error(), fmt.Sprintf("unknown field %q", key))
-	})
+	refusal, ok := errors.AsType[*api.Error](err)
+	return ok && refusal.Code == api.CodeUnknownField && slices.Contains(keys, refusal.Field)
 }
 
 // printTAP prints the configuration of a guest, and the arguments for its hypervisor.

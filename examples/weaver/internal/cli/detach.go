@@ -13,7 +13,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/examples/weaver/internal/match"
 	"github.com/overweave/overweave/internal/compose/overlayip"
-	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 func newDetach() *cobra.Command {
@@ -55,7 +54,7 @@ func detachContainer(ctx context.Context, client *api.Client, ref string, keep b
 	if err == nil {
 		return etc.Remove(netnsName(ref), ref) // ref is a namespace or an ID
 	}
-	if !errors.Is(err, api.ErrNotAttached) && !strings.Contains(err.Error(), namespace.ErrNotFound.Error()) {
+	if !errors.Is(err, api.ErrNotAttached) && api.CodeOf(err) != api.CodeNoNetNS {
 		return err
 	}
 	switch c, unknown := lookUpContainer(ctx, ref); {

@@ -113,7 +113,7 @@ func followFlows(cmd *cobra.Command, client *api.Client, query url.Values, show 
 }
 
 func explainOldDaemon(err error) error {
-	if e, ok := errors.AsType[*api.Error](err); ok && e.Status == http.StatusNotFound {
+	if api.CodeOf(err) == api.CodeUnknownRequest {
 		return errors.New("the running daemon is too old to record flows; upgrade and restart it")
 	}
 	return err

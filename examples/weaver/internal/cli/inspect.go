@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -32,7 +31,7 @@ the kernel's data path, and counters. The container must be on this host.
 		var result inspect.Result
 		err := client.Call(ctx, http.MethodPost, "/inspect", request, &result)
 		switch {
-		case err != nil && strings.HasPrefix(err.Error(), "404 page not found"):
+		case api.CodeOf(err) == api.CodeUnknownRequest:
 			return errors.New("the running daemon is older than this command; restart the daemon")
 		case err != nil:
 			return err

@@ -62,6 +62,7 @@ func (f *controlSocket) Run(ctx context.Context) error {
 	}
 	// Profiles are not in Mux, which also serves --weave-addr and the topology page.
 	h = httpapi.WithProfiles(f.listener.Addr(), h)
+	h = httpapi.WithErrorCodes(h)
 	return httpapi.Serve(ctx, f.listener, &http.Server{Handler: h, ConnContext: control.WithConn}, f.services.Log)
 }
 
@@ -94,7 +95,7 @@ func Handle[In, Out any](f func(context.Context, In) (Out, error), waitsFor func
 	return handleErrors(func(w http.ResponseWriter, r *http.Request) (err error) {
 		var in In
 		if err := decodeBody(r.Body, &in); err != nil {
-			return fmt.Errorf("invalid request: %v", err)
+			return fmt.Errorf("invalid request: %w", err)
 		}
 		var out Out
 		httpapi.WhileWaiting(w, r, func() string { return waitsFor(in) }, func() { out, err = f(r.Context(), in) })
@@ -114,7 +115,7 @@ func decodeBody(body io.Reader, v any) error {
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(v); err != nil {
-		return err
+		return markUnknownField(err)
 	}
 	if _, err := decoder.Token(); err != io.EOF {
 		return errors.New("unexpected text after the JSON value")
@@ -127,6 +128,7 @@ func handleErrors(h func(http.ResponseWriter, *http.Request) error) http.Handler
 	return func(w http.ResponseWriter, r *http.Request) {
 		if err := h(w, r); err != nil {
 			err = Reword(err)
+			setCode(w.Header(), err)
 			http.Error(w, status.OneLine(err.Error()), statusOf(err))
 		}
 	}

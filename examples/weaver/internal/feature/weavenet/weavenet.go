@@ -90,7 +90,7 @@ func (f *Feature) Init(s Daemon) error {
 func (f *Feature) Run(ctx context.Context) error {
 	g, s := group.New(ctx), f.core
 	if f.api != nil {
-		server := &http.Server{Handler: f.withAPI(f.api.Addr(), s.Mux())}
+		server := &http.Server{Handler: httpapi.WithErrorCodes(f.withAPI(f.api.Addr(), s.Mux()))}
 		g.Service("API", func(ctx context.Context) error { return httpapi.Serve(ctx, f.api, server, s.Log()) })
 	}
 	if f.status != nil {
