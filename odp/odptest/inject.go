@@ -7,6 +7,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"syscall"
 
 	"github.com/overweave/overweave/odp"
 )
@@ -56,7 +57,7 @@ func (k *Kernel) Inject(port string, frame []byte, metadata ...odp.Key) (Result,
 	defer k.mu.Unlock()
 	d, v := k.portNamed(port)
 	if v == nil {
-		return Result{}, fmt.Errorf("odptest: no vport named %q", port)
+		return Result{}, fmt.Errorf("odptest: no vport named %q: %w", port, syscall.ENODEV)
 	}
 	p := packet{frame: slices.Clone(frame), metadata: maps.Clone(defaultMetadata)}
 	for _, key := range append([]odp.Key{odp.InPort(v.number)}, metadata...) {

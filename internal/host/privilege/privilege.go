@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"strings"
 )
 
 const hint = " (this takes root, or the capabilities CAP_NET_ADMIN and CAP_SYS_ADMIN)"
@@ -13,11 +12,19 @@ const hint = " (this takes root, or the capabilities CAP_NET_ADMIN and CAP_SYS_A
 // Wrap adds the failed operation to an error, and the required privileges if permission was denied. It
 // returns nil if err is nil.
 func Wrap(err error, operation string) error {
-	switch {
-	case err == nil:
+	if err == nil {
 		return nil
-	case errors.Is(err, os.ErrPermission) && !strings.Contains(err.Error(), hint):
-		return fmt.Errorf("%s: %w%s", operation, err, hint)
+	}
+
+	_, hasHint := errors.AsType[hintedError](err)
+	if errors.Is(err, os.ErrPermission) && !hasHint {
+		err = hintedError{err}
 	}
 	return fmt.Errorf("%s: %w", operation, err)
 }
+
+// A hintedError names the required privileges after its cause.
+type hintedError struct{ cause error }
+
+func (e hintedError) Error() string { return e.cause.Error() + hint }
+func (e hintedError) Unwrap() error { return e.cause }

@@ -3,9 +3,10 @@ package simhost
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"net"
 	"net/netip"
-	"strings"
+	"syscall"
 	"time"
 
 	"github.com/overweave/overweave/fastdp"
@@ -68,7 +69,7 @@ func (o *openVSwitch) fromTunnel(remote netip.Addr, packet []byte) {
 // inject applies the flows to a frame that arrives on a vport.
 func (o *openVSwitch) inject(vport string, frame []byte, metadata ...odp.Key) {
 	result, err := o.module.Inject(vport, frame, metadata...)
-	if err != nil && !strings.Contains(err.Error(), "no vport") { // no daemon has created the vport yet
+	if err != nil && !errors.Is(err, syscall.ENODEV) { // no daemon has created the vport yet
 		o.host.net.t.Errorf("Open vSwitch on host %s: %v", o.host, err)
 	}
 
