@@ -10,6 +10,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/internal/host/engine"
+	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/host/wiring"
 	"github.com/overweave/overweave/mesh/overlay"
 )
@@ -168,7 +169,7 @@ func (h *Host) Status() Status {
 			Exposed:    slices.Clone(rules.Exposed),
 			Repairs:    rules.Repairs,
 			Restricted: rules.Restricted,
-			Warnings:   slices.Clone(rules.Trouble),
+			Warnings:   firewall.Texts(rules.Trouble),
 		},
 	}
 	st.Repairs, st.Faults = e.Repairs()

@@ -12,16 +12,17 @@ import (
 	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/internal/host/firewall"
 )
 
-// problems returns the problems of all parts of the node, and the problems that hooks add. firewallWarnings
-// are the obstacles that are not known to affect a workload.
-func (n *Node) problems(st *Status, attachments []workload.Record, routeConflicts []services.RouteConflict, firewallWarnings []string) []problem.Problem {
+// problems returns the problems of all parts of the node, and the problems that hooks add. blocking and
+// firewallWarnings are the results of inspectHost.
+func (n *Node) problems(st *Status, attachments []workload.Record, routeConflicts []services.RouteConflict, blocking, firewallWarnings []firewall.Trouble) []problem.Problem {
 	s := &diagnose.Snapshot{
 		Mesh: st.Mesh, PortMapping: st.PortMapping, Datapath: st.Datapath, Encryption: st.Encryption,
 		IPAM: st.IPAM, IPAM6: st.IPAM6, Networks: st.Networks, AddressTrouble: st.AddressTrouble, IPv6Off: st.IPv6Off,
 		DiskTrouble: n.store.Trouble(),
-		Faults:      slices.Concat(st.Host.Problems, st.Host.Faults), Firewall: st.Host.Firewall.Warnings, FirewallWarnings: firewallWarnings,
+		Faults:      slices.Concat(st.Host.Problems, st.Host.Faults), Firewall: blocking, FirewallWarnings: firewallWarnings,
 	}
 	for _, att := range attachments {
 		s.Workloads = append(s.Workloads, diagnose.Workload{

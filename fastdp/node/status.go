@@ -93,8 +93,8 @@ func (n *Node) Status() Status {
 		st.RouteConflicts = append(st.RouteConflicts, c.Workload+": "+c.Text)
 	}
 	attachments := n.attachments.List()
-	firewallWarnings := n.inspectHost(&st, attachments)
-	st.ProblemDetails = n.problems(&st, attachments, routeConflicts, firewallWarnings)
+	blocking, firewallWarnings := n.inspectHost(&st, attachments)
+	st.ProblemDetails = n.problems(&st, attachments, routeConflicts, blocking, firewallWarnings)
 	n.watchers.setProblems(st.ProblemDetails, began, len(attachments))
 	for _, p := range st.ProblemDetails {
 		if p.Warning {
@@ -114,14 +114,16 @@ func statusOf[Engine, S any](engine *Engine, status func(*Engine) S) *S {
 }
 
 // inspectHost adds the actual state of the host's devices to st. It returns the obstacles in the firewall that
-// are not known to affect a workload.
-func (n *Node) inspectHost(st *Status, attachments []workload.Record) (firewallWarnings []string) {
+// affect a workload, and the remaining obstacles.
+func (n *Node) inspectHost(st *Status, attachments []workload.Record) (blocking, warnings []firewall.Trouble) {
 	st.Host = n.host.Status()
-	st.Host.Firewall.Warnings, firewallWarnings = firewall.Triage(st.Host.Firewall.Warnings, firewall.Needs{
+	blocking, warnings = firewall.Triage(n.host.FirewallTrouble(), firewall.Needs{
 		Routing4: slices.ContainsFunc(attachments, func(att workload.Record) bool { return att.Gateway.IsValid() }),
 		Routing6: slices.ContainsFunc(attachments, func(att workload.Record) bool { return att.Gateway6.IsValid() }),
 		DNS:      n.dns.Server != nil,
 	})
+	st.Host.Firewall.Warnings = firewall.Texts(blocking)
+
 	st.Host.Fallback = cmp.Or(st.Host.Fallback, n.plane.Fallback)
 	st.Addresses, st.AddressTrouble = n.hostAddrs.Actual()
 	bridge, _ := n.machine.Lookup(st.Host.Bridge) // the host's faults report a missing bridge
@@ -133,7 +135,7 @@ func (n *Node) inspectHost(st *Status, attachments []workload.Record) (firewallW
 		st.Missing = n.attachments.Missing(attachments, ports)
 	}
 	st.Workloads = n.workloadStatus(attachments, ports)
-	return firewallWarnings
+	return blocking, warnings
 }
 
 // Ready returns nil if a new workload would get its resolver and gateway without waiting, and otherwise the reason

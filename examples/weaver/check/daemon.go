@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
@@ -13,7 +12,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/examples/weaver/status"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/host/firewall"
+	"github.com/overweave/overweave/internal/compose/diagnose"
 )
 
 // maxSkew is the largest harmless difference of clocks. DNS names are removed by time.
@@ -22,9 +21,19 @@ const maxSkew = 10 * time.Second
 // queryReport returns the daemon's report, without the firewall problems that have been solved since.
 func queryReport(ctx context.Context, c *Config) (api.Report, error) {
 	r, err := c.Client.Report(ctx)
+
+	var solved []string
+	for _, p := range problems.Of(r) {
+		if outdated(p) {
+			solved = append(solved, p.Text)
+		}
+	}
+	isSolved := func(text string) bool { return slices.Contains(solved, text) }
+
 	f := &r.Bridge.Firewall
-	f.Trouble, f.Warnings = slices.DeleteFunc(f.Trouble, outdated), slices.DeleteFunc(f.Warnings, outdated)
-	r.Problems = slices.DeleteFunc(r.Problems, func(p problem.Problem) bool { return outdated(p.Text) })
+	f.Trouble = slices.DeleteFunc(f.Trouble, isSolved)
+	f.Warnings = slices.DeleteFunc(f.Warnings, isSolved)
+	r.Problems = slices.DeleteFunc(r.Problems, func(p problem.Problem) bool { return isSolved(p.Text) })
 	return r, err
 }
 
@@ -37,12 +46,12 @@ func queryNeighbours(ctx context.Context, c *Config) (list []diagnosis.Neighbour
 func checkReport(_ context.Context, _ *Config, r api.Report) (list []Result) {
 	for _, p := range problems.Abridge(problems.Of(r)) {
 		result := resultOf(p)
-		if p.Code == problem.FirewallBlocks || p.Code == problem.FirewallMayBlock {
-			if firewall.KindOf(p.Text) != "" && !strings.HasPrefix(p.Text, firewall.Undecided) {
+		if subject := diagnose.FirewallSubject(p); subject != "" {
+			if subject.DropsTraffic() {
 				continue // checkTraffic sends packets, and evaluates the present rules itself
 			}
 			// Other problems can quote names from remote hosts, which must never be offered as commands.
-			result.Fix = firewallFix(p.Text)
+			result.Fix = firewallFix(subject, p.Text)
 		}
 		list = append(list, result)
 	}

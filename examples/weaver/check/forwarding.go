@@ -8,24 +8,46 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/problems"
+	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/firewall"
 )
 
-// outdated reports whether a message says that forwarding is disabled although it is enabled now. The
+// outdated reports whether a problem says that forwarding is disabled although it is enabled now. The
 // daemon reads the setting only every few seconds.
-func outdated(text string) bool {
-	setting := map[string]string{firewall.ForwardingDisabled: "ipv4/ip_forward", firewall.ForwardingDisabled6: "ipv6/conf/all/forwarding"}[text]
-	value, _ := os.ReadFile("/proc/sys/net/" + setting) // fails for other messages
-	return string(value) == "1\n"
+func outdated(p problem.Problem) bool {
+	var setting string
+	switch diagnose.FirewallSubject(p) {
+	case firewall.SubjectForwarding4:
+		setting = "ipv4/ip_forward"
+	case firewall.SubjectForwarding6:
+		setting = "ipv6/conf/all/forwarding"
+	default:
+		return false
+	}
+
+	return device.Sysctl(setting) == "1"
+}
+
+// reportsNoForwarding reports whether the daemon says that forwarding is disabled for an IP family.
+func reportsNoForwarding(r api.Report, ipv6 bool) bool {
+	subject := firewall.SubjectForwarding4
+	if ipv6 {
+		subject = firewall.SubjectForwarding6
+	}
+
+	return slices.ContainsFunc(problems.Of(r), func(p problem.Problem) bool { return diagnose.FirewallSubject(p) == subject })
 }
 
 // firewallFix returns the command that resolves a message from the daemon's firewall, or "" if none is known.
 //
 // Enabling IPv6 forwarding makes the kernel ignore router advertisements, which would take the default
 // route away from most hosts. The command therefore first sets accept_ra=2 where that matters.
-func firewallFix(text string) string {
-	if text != firewall.ForwardingDisabled6 {
+func firewallFix(subject firewall.Subject, text string) string {
+	if subject != firewall.SubjectForwarding6 {
 		return commandsIn(text)
 	}
 	routes, err := netlink.RouteListFiltered(netlink.FAMILY_V6, &netlink.Route{Protocol: unix.RTPROT_RA}, netlink.RT_FILTER_PROTOCOL)

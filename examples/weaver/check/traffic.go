@@ -165,8 +165,7 @@ func judgeRoute(r api.Report, t probe.Result, result Result) []Result {
 		result.State = Warning
 	}
 	found := explain(t.Traffic, result)
-	disabled := map[bool]string{false: firewall.ForwardingDisabled, true: firewall.ForwardingDisabled6}[t.Traffic.IPv6]
-	if len(found) > 0 || slices.Contains(slices.Concat(r.Bridge.Firewall.Trouble, r.Bridge.Firewall.Warnings), disabled) {
+	if len(found) > 0 || reportsNoForwarding(r, t.Traffic.IPv6) {
 		return found // checkReport reports that forwarding is disabled
 	}
 	result.State = Warning

@@ -77,5 +77,5 @@ func OpenFirewall(b *Bridge, masquerade bool, exposed func() Exposed) (*Firewall
 // Status returns the state of the rules.
 func (f *Firewall) Status() api.FirewallStatus {
 	st := f.f.Status()
-	return api.FirewallStatus{Exposed: st.Exposed, Masquerade: f.masquerade, Repairs: st.Repairs, Trouble: st.Trouble}
+	return api.FirewallStatus{Exposed: st.Exposed, Masquerade: f.masquerade, Repairs: st.Repairs, Trouble: firewall.Texts(st.Trouble)}
 }

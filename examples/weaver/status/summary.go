@@ -10,6 +10,8 @@ import (
 	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
+	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/mesh"
 )
@@ -103,7 +105,7 @@ func bridgeSummary(r api.Report) string {
 		port += " (forwarding in user space; 'weaver check' says why)"
 	}
 	return field("Service", "bridge") + field("Bridge", b.Name) + field("Mode", b.Mode) + field("MTU", b.MTU) + field("Port", port) +
-		field("Addresses", listOrNone(b.Addresses)) + field("Attached", attachedSummary(r)) + trouble(append(b.Faults, b.Trouble)...) + firewallSummary(b.Firewall)
+		field("Addresses", listOrNone(b.Addresses)) + field("Attached", attachedSummary(r)) + trouble(append(b.Faults, b.Trouble)...) + firewallSummary(r)
 }
 
 // attachedSummary returns the number of attachments, and the IDs of those whose interface no longer exists.
@@ -115,11 +117,18 @@ func attachedSummary(r api.Report) string {
 	return fmt.Sprintf("%d (interface is gone: %s)", n, strings.Join(missing, ", "))
 }
 
-func firewallSummary(f api.FirewallStatus) (text string) {
+// blamesRules reports whether a problem says that the rules of another program may drop traffic.
+func blamesRules(p problem.Problem) bool {
+	subject := diagnose.FirewallSubject(p)
+	return subject.DropsTraffic() || subject == firewall.SubjectUndecided
+}
+
+func firewallSummary(r api.Report) (text string) {
+	f := r.Bridge.Firewall
 	if len(f.Exposed) > 0 {
 		text = field("Exposed", listOrNone(f.Exposed)) + field("Masquerade", enabled(f.Masquerade))
 	}
-	if len(f.Trouble) == 0 && !slices.ContainsFunc(f.Warnings, func(text string) bool { return firewall.KindOf(text) != "" }) {
+	if len(f.Trouble) == 0 && !slices.ContainsFunc(problems.Of(r), blamesRules) {
 		text += field("Firewall", "open for the overlay")
 	}
 	for _, t := range f.Trouble {

@@ -20,6 +20,7 @@ import (
 	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/dhcp"
+	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/link/netmac"
 	"github.com/overweave/overweave/mesh/overlay"
 )
@@ -230,6 +231,9 @@ func (b *bridge) Status() hostnet.Status {
 	st.Faults = slices.Clone(st.Faults)
 	return st
 }
+
+// FirewallTrouble returns nil, because a simulated host has no firewall.
+func (b *bridge) FirewallTrouble() []firewall.Trouble { return nil }
 
 // idlePort is an [overlay.Port] without traffic.
 type idlePort struct {

@@ -11,6 +11,7 @@ import (
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/ipsec"
 	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
@@ -28,12 +29,12 @@ type Snapshot struct {
 	Networks    *network.Status
 	Workloads   []Workload
 
-	Faults           []string // repairs that are failing
-	Firewall         []string // obstacles that affect workloads
-	FirewallWarnings []string // obstacles that may affect workloads
-	AddressTrouble   string   // why the host has no address on the overlay
-	DiskTrouble      string   // why the host's files cannot be written
-	IPv6Off          string   // why IPv6 is not used although it is configured
+	Faults           []string           // repairs that are failing
+	Firewall         []firewall.Trouble // obstacles that affect workloads
+	FirewallWarnings []firewall.Trouble // obstacles that may affect workloads
+	AddressTrouble   string             // why the host has no address on the overlay
+	DiskTrouble      string             // why the host's files cannot be written
+	IPv6Off          string             // why IPv6 is not used although it is configured
 }
 
 // A Workload is an interface on the overlay.
@@ -72,8 +73,8 @@ func AndMore(first string, count int) string {
 func (s *Snapshot) host() []problem.Problem {
 	list := slices.Concat(
 		Each(problem.RepairFailed.New, s.Faults...),
-		Each(problem.FirewallBlocks.New, s.Firewall...),
-		Each(problem.FirewallMayBlock.New, s.FirewallWarnings...),
+		ofFirewall(problem.FirewallBlocks, s.Firewall),
+		ofFirewall(problem.FirewallMayBlock, s.FirewallWarnings),
 	)
 	for _, w := range s.Workloads {
 		if w.Missing {
@@ -87,4 +88,22 @@ func (s *Snapshot) host() []problem.Problem {
 		list = append(list, Each(problem.EncryptionFailed.New, s.Encryption.Error)...)
 	}
 	return list
+}
+
+func ofFirewall(code problem.Code, troubles []firewall.Trouble) (list []problem.Problem) {
+	for _, t := range troubles {
+		list = append(list, code.New(string(t.Subject), "%s", t.Text))
+	}
+	return list
+}
+
+// FirewallSubject returns the subject of a problem with the firewall, or "" for any other problem.
+func FirewallSubject(p problem.Problem) firewall.Subject {
+	if p.Code != problem.FirewallBlocks && p.Code != problem.FirewallMayBlock {
+		return ""
+	}
+	if p.Subject == "" {
+		return ReleasedTrouble(p.Text).Subject
+	}
+	return firewall.Subject(p.Subject)
 }

@@ -112,7 +112,7 @@ type Result struct {
 	// Moved is the number of rules that were moved below the rules of other programs.
 	Moved int
 	// Obstacles describe rules and settings of the host that may still block the overlay's traffic, and how to change them.
-	Obstacles []string
+	Obstacles []Trouble
 }
 
 // ForwardingDisabled is the obstacle of an exposed host with net.ipv4.ip_forward=0. Unlike the other
@@ -204,6 +204,6 @@ type Status struct {
 	Exposed    []netip.Prefix // subnets for which the rules were last applied
 	Restricted bool           // those rules include the filter of a gateway
 	Repairs    int            // how often missing rules were restored
-	Trouble    []string       // rules and settings that may block the overlay's traffic
+	Trouble    []Trouble      // rules and settings that may block the overlay's traffic
 	Unfiltered string         // why the guard of encrypted tunnels is missing or incomplete
 }

@@ -209,7 +209,7 @@ func (k *Keeper) report(done Result, err error) {
 	k.restored = false
 	trouble := done.Obstacles
 	if err != nil {
-		trouble = append(trouble, err.Error())
+		trouble = append(trouble, Trouble{SubjectOther, err.Error()})
 	} else if k.rules.Bridge == weaveNetBridge {
 		trouble = append(trouble, k.replaceWeaveNet()...)
 	}
@@ -217,7 +217,7 @@ func (k *Keeper) report(done Result, err error) {
 	defer k.statusMu.Unlock()
 	for _, t := range trouble {
 		if !slices.Contains(k.status.Trouble, t) {
-			k.log.Warn("firewall may block traffic", "trouble", t)
+			k.log.Warn("firewall may block traffic", "trouble", t.Text)
 		}
 	}
 	k.status.Trouble = trouble
@@ -239,16 +239,17 @@ func (k *Keeper) report(done Result, err error) {
 }
 
 // replaceWeaveNet removes the rules of Weave Net, which ours replace. It describes problems with rules that stay.
-func (k *Keeper) replaceWeaveNet() (trouble []string) {
+func (k *Keeper) replaceWeaveNet() (trouble []Trouble) {
 	found, err := RemoveWeaveNetRules(weaveNetBridge)
 	if err != nil {
-		trouble = append(trouble, err.Error())
+		trouble = append(trouble, Trouble{SubjectOther, err.Error()})
 	}
 	if len(found.Removed) > 0 {
 		k.log.Info("firewall rules of Weave Net removed", "chains", found.Removed)
 	}
 	if found.Policy {
-		trouble = append(trouble, "leftover rules of Weave Net's policy controller (chains WEAVE-NPC*) drop connections to new pods")
+		const text = "leftover rules of Weave Net's policy controller (chains WEAVE-NPC*) drop connections to new pods"
+		trouble = append(trouble, Trouble{SubjectOther, text})
 	}
 	return trouble
 }

@@ -55,43 +55,9 @@ const (
 const (
 	// Suspected starts the description of an Obstacle that is [Likely].
 	Suspected = "unless a rule accepts it, "
-	// Undecided starts each of [Result.Obstacles] that says why the rules could not be evaluated.
+	// Undecided starts the text of a [Trouble] with [SubjectUndecided].
 	Undecided = "cannot tell whether the firewall accepts "
 )
-
-// KindOf returns the traffic that one of [Result.Obstacles] is about. It returns "" for a text that is not
-// the result of evaluating rules. The released status reports carry obstacles as plain text.
-func KindOf(obstacle string) TrafficKind {
-	for _, kind := range []TrafficKind{Bridged, Routed, ToDNS} {
-		if strings.Contains(obstacle, string(kind)) {
-			return kind
-		}
-	}
-	return ""
-}
-
-// Needs says which services of an exposed host its containers use.
-type Needs struct {
-	Routing4, Routing6 bool // a container has its default route via the host
-	DNS                bool // the host has a DNS server
-}
-
-// Triage sorts [Result.Obstacles] into problems, which affect containers, and warnings. A host may be exposed
-// only to serve DNS or to reach its containers, and then need not route. An obstacle to DNS is only a warning,
-// because the containers may query the server at another address.
-func Triage(obstacles []string, needs Needs) (problems, warnings []string) {
-	for _, text := range obstacles {
-		switch kind := KindOf(text); {
-		case kind == ToDNS && !needs.DNS:
-		case kind == ToDNS, strings.HasPrefix(text, Undecided), kind == Routed && !needs.Routing4 && !needs.Routing6,
-			text == ForwardingDisabled && !needs.Routing4, text == ForwardingDisabled6 && !needs.Routing6:
-			warnings = append(warnings, text)
-		default:
-			problems = append(problems, text)
-		}
-	}
-	return problems, warnings
-}
 
 // String returns the cause, and the command in backquotes.
 func (o Obstacle) String() string {

@@ -26,12 +26,12 @@ func Obstacles(t Traffic) (list []Obstacle, err error) {
 
 // hostObstacles describes the rules of other programs that drop the traffic of containers, and the kernel
 // settings that keep an exposed host from routing.
-func hostObstacles(f Rules) (list []string) {
+func hostObstacles(f Rules) (list []Trouble) {
 	traffic := f.traffic()
 	add := func(t Traffic, found []Obstacle) {
 		for _, o := range found {
-			if text := o.summary(t.Kind); text != "" && !slices.Contains(list, text) {
-				list = append(list, text)
+			if trouble, ok := o.summary(t.Kind); ok && !slices.Contains(list, trouble) {
+				list = append(list, trouble)
 			}
 		}
 	}
@@ -44,13 +44,13 @@ func hostObstacles(f Rules) (list []string) {
 		}
 	})
 	if err != nil {
-		list = append(list, fmt.Sprintf("%s%s: %v", Undecided, Bridged, err))
+		list = append(list, Trouble{SubjectUndecided, fmt.Sprintf("%s%s: %v", Undecided, Bridged, err)})
 	}
 	if slices.ContainsFunc(f.Exposed, func(p netip.Prefix) bool { return !is6(p) }) && device.Sysctl("ipv4/ip_forward") == "0" {
-		list = append(list, ForwardingDisabled)
+		list = append(list, Trouble{SubjectForwarding4, ForwardingDisabled})
 	}
 	if slices.ContainsFunc(f.Exposed, is6) && device.Sysctl("ipv6/conf/all/forwarding") == "0" {
-		list = append(list, ForwardingDisabled6)
+		list = append(list, Trouble{SubjectForwarding6, ForwardingDisabled6})
 	}
 	return list
 }
@@ -82,17 +82,17 @@ func (f Rules) traffic() (list []Traffic) {
 	return list
 }
 
-// summary describes an obstacle for the status. It returns "" if the obstacle can only explain a loss.
-func (o Obstacle) summary(kind TrafficKind) string {
+// summary describes an obstacle for the status. It returns false if the obstacle can only explain a loss.
+func (o Obstacle) summary(kind TrafficKind) (Trouble, bool) {
 	switch {
 	case o.Extent == All:
-		return o.String()
+		return Trouble{kind.subject(), o.String()}, true
 	case o.Extent == Likely:
-		return Suspected + o.String()
+		return Trouble{kind.subject(), Suspected + o.String()}, true
 	case o.Extent == Excepted && kind == Bridged: // other traffic is commonly limited to some networks
-		return fmt.Sprintf("%sall %s: %s, with exceptions", Undecided, kind, o.Cause)
+		return Trouble{SubjectUndecided, fmt.Sprintf("%sall %s: %s, with exceptions", Undecided, kind, o.Cause)}, true
 	}
-	return ""
+	return Trouble{}, false
 }
 
 // An inspection evaluates the rules of other programs.

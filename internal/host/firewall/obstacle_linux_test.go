@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/host/nft/nfttest"
 	"github.com/overweave/overweave/internal/lab"
@@ -39,8 +40,10 @@ func reported(t *testing.T, h *lab.Host, f firewall.Rules, kind firewall.Traffic
 	t.Helper()
 	within(t, h, func() {
 		for _, o := range ensure(t, f).Obstacles {
-			if firewall.KindOf(o) == kind {
-				text += o + "\n"
+			// Released clients find the subject in the text, so the two must agree.
+			require.Equal(t, diagnose.ReleasedTrouble(o.Text), o)
+			if strings.Contains(o.Text, string(kind)) {
+				text += o.Text + "\n"
 			}
 		}
 	})

@@ -328,7 +328,7 @@ func TestClosedChains(t *testing.T) {
 					return
 				}
 				require.Len(t, obstacles, 1)
-				require.Contains(t, obstacles[0], tt.says)
+				require.Contains(t, obstacles[0].Text, tt.says)
 				nft(t, func(c *nftables.Conn) {
 					name := make([]byte, unix.IFNAMSIZ)
 					copy(name, "weave")
@@ -345,7 +345,7 @@ func TestClosedChains(t *testing.T) {
 func TestObstaclesAreNamed(t *testing.T) {
 	h, err := labtest.New(t).Host("a")
 	require.NoError(t, err)
-	obstacles := func(f firewall.Rules) string { return strings.Join(ensure(t, f).Obstacles, "\n") }
+	obstacles := func(f firewall.Rules) string { return strings.Join(firewall.Texts(ensure(t, f).Obstacles), "\n") }
 	exposed := firewall.Rules{Bridge: "weave", Exposed: []netip.Prefix{prefix(9)}}
 	within(t, h, func() {
 		setSetting(t, "ipv4/ip_forward", "0")

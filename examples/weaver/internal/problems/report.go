@@ -30,7 +30,9 @@ func derive(r api.Report) []problem.Problem {
 	s := diagnose.Snapshot{
 		Mesh: r.Router, PortMapping: r.PortMapping, Datapath: r.Datapath, Encryption: r.Encryption,
 		IPAM: r.IPAM, IPAM6: r.IPv6, Networks: r.Networks, AddressTrouble: r.Bridge.Trouble, IPv6Off: r.IPv6Off,
-		Faults: r.Bridge.Faults, Firewall: r.Bridge.Firewall.Trouble, FirewallWarnings: r.Bridge.Firewall.Warnings,
+		Faults:           r.Bridge.Faults,
+		Firewall:         diagnose.ReleasedTroubles(r.Bridge.Firewall.Trouble),
+		FirewallWarnings: diagnose.ReleasedTroubles(r.Bridge.Firewall.Warnings),
 	}
 	for _, att := range r.Attachments {
 		w := diagnose.Workload{Name: att.ID, Network: att.Network, Addresses: att.Addresses, Missing: slices.Contains(r.Bridge.Missing, att.ID)}

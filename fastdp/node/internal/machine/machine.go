@@ -24,6 +24,7 @@ import (
 	"github.com/overweave/overweave/internal/engine/dnsscreen"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/dhcp"
+	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/host/wiring"
@@ -65,6 +66,7 @@ type Host interface {
 	WakeTasks()
 	Run(context.Context) error
 	Status() hostnet.Status
+	FirewallTrouble() []firewall.Trouble // the firewall warnings of Status, with their subjects
 	Close() error
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/dhcp"
 	"github.com/overweave/overweave/internal/host/engine"
+	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/host/tchook"
@@ -62,6 +63,8 @@ type linuxHost struct {
 func (h linuxHost) OpenAccess(c gate.SourceConfig) Access { return h.engine.Gate().AddSource(c) }
 func (h linuxHost) DHCP() *dhcp.Server                    { return h.engine.DHCP() }
 func (h linuxHost) Public() *hostnet.Host                 { return h.Host }
+
+func (h linuxHost) FirewallTrouble() []firewall.Trouble { return h.engine.Firewall().Status().Trouble }
 
 func (h linuxHost) CheckExisting(port string) error { return h.engine.CheckExisting(port) }
 func (h linuxHost) Release(ctx context.Context, port string) error {

@@ -1,0 +1,88 @@
+package firewall
+
+// Trouble is a rule, a setting or an error that may block the overlay's traffic.
+type Trouble struct {
+	Subject Subject
+	Text    string // says how to remove the cause, if that is known
+}
+
+// A Subject says what a [Trouble] is about. It becomes the subject of a node's problem, and other
+// releases read it there, so the values must not change.
+type Subject string
+
+// The subjects of a Trouble.
+const (
+	SubjectBridged     Subject = "bridged traffic" // another program's rule drops traffic of that kind
+	SubjectRouted      Subject = "routed traffic"
+	SubjectDNS         Subject = "DNS traffic"
+	SubjectUndecided   Subject = "unevaluated rules"   // the effect of another program's rules is unknown
+	SubjectForwarding4 Subject = "net.ipv4.ip_forward" // the setting is 0
+	SubjectForwarding6 Subject = "net.ipv6.conf.all.forwarding"
+	SubjectOther       Subject = "firewall"
+)
+
+// DropsTraffic reports whether the evaluation of the rules has found a rule that drops traffic.
+func (s Subject) DropsTraffic() bool {
+	return s == SubjectBridged || s == SubjectRouted || s == SubjectDNS
+}
+
+// subject returns the subject of a rule that drops traffic of kind k.
+func (k TrafficKind) subject() Subject {
+	switch k {
+	case Bridged:
+		return SubjectBridged
+	case Routed:
+		return SubjectRouted
+	case ToDNS:
+		return SubjectDNS
+	}
+	return SubjectOther
+}
+
+// Texts returns the text of each Trouble.
+func Texts(list []Trouble) (texts []string) {
+	for _, t := range list {
+		texts = append(texts, t.Text)
+	}
+	return texts
+}
+
+// Needs says which services of an exposed host its containers use.
+type Needs struct {
+	Routing4, Routing6 bool // a container has its default route via the host
+	DNS                bool // the host has a DNS server
+}
+
+// Triage sorts trouble into problems, which affect containers, and warnings. A host may be exposed
+// only to serve DNS or to reach its containers, and then need not route.
+func Triage(list []Trouble, needs Needs) (problems, warnings []Trouble) {
+	for _, t := range list {
+		if t.Subject == SubjectDNS && !needs.DNS {
+			continue
+		}
+
+		if needs.affectedBy(t.Subject) {
+			problems = append(problems, t)
+		} else {
+			warnings = append(warnings, t)
+		}
+	}
+	return problems, warnings
+}
+
+// affectedBy reports whether trouble with a subject is known to affect containers.
+func (n Needs) affectedBy(s Subject) bool {
+	switch s {
+	case SubjectUndecided:
+		return false
+	case SubjectDNS: // the containers may query the server at another address
+		return false
+	case SubjectRouted:
+		return n.Routing4 || n.Routing6
+	case SubjectForwarding4:
+		return n.Routing4
+	case SubjectForwarding6:
+		return n.Routing6
+	}
+	return true
+}
