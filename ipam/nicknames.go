@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/overweave/overweave/ipam/internal/paxos"
@@ -47,7 +48,7 @@ func (st *state) find(text string) (name peer.Name, ok bool, err error) {
 	}
 	if len(found) > 1 {
 		slices.Sort(found)
-		return 0, false, fmt.Errorf("ipam: %w %q: %v; use the peer's name", ErrAmbiguous, text, found)
+		return 0, false, st.ambiguous(text, found)
 	}
 	if len(found) == 1 {
 		return found[0], true, nil
@@ -56,6 +57,41 @@ func (st *state) find(text string) (name peer.Name, ok bool, err error) {
 		return n, st.ring.HasOwner(n) || st.hasClaimOrVote(n), nil
 	}
 	return 0, false, nil
+}
+
+// An ambiguousError wraps [ErrAmbiguous].
+type ambiguousError struct {
+	text   string
+	absent []peer.Name
+}
+
+func (e *ambiguousError) Error() string { return e.text }
+func (e *ambiguousError) Unwrap() error { return ErrAmbiguous }
+
+// AbsentPeers returns the peers that are not in the mesh, so that a program can say how to remove them.
+func (e *ambiguousError) AbsentPeers() []peer.Name { return e.absent }
+
+// ambiguous returns the error for a nickname that several peers have. It says which peers are running.
+func (st *state) ambiguous(nickname string, peers []peer.Name) error {
+	var absent []peer.Name
+	var states []string
+	for _, p := range peers {
+		if st.known(p) {
+			states = append(states, p.String()+" is running")
+		} else {
+			states = append(states, p.String()+" is unreachable")
+			absent = append(absent, p)
+		}
+	}
+
+	if len(states) > maxNamed {
+		states = append(states[:maxNamed], fmt.Sprintf("and %d more", len(states)-maxNamed))
+	}
+	text := fmt.Sprintf("ipam: %v %q: %s", ErrAmbiguous, nickname, strings.Join(states, ", "))
+	if len(absent) == 0 {
+		text += "; use the peer's name"
+	}
+	return &ambiguousError{text: text, absent: absent}
 }
 
 // hasClaimOrVote reports whether the operator may have to remove p even if it owns no range of our ring.

@@ -5,6 +5,7 @@ const (
 	MeshFailed       Code = "mesh-failed"
 	PeerUnreachable  Code = "peer-unreachable"
 	PeerNameConflict Code = "peer-name-conflict"
+	PeerReplaced     Code = "peer-replaced"
 	PortNotMapped    Code = "port-not-mapped"
 )
 
@@ -20,6 +21,11 @@ var peerKinds = []Kind{{
 	Code:    PeerNameConflict,
 	Meaning: "Two hosts have the same peer name",
 	Remedy:  "restart the copy with another Settings.Mesh.Name",
+}, {
+	Code:    PeerReplaced,
+	Meaning: "An unreachable peer owns addresses, and a running host has the same nickname",
+	Remedy:  "if the host was rebuilt, remove the unreachable peer by its peer name with Allocator.TakeOver",
+	Warning: true,
 }, {
 	Code:    PortNotMapped,
 	Meaning: "Port mapping is on, but the NAT gateway does not forward the port",

@@ -19,6 +19,7 @@ func (s *Snapshot) peers() []problem.Problem {
 			list = append(list, problem.PeerUnreachable.New(t.Address, "cannot connect to peer %s: %s", t.Address, t.Reason))
 		}
 	}
+	list = append(list, ReplacedPeers(s.Mesh, s.IPAM)...)
 	if m := s.PortMapping; m != nil && !m.External.IsValid() {
 		list = append(list, problem.PortNotMapped.New("", "the port is not mapped: %s", m.Reason))
 	}

@@ -36,6 +36,7 @@ const (
 	TermName          Term = "Settings.Mesh.Name"
 	TermForget        Term = "Node.Forget"
 	TermTakeOver      Term = "Allocator.TakeOver"
+	TermTakeOverPeer  Term = "call Allocator.TakeOver for"
 	TermTakeOverAll   Term = "Allocator.TakeOverUnreachable"
 	TermRemoveNetwork Term = "Parts.Networks.Remove"
 	TermSpoofGuard    Term = "Settings.Host.SpoofGuard"

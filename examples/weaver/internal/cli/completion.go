@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"regexp"
@@ -72,9 +71,14 @@ func unreachablePeers(r api.Report) (names []string) {
 	if r.IPAM == nil {
 		return nil
 	}
+	shared := sharedNicknames(r)
 	for _, p := range r.IPAM.Peers {
-		if !p.Reachable {
-			names = append(names, cmp.Or(p.Nickname, p.Peer.String()))
+		switch {
+		case p.Reachable:
+		case p.Nickname == "" || shared[p.Nickname]:
+			names = append(names, p.Peer.String())
+		default:
+			names = append(names, p.Nickname)
 		}
 	}
 	return names

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
@@ -132,7 +131,12 @@ func peerRows(r api.Report) (rows []peerRow) {
 		}
 	}
 	delete(byPeer, r.Router.Name)
-	for _, row := range byPeer {
+
+	shared := sharedNicknames(r)
+	for name, row := range byPeer {
+		if shared[row.name] {
+			row.name += " (" + name.String() + ")"
+		}
 		rows = append(rows, row)
 	}
 	slices.SortFunc(rows, func(a, b peerRow) int { return cmp.Or(cmp.Compare(a.name, b.name), cmp.Compare(a.address, b.address)) })
@@ -164,34 +168,34 @@ func connectionRow(c mesh.ConnStatus) peerRow {
 	return row
 }
 
-// peerTable aligns the columns itself, because text/tabwriter counts colour sequences as text.
 func peerTable(rows []peerRow, p painter) string {
-	const pathColumn = 2
-	table := [][]string{{"NAME", "ADDRESS", "PATH", "OVERLAY", "RTT"}}
+	var cells [][]cell
 	for _, r := range rows {
-		table = append(table, []string{r.name, cmp.Or(r.address, "-"), r.path, cmp.Or(r.overlay, "-"), cmp.Or(r.rtt, "-")})
+		cells = append(cells, []cell{{text: r.name}, {text: r.address}, {r.path, r.colour}, {text: r.overlay}, {text: r.rtt}})
 	}
-	widths := make([]int, len(table[0]))
-	for _, cells := range table {
-		for column, cell := range cells {
-			widths[column] = max(widths[column], utf8.RuneCountInString(cell))
+	return table([]string{"NAME", "ADDRESS", "PATH", "OVERLAY", "RTT"}, cells, p)
+}
+
+// sharedNicknames returns the nicknames that several peers have, such as the former and the present
+// peer of a rebuilt host.
+func sharedNicknames(r api.Report) map[string]bool {
+	nicknames := map[peer.Name]string{r.Router.Name: r.Router.Nickname}
+	if r.IPAM != nil {
+		for _, p := range r.IPAM.Peers {
+			nicknames[p.Peer] = p.Nickname
 		}
 	}
-	var b strings.Builder
-	for i, cells := range table {
-		var line string
-		for column, cell := range cells {
-			c := plain
-			if i == 0 {
-				c = bold
-			} else if column == pathColumn {
-				c = rows[i-1].colour
-			}
-			line += p.paint(c, cell) + strings.Repeat(" ", widths[column]-utf8.RuneCountInString(cell)+2)
-		}
-		b.WriteString(strings.TrimRight(line, " ") + "\n")
+	for _, p := range r.Router.Peers {
+		nicknames[p.Name] = cmp.Or(p.Nickname, nicknames[p.Name])
 	}
-	return b.String()
+
+	seen := map[string]bool{}
+	shared := map[string]bool{}
+	for _, nickname := range nicknames {
+		shared[nickname] = seen[nickname]
+		seen[nickname] = true
+	}
+	return shared
 }
 
 func displayName(name peer.Name, nickname string) string { return cmp.Or(nickname, name.String()) }

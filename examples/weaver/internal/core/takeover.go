@@ -77,6 +77,7 @@ func (s *Services) findOwners(text string) ([]peer.Name, error) {
 		if stations := absentStations(s.IPAM.Status().Entries, text); len(stations) > 0 {
 			return stations, nil
 		}
+		err = suggestRemoval(err)
 	} else if err == nil && !known {
 		err = fmt.Errorf("no peer %s has or had addresses: %w", text, ErrUnknownPeer)
 	}

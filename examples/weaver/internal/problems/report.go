@@ -14,6 +14,8 @@ func Of(r api.Report) (list []problem.Problem) {
 	if all == nil {
 		all = derive(r)
 	}
+	all = slices.Concat(all, deriveReplaced(r, all))
+
 	seen := map[string]bool{}
 	for _, p := range all {
 		if !seen[p.Text] {
@@ -60,6 +62,19 @@ func derive(r api.Report) []problem.Problem {
 	}
 	if r.Cluster != nil {
 		list = append(list, OfCluster(*r.Cluster)...)
+	}
+	return list
+}
+
+// deriveReplaced finds the rebuilt hosts that a daemon of release 0.7 or older does not list.
+func deriveReplaced(r api.Report, listed []problem.Problem) []problem.Problem {
+	if slices.ContainsFunc(listed, func(p problem.Problem) bool { return p.Code == problem.PeerReplaced }) {
+		return nil
+	}
+
+	list := diagnose.ReplacedPeers(r.Router, r.IPAM)
+	for i := range list {
+		list[i].Remedy = Terms.Reword(list[i].Remedy)
 	}
 	return list
 }

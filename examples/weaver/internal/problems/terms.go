@@ -28,6 +28,7 @@ var Terms = nodeext.Terms{
 	nodeext.TermName:          "--name",
 	nodeext.TermForget:        "`weaver forget`",
 	nodeext.TermTakeOver:      "`weaver rmpeer`",
+	nodeext.TermTakeOverPeer:  "weaver rmpeer",
 	nodeext.TermTakeOverAll:   "`weaver rmpeer --unreachable`",
 	nodeext.TermRemoveNetwork: "`weaver network remove`",
 	nodeext.TermSpoofGuard:    "--spoof-guard",
