@@ -85,5 +85,8 @@ func printStatusText(cmd *cobra.Command, client *api.Client, part string) error 
 	}
 
 	_, err = io.WriteString(cmd.OutOrStdout(), text)
+	if err == nil && strings.EqualFold(part, "ipam") && isTerminal(os.Stdout) {
+		return printReplacedPeers(cmd.Context(), client, cmd.OutOrStdout())
+	}
 	return err
 }
