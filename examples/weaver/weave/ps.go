@@ -33,6 +33,8 @@ type Interface struct {
 	// Incoming and Parked are as in [api.Attachment] too.
 	Incoming bool `json:"incoming,omitempty"`
 	Parked   bool `json:"parked,omitempty"`
+	// Attachment is the ID of the daemon's attachment, or empty if the daemon does not know the interface.
+	Attachment string `json:"-"`
 }
 
 // List returns one line for each of [Host.Interfaces], with its name, MAC address and IP addresses.
@@ -89,6 +91,7 @@ func (h Host) Interfaces(ctx context.Context, refs []string) (list []Interface, 
 			att := known[iface.Port]
 			list = append(list, Interface{
 				Container: ref, MAC: iface.MAC, Addresses: h.shown(iface.Addresses, iface.Addresses6), AllowFrom: att.AllowFrom, AllowTo: att.AllowTo,
+				Attachment: att.ID,
 			})
 		}
 	}
@@ -111,6 +114,7 @@ func (h Host) describeAll(ctx context.Context, found []device.Container) []Inter
 	for i, c := range found {
 		att := known[c.Port]
 		list[i] = Interface{Container: cmp.Or(container.ID(c.PID), att.ID, c.Port), MAC: c.MAC, Addresses: h.shown(c.Addresses, c.Addresses6)}
+		list[i].Attachment = att.ID
 		if h.Client.Strict { // scripts expect container IDs from the weave command
 			list[i].Pod, list[i].AllowFrom, list[i].AllowTo = att.Pod, att.AllowFrom, att.AllowTo
 		}

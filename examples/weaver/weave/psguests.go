@@ -50,5 +50,6 @@ func describeGuest(name, mac string, att api.Attachment) Interface {
 	return Interface{
 		Container: name, MAC: mac, Addresses: att.Addresses, AllowFrom: att.AllowFrom, AllowTo: att.AllowTo,
 		Incoming: att.Incoming, Parked: att.Parked,
+		Attachment: att.ID,
 	}
 }

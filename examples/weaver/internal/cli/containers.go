@@ -142,31 +142,6 @@ func newNameCommand(remove bool) *cobra.Command {
 	})
 }
 
-func newList() *cobra.Command {
-	cmd := &cobra.Command{
-		Use:   "ps [CONTAINER...]",
-		Short: "List the containers on the network",
-		Long: `List this host's interfaces on the overlay network, each with its container, MAC address and IP
-addresses. This command works without a daemon, but shows access rules only while the daemon runs.
-
-` + containerHelp,
-		Example: "  weaver ps",
-	}
-	asJSON := addJSONFlag(cmd)
-	return withHost(cmd, func(ctx context.Context, h weave.Host, args []string) error {
-		if *asJSON {
-			list, err := h.Interfaces(ctx, args)
-			if err != nil {
-				return err
-			}
-			return printJSON(cmd, list)
-		}
-		text, err := h.List(ctx, args)
-		fmt.Fprint(cmd.OutOrStdout(), text)
-		return err
-	})
-}
-
 func newPrime() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "prime",

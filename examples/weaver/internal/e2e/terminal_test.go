@@ -17,6 +17,13 @@ import (
 // onTerminal runs a command with a pseudo-terminal as its standard output, and returns what it shows.
 func (h *host) onTerminal(env string, args ...string) string {
 	h.t.Helper()
+	cmd := exec.Command(weaverPath(h.t), append(args, "--http-addr", h.socket())...)
+	return h.showOnTerminal(cmd, cmd.Start, env)
+}
+
+// showOnTerminal is like onTerminal for any command, which start starts.
+func (h *host) showOnTerminal(cmd *exec.Cmd, start func() error, env ...string) string {
+	h.t.Helper()
 	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
 	require.NoError(h.t, err)
 	defer master.Close()
@@ -26,9 +33,10 @@ func (h *host) onTerminal(env string, args ...string) string {
 	terminal, err := os.OpenFile(fmt.Sprintf("/dev/pts/%d", number), os.O_RDWR|unix.O_NOCTTY, 0)
 	require.NoError(h.t, err)
 
-	cmd := exec.Command(weaverPath(h.t), append(args, "--http-addr", h.socket())...)
-	cmd.Stdout, cmd.Stderr, cmd.Env = terminal, os.Stderr, append(os.Environ(), "TERM=xterm", env)
-	require.NoError(h.t, cmd.Start())
+	cmd.Stdout = terminal
+	cmd.Stderr = os.Stderr
+	cmd.Env = append(append(cmd.Environ(), "TERM=xterm"), env...)
+	require.NoError(h.t, start())
 	require.NoError(h.t, terminal.Close())
 	out, _ := io.ReadAll(master) // ends with EIO when the command exits
 	require.NoError(h.t, cmd.Wait())
