@@ -57,6 +57,20 @@ var provocations = map[problem.Code]provocation{
 		time.Sleep(time.Minute)
 		return a.Status().Mesh.Targets[0].Address, func() { require.NoError(t, a.Forget("b")) }
 	},
+	problem.PeerReplaced: func(t *testing.T, c *cluster) (string, func()) {
+		a, b := c.pair(nil)
+		c.attach("b", node.Request{ID: "web"})
+		former := b.Status().Mesh
+		time.Sleep(time.Minute)
+		c.Host("b").Crash()
+
+		sameNickname := func(s *node.Settings) { s.Mesh.Nickname = former.Nickname }
+		c.start("rebuilt", node.Config{Peers: []string{"a"}, Tune: sameNickname})
+		return former.Name.String(), func() {
+			_, err := a.Parts().IPAM.TakeOver(t.Context(), former.Name)
+			require.NoError(t, errors.Join(err, a.Forget("b")))
+		}
+	},
 	problem.StateSetAside: func(t *testing.T, c *cluster) (string, func()) {
 		bootAs := func(name peer.Name) {
 			c.Host("a").Reboot()
