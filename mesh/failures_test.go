@@ -37,6 +37,7 @@ func TestPasswordIsLogged(t *testing.T) {
 		second.stop()
 		first.stop()
 		require.ErrorIs(t, second.Status().Targets[0].Err, ErrPassword)
+		require.True(t, second.Status().Targets[0].Refused)
 		require.ErrorIs(t, first.Status().Ended[0].Err, ErrPassword)
 	})
 }

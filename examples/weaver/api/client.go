@@ -323,7 +323,7 @@ func (c *Client) explain(err error) error {
 	var advice error
 	switch {
 	case errors.Is(err, os.ErrPermission):
-		advice = fmt.Errorf("no permission to open the control socket %s; run this command with sudo, or as the daemon's user", c.address)
+		advice = fmt.Errorf("no permission to open the control socket %s, which belongs to the daemon's user, usually root", c.address)
 	case errors.Is(err, os.ErrNotExist):
 		advice = fmt.Errorf("%w at %s: there is no such socket; start `weaver launch`, or pass the daemon's --http-addr", ErrNoDaemon, c.address)
 	case errors.Is(err, syscall.ECONNREFUSED) && strings.HasPrefix(c.address, "/"):

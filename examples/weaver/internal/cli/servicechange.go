@@ -90,7 +90,7 @@ func (c *serviceChange) apply(ctx context.Context) error {
 		return err
 	}
 
-	c.hadState = install.HasState(c.next.daemon.Files())
+	c.hadState = c.next.daemon.HasState()
 
 	// The change may end the user's session, and must still be undone then.
 	surviveClosedOutput()
@@ -277,7 +277,7 @@ func (c *serviceChange) undo() (err error) {
 
 	// A daemon that was refused at its first start has stored nothing of value.
 	if !c.hadState && c.after != nil && len(c.after.Attachments) == 0 && install.IsRefused(*c.after) {
-		err = errors.Join(err, install.RemoveState(next.Files()))
+		err = errors.Join(err, launch.RemoveState(next))
 	}
 	return err
 }

@@ -175,7 +175,7 @@ func (r *removal) cleanUp(ctx context.Context, purge bool) error {
 
 // purge removes the password and the data. Unless the removal is finished, it keeps what the next run needs.
 func (r *removal) purge(ctx context.Context, daemon launch.Config, finished bool) error {
-	if err := install.Purge(daemon.Files()); err != nil {
+	if err := errors.Join(launch.RemoveState(daemon), install.RemovePasswords()); err != nil {
 		return err
 	}
 	if file := r.config.file; file.Password != "" {

@@ -10,8 +10,6 @@ import (
 	"path/filepath"
 	"slices"
 	"time"
-
-	"github.com/overweave/overweave/internal/compose/nodeext"
 )
 
 const (
@@ -27,16 +25,6 @@ const (
 
 	recordFile = StateDir + "/install.json"
 )
-
-// stateFiles are the names that the daemon and its features use below --db-prefix.
-var stateFiles = []string{
-	nodeext.StateFile, nodeext.AllocationsFile, nodeext.Allocations6File, nodeext.NamesFile, nodeext.SetAsideFile,
-	"policies.json", // the network policies
-	waitDir + "/w", waitDir + "/no-multicast-route",
-}
-
-// waitDir is the directory that the containers of the Docker proxy mount.
-const waitDir = "w"
 
 // A Record tells "weaver uninstall" what to remove. It outlives the unit and the settings, so that the
 // command can be repeated.
@@ -93,35 +81,8 @@ func recordCreated(paths []string) error {
 	return Record{Since: cmp.Or(old.Since, time.Now()), Created: slices.Compact(all)}.Save()
 }
 
-// Purge removes the daemon's files, and the service's copies of the password. It removes only files
-// that it knows, because the directories may hold the files of the administrator or of another daemon.
-func Purge(daemon nodeext.Prefix) error {
-	return errors.Join(RemoveState(daemon), remove(PasswordFile), remove(PreviousPasswordFile))
-}
-
-// HasState reports whether a daemon has run with the given files.
-func HasState(daemon nodeext.Prefix) bool { return exists(daemon.Path(nodeext.StateFile)) }
-
-// RemoveState removes the files of a stopped daemon.
-func RemoveState(daemon nodeext.Prefix) (err error) {
-	if daemon == "" {
-		return nil
-	}
-
-	// The paths depend on where the state file is, so they are resolved before it is removed.
-	var paths []string
-	for _, name := range stateFiles {
-		paths = append(paths, daemon.Path(name))
-	}
-	dirs := []string{daemon.Path(waitDir)}
-
-	for _, path := range paths {
-		err = errors.Join(err, remove(path))
-	}
-	removeEmptyDirs(dirs)
-
-	return err
-}
+// RemovePasswords removes the service's copies of the password.
+func RemovePasswords() error { return errors.Join(remove(PasswordFile), remove(PreviousPasswordFile)) }
 
 // Forget removes the record, the executable if the installation has created it, and the directories
 // that are empty then. It returns the files that remain in [StateDir].

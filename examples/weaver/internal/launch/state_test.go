@@ -1,4 +1,4 @@
-package install
+package launch
 
 import (
 	"os"
@@ -6,8 +6,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/overweave/overweave/internal/compose/nodeext"
 )
 
 // TestRemoveState uses a prefix that turns the name of the daemon's directory into the name of somebody else's.
@@ -18,8 +16,12 @@ func TestRemoveState(t *testing.T) {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte("x"), 0o600))
 	}
 
-	require.NoError(t, RemoveState(nodeext.Prefix(filepath.Join(dir, "ww"))))
+	var c Config
+	c.DBPrefix = filepath.Join(dir, "ww")
+	require.NoError(t, RemoveState(c))
 
-	require.Equal(t, map[string]string{"wwnotes": "x"}, contents(t, dir))
+	left, err := filepath.Glob(dir + "/*")
+	require.NoError(t, err)
+	require.Equal(t, []string{filepath.Join(dir, "wwnotes"), filepath.Join(dir, "www")}, left)
 	require.FileExists(t, filepath.Join(dir, "www/index.html"))
 }
