@@ -33,8 +33,12 @@ func (c *cluster) migrate(id, host string) node.Workload {
 	w, err := c.nodes[host].Attach(c.t.Context(), node.Request{ID: id, TAP: true, Incoming: true})
 	require.NoError(c.t, err)
 	c.Host(host).StartGuest(w)
-	time.Sleep(300 * time.Millisecond)
+
+	// The target announces the move 250 ms after the guest's names. The source then needs another 100 ms
+	// if it finds the record locked, and has to retry.
+	time.Sleep(400 * time.Millisecond)
 	require.Equal(c.t, []string{host}, c.hostsOf(id))
+
 	return w
 }
 
