@@ -63,6 +63,9 @@ func (b *builder) build() error {
 	} {
 		if err := step(); err != nil {
 			b.files.Clear() // nobody would read the sockets
+			if b.host != nil {
+				b.host.RevertOnClose()
+			}
 			return err
 		}
 	}

@@ -194,6 +194,7 @@ func (b *bridge) Network(port string) netip.Prefix { return b.kernel.ports()[por
 func (b *bridge) Port() overlay.Port               { return b.port }
 func (b *bridge) ObserveClaim(overlay.Claim)       {}
 func (b *bridge) Wake()                            { b.kernel.deviceChanged("") }
+func (b *bridge) RevertOnClose()                   {} // the fake kernel has no devices that depend on the mode
 func (b *bridge) WakeTasks()                       { chans.Wake(b.kernel.changed) }
 
 func (b *bridge) NewDatapath(fastdp.Config) (*fastdp.Datapath, error) {

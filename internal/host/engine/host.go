@@ -116,6 +116,7 @@ func (h *Host) open() error {
 	}
 
 	if err := h.keep(records, links); err != nil {
+		h.bridge.RevertOnClose()
 		return errors.Join(err, h.bridge.Close())
 	}
 	return nil

@@ -98,49 +98,42 @@ type Bridge struct {
 	wiring     Wiring             // what daemons have created on this host
 	save       func(Wiring) error // stores wiring
 	gone       bool               // the datapath was removed, including its tunnels
+	previous   *Config            // describes the devices before a change of mode; nil if the mode has not changed
+	reverting  bool               // set by RevertOnClose
 }
 
 // Open creates the bridge for the configured mode, or adopts an existing one, and connects the switch to it. If no mode is
 // configured and containers are attached, it uses the mode of the previous run, to whose bridge they are connected.
+// If a change of mode fails, Open restores the devices of the previous mode.
 func (b *Bridge) Open(c Config, r *Reconciler) error {
-	*b = Bridge{
-		Name: c.Name, mac: c.MAC, Mode: c.Mode, devices: namesFor(c.Name), host: r, Port: newLivePort(r.Poke),
-		wiring: c.Wiring, save: c.Save, ports: c.Ports, files: c.Files, noSnooping: c.NoSnooping, firewall: func() (none firewall.Rules) { return none },
-	}
-	if b.Mode == "" && c.InUse && !(c.NoTAP && b.wiring.Mode == ModeBridged) { // that mode needs a TAP device
-		b.Mode = b.wiring.Mode
-	}
 	links, err := r.Links()
 	if err != nil {
 		return err
 	}
-	if err := b.checkOwners(links); err != nil {
+	if err := b.plan(c, links); err != nil {
 		return err
 	}
+
+	b.host = r
+	b.Port = newLivePort(r.Poke)
+	b.previous = b.previousConfig(c, links)
+
 	if _, exists := links.ByName[b.Name]; exists && b.Name == DefaultBridge {
 		if err := endWeaveNetEncryption(b.modeOfWeaveNet(links) != ""); err != nil { // the state is harmless, and the next start retries
 			r.log.Warn("IPsec state of Weave Net not removed", "err", err)
 		}
 	}
-	b.chooseMTU(c, links)
-	if b.Mode == "" {
-		b.choose(c.NoTAP, links)
-	}
-	if c.Mode == "" && b.Mode == ModeBridge {
-		b.considerVXLAN(c, links)
-	} else if b.Mode == ModeVXLAN {
-		if err := b.checkVXLAN(c, links); err != nil {
-			return err
-		}
-	}
+
 	b.dropOutdatedPort(c.NoTAP)
 	b.watchSplitters()
 	if err := b.convert(links); err != nil {
-		return err
+		return errors.Join(err, b.revert())
 	}
 	if err := b.open(c.NoTAP); err != nil {
+		b.RevertOnClose()
 		return errors.Join(prereq.Explain(err, b.Mode.features()...), b.Close())
 	}
+
 	b.limitPorts(c.MaxPortMACs)
 	return nil
 }
@@ -179,15 +172,19 @@ func (b *Bridge) choose(noTAP bool, links Links) {
 		b.Note = "the bridge's MTU is too large for kernel tunnels"
 		return
 	}
-	err := checkOpenVSwitch()
-	if err == nil {
-		err = checkTAP()
-	}
-	if err != nil {
+	if err := checkDatapath(); err != nil {
 		b.Note = err.Error()
 		return
 	}
 	b.Mode = ModeBridged
+}
+
+// checkDatapath returns an error if the host cannot use the modes with an Open vSwitch datapath.
+func checkDatapath() error {
+	if err := checkOpenVSwitch(); err != nil {
+		return err
+	}
+	return checkTAP()
 }
 
 func checkOpenVSwitch() error {
@@ -285,16 +282,21 @@ func (b *Bridge) keepPair(outer string, offload bool) error {
 		if err != nil {
 			return nil, err
 		}
-		pair := device.Pair{Bridge: b.Name, Inner: b.devices.inner, Outer: outer, MTU: mtu, Offload: offload, Owner: b.Name}
-		done, err := device.EnsurePair(pair)
-		if errors.Is(err, device.ErrWrongKind) {
-			if err := device.RemovePair(b.devices.inner); err != nil {
-				return nil, err
-			}
-			done, err = device.EnsurePair(pair)
-		}
-		return done, err
+		return replacePair(device.Pair{Bridge: b.Name, Inner: b.devices.inner, Outer: outer, MTU: mtu, Offload: offload, Owner: b.Name})
 	})
+}
+
+// replacePair is like [device.EnsurePair], but replaces a pair that has another outer end.
+func replacePair(p device.Pair) (device.Changes, error) {
+	done, err := device.EnsurePair(p)
+	if !errors.Is(err, device.ErrWrongKind) {
+		return done, err
+	}
+
+	if err := device.RemovePair(p.Inner); err != nil {
+		return nil, err
+	}
+	return device.EnsurePair(p)
 }
 
 // ensureDatapath creates the datapath unless it exists, and sets its local port up.
@@ -317,12 +319,20 @@ func (b *Bridge) ensureDatapath(context.Context) (device.Changes, error) {
 // Close disconnects the switch from the bridge. It removes the devices created by this or a previous run, unless containers use
 // them or the host has an address on the overlay: connections through a router survive a restart of the daemon.
 func (b *Bridge) Close() error {
-	err := b.Port.Close()
-	if errors.Is(err, net.ErrClosed) {
-		err = nil
+	err := b.closePort()
+	if b.reverting {
+		err = errors.Join(err, b.revert())
 	}
+
 	if len(b.ports()) > 0 || len(b.firewall().Exposed) > 0 {
 		return err
 	}
 	return errors.Join(err, b.removeAll())
+}
+
+func (b *Bridge) closePort() error {
+	if err := b.Port.Close(); !errors.Is(err, net.ErrClosed) {
+		return err
+	}
+	return nil
 }

@@ -49,11 +49,12 @@ func PrepareDatapaths(bridge string) (mode Mode, err error) {
 }
 
 // PrepareBridge creates the veth pair on which Weave Net captures frames in the mode without a datapath.
+// That pair replaces a pair that was meant for a datapath.
 func PrepareBridge(bridge string, mode Mode) error {
 	if mode != ModeBridge || device.BridgeAddr(bridge) == nil {
 		return nil
 	}
 	names := namesFor(bridge)
-	_, err := device.EnsurePair(device.Pair{Bridge: bridge, Inner: names.inner, Outer: names.outer})
+	_, err := replacePair(device.Pair{Bridge: bridge, Inner: names.inner, Outer: names.outer})
 	return err
 }

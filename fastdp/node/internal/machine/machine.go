@@ -67,6 +67,8 @@ type Host interface {
 	Run(context.Context) error
 	Status() hostnet.Status
 	FirewallTrouble() []firewall.Trouble // the firewall warnings of Status, with their subjects
+	// RevertOnClose makes Close undo a change of mode. It is for a start that fails.
+	RevertOnClose()
 	Close() error
 }
 

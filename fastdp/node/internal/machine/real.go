@@ -62,6 +62,7 @@ type linuxHost struct {
 
 func (h linuxHost) OpenAccess(c gate.SourceConfig) Access { return h.engine.Gate().AddSource(c) }
 func (h linuxHost) DHCP() *dhcp.Server                    { return h.engine.DHCP() }
+func (h linuxHost) RevertOnClose()                        { h.engine.Bridge().RevertOnClose() }
 func (h linuxHost) Public() *hostnet.Host                 { return h.Host }
 
 func (h linuxHost) FirewallTrouble() []firewall.Trouble { return h.engine.Firewall().Status().Trouble }
