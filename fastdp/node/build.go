@@ -12,6 +12,7 @@ import (
 	"os"
 	"strings"
 
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node/internal/adopt"
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
 	"github.com/overweave/overweave/fastdp/node/internal/dataplane"
@@ -57,7 +58,7 @@ type builder struct {
 func (b *builder) build() error {
 	defer b.machine.CacheLinks(b.log)()
 	for _, step := range []func() error{
-		b.checkIPv6, b.openStore, b.openSockets, b.identify, b.switchAllocations, b.survey, b.checkSettings, b.openHost,
+		b.checkIPv6, b.openStore, b.lockBridge, b.openSockets, b.identify, b.switchAllocations, b.survey, b.checkSettings, b.openHost,
 		b.buildEngines, b.buildRules, b.buildAttachments, b.buildConflicts, b.buildQuota, b.provideLeases, b.announceSettings,
 		b.buildDeclared, b.setup, b.storeSettings,
 	} {
@@ -86,11 +87,15 @@ func (b *builder) openStore() (err error) {
 	return nil
 }
 
-func (b *builder) openSockets() (err error) {
+func (b *builder) lockBridge() (err error) {
 	if b.bridgeLock, err = b.machine.Lock(b.settings.Host.Bridge); err != nil {
 		return err
 	}
 	b.onClose(b.bridgeLock.Close)
+	return nil
+}
+
+func (b *builder) openSockets() (err error) {
 	if err := b.openHandover(); err != nil {
 		return err
 	}
@@ -107,8 +112,8 @@ func (b *builder) openSockets() (err error) {
 	return err
 }
 
-// identify chooses the peer name, which may be imported.
-func (b *builder) identify() (err error) {
+// prepare asks the caller for state to import, and sets up the choice of the peer name.
+func (b *builder) prepare() (err error) {
 	if b.options.Prepare != nil {
 		if b.imported, err = b.options.Prepare(b.store); err != nil {
 			return err
@@ -117,6 +122,14 @@ func (b *builder) identify() (err error) {
 	b.identity = identity.Identity{
 		Configured: b.settings.Mesh.Name, Salt: b.options.Identity, Bridge: b.settings.Host.Bridge,
 		Machine: b.machine, Store: b.store, Terms: b.options.Terms, Log: b.log,
+	}
+	return nil
+}
+
+// identify chooses the peer name, which may be imported.
+func (b *builder) identify() (err error) {
+	if err := b.prepare(); err != nil {
+		return err
 	}
 	if err := b.identity.RenewIfCopied(); err != nil {
 		return err
@@ -180,16 +193,27 @@ func (b *builder) survey() (err error) {
 	return b.checkRanges()
 }
 
+// hostConfig returns the settings of the host, without its state.
+func (b *builder) hostConfig() hostnet.Config {
+	s := &b.settings
+	c := s.Host
+	c.Self = b.identity.Name
+	c.PeerPort = s.Mesh.Listen.Port()
+	c.IPv6 = b.ipv6
+	c.Networks = s.IPAM.Universe
+	c.Log = b.log
+	c.CheckVXLAN = func() error { return dataplane.CheckTunnels(b.config.Password != "", s.Overlays, b.options.Terms) }
+	return c
+}
+
 // openHost opens the bridge and the kernel's datapath, and loads the host's own addresses.
 func (b *builder) openHost() (err error) {
 	s := &b.settings
 	encrypt := b.config.Password != ""
-	c := s.Host
-	c.Self, c.PeerPort, c.IPv6, c.Networks, c.Log = b.identity.Name, s.Mesh.Listen.Port(), b.ipv6, s.IPAM.Universe, b.log
+	c := b.hostConfig()
 	c.NetworksExist = func() bool {
 		return b.engines == nil || b.engines.Networks == nil || len(b.engines.Networks.List()) > 0
 	}
-	c.CheckVXLAN = func() error { return dataplane.CheckTunnels(encrypt, s.Overlays, b.options.Terms) }
 	c.SaveState = b.store.SetWiringJSON
 	fdstore.Use(&c, b.files)
 	if c.State, err = json.Marshal(b.store.Wiring()); err != nil {
@@ -242,24 +266,19 @@ func (b *builder) buildEngines() (err error) {
 		Forwards: b.plane.Forwards, Limit: b.plane.Limit(),
 		Targets: b.targets.Current, Machine: b.machine, HostAddrs: b.hostAddrs, Store: b.store, Files: b.files, Terms: b.options.Terms, Log: b.log,
 	})
-	c := compose.Config{
-		Self: b.identity.Name, Sockets: b.sockets, Uplinks: &dataplane.Uplinks{Bridge: s.Host.Bridge},
-		PortMapping: s.PortMapping, Offer: s.Overlays, Mesh: s.Mesh, Names: b.dns.TableConfig(), Log: b.log,
-		Switch: overlay.SwitchConfig{
-			Port: b.host.Port(), Forwarder: b.plane.Forwarder, Overlays: b.plane.Overlays(), NoSnooping: s.Host.NoMulticastSnooping,
-		},
-	}
-	c.Mesh.ShortID, c.Mesh.IdentityKey, c.Mesh.Password = b.store.ShortID(), b.key, []byte(b.config.Password)
-	c.Mesh.Targets, c.Mesh.DefaultPort = b.targets.Current(), s.Mesh.Listen.Port()
+
+	c := b.engineConfig(b.sockets, b.targets.Current())
+	c.Names = b.dns.TableConfig()
+	c.Switch.Port = b.host.Port()
+	c.Switch.Forwarder = b.plane.Forwarder
+	c.Switch.Overlays = b.plane.Overlays()
 	if c.IPAM, c.IPAM6, err = b.allocatorConfigs(); err != nil {
 		return err
 	}
 	if c.Networks, err = b.registryConfig(); err != nil {
 		return err
 	}
-	if b.engines, err = compose.Build(c); errors.Is(err, compose.ErrNoOverlay) {
-		return fmt.Errorf("none of the overlays %s is available in mode %s", strings.Join(s.Overlays, ", "), b.host.Status().Mode)
-	} else if err != nil {
+	if b.engines, err = b.compose(c, string(b.host.Status().Mode)); err != nil {
 		return err
 	}
 	b.targets.Router = b.engines.Router
@@ -273,6 +292,37 @@ func (b *builder) buildEngines() (err error) {
 	}
 	b.onClose(b.dns.Close)
 	return nil
+}
+
+// engineConfig returns the settings of the engines that do not depend on the host's devices.
+func (b *builder) engineConfig(sockets *compose.Sockets, targets []string) compose.Config {
+	s := &b.settings
+	c := compose.Config{
+		Self:        b.identity.Name,
+		Sockets:     sockets,
+		Uplinks:     &dataplane.Uplinks{Bridge: s.Host.Bridge},
+		PortMapping: s.PortMapping,
+		Offer:       s.Overlays,
+		Mesh:        s.Mesh,
+		Switch:      overlay.SwitchConfig{NoSnooping: s.Host.NoMulticastSnooping},
+		Log:         b.log,
+	}
+
+	c.Mesh.ShortID = b.store.ShortID()
+	c.Mesh.IdentityKey = b.key
+	c.Mesh.Password = []byte(b.config.Password)
+	c.Mesh.Targets = targets
+	c.Mesh.DefaultPort = s.Mesh.Listen.Port()
+	return c
+}
+
+// compose builds the engines for a host in the given mode.
+func (b *builder) compose(c compose.Config, mode string) (*compose.Engines, error) {
+	engines, err := compose.Build(c)
+	if errors.Is(err, compose.ErrNoOverlay) {
+		return nil, fmt.Errorf("none of the overlays %s is available in mode %s", strings.Join(c.Offer, ", "), mode)
+	}
+	return engines, err
 }
 
 func (b *builder) registryConfig() (c network.Config, err error) {

@@ -105,7 +105,14 @@ func Join(ctx context.Context, c Config) (*Node, error) {
 	if n.settings, err = c.settings(); err != nil {
 		return nil, err
 	}
-	if err := (&builder{Node: n, config: c, options: options}).build(); err != nil {
+
+	b := &builder{Node: n, config: c, options: options}
+	if options.DryRun != nil {
+		err := b.dryRun()
+		return nil, errors.Join(explain(err, options.Terms), n.release())
+	}
+
+	if err := b.build(); err != nil {
 		close(n.done) // Setup may have started a watcher
 		return nil, errors.Join(explain(err, options.Terms), n.release())
 	}

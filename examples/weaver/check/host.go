@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/dns/dnsserver"
+	"github.com/overweave/overweave/examples/weaver/internal/listeners"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/host/device"
 )
@@ -96,7 +97,7 @@ func checkPorts(_ context.Context, c *Config) (list []Result) {
 		if errors.Is(err, fs.ErrPermission) {
 			advice = "run this command as root"
 		}
-		if holder, _ := errors.AsType[portInUse](err); holder.program == "weaver" { // the programs have the same name
+		if holder, _ := errors.AsType[listeners.InUseError](err); holder.Program == "weaver" { // the programs have the same name
 			advice = "if that is Weave Net, stop it with `weave stop`"
 		}
 		text := fmt.Sprintf("%s port %s %s: %v; %s", strings.ToUpper(p.network[:3]), p.address[strings.LastIndexByte(p.address, ':')+1:], p.purpose, err, advice)
@@ -121,19 +122,13 @@ func canBindNewAddress() bool {
 
 // tryPort listens for a moment.
 func tryPort(network, address string) error {
-	var socket interface{ Close() error }
-	var err error
-	if strings.HasPrefix(network, "tcp") {
-		socket, err = net.Listen(network, address)
-	} else {
-		socket, err = net.ListenPacket(network, address)
-	}
+	socket, err := listeners.Open(network, address)
 	if err == nil {
 		return socket.Close()
 	}
 	if errors.Is(err, unix.EADDRINUSE) {
 		port, _ := strconv.Atoi(address[strings.LastIndexByte(address, ':')+1:])
-		return portOwner(network[:3], port)
+		return listeners.InUse(network[:3], uint16(port))
 	}
 	return err
 }

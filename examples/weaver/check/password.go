@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 
+	"github.com/overweave/overweave/examples/weaver/internal/probe"
 	"github.com/overweave/overweave/mesh"
 )
 
@@ -17,7 +18,7 @@ func checkPassword(ctx context.Context, c *Config, conn net.Conn, connected Resu
 		return connected
 	}
 	r := connected
-	switch security, err := tryPasswords(ctx, conn, p); {
+	switch security, err := probe.TryPasswords(ctx, conn, p.Passwords, p.MinSecurity); {
 	case err == nil && security != mesh.SecurityNone:
 		r.Text += ", and has the same password"
 	case err == nil && p.Password:
@@ -31,30 +32,4 @@ func checkPassword(ctx context.Context, c *Config, conn net.Conn, connected Resu
 		r.State, r.Text = Failed, fmt.Sprintf("%v; check that a daemon is listening there, and compare --min-security", err)
 	}
 	return r
-}
-
-// tryPasswords tries one password after another, as a daemon would, and closes conn. Each further password needs a
-// new connection.
-func tryPasswords(ctx context.Context, conn net.Conn, p *Protection) (security mesh.Security, err error) {
-	passwords := p.Passwords
-	if len(passwords) == 0 {
-		passwords = [][]byte{nil}
-	}
-	for i, password := range passwords {
-		if i > 0 {
-			if conn, err = new(net.Dialer).DialContext(ctx, "tcp", conn.RemoteAddr().String()); err != nil {
-				return "", err
-			}
-		}
-		if security, err = tryPassword(ctx, conn, password, p.MinSecurity); !errors.Is(err, mesh.ErrPassword) || errors.Is(err, mesh.ErrNoPassword) {
-			break
-		}
-	}
-	return security, err
-}
-
-func tryPassword(ctx context.Context, conn net.Conn, password []byte, least mesh.Security) (mesh.Security, error) {
-	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	return mesh.CheckPassword(conn, password, least)
 }

@@ -29,15 +29,20 @@ func (u usage) require(feature prereq.Feature, used bool) {
 
 // configuredFeatures returns the features that a daemon with the given settings would use.
 func configuredFeatures(c *Config) usage {
-	u := newUsage()
 	mode := hostnet.Mode(c.Mode)
+	settings := prereq.Settings{
+		Datapath:       mode == hostnet.ModeFastdp || mode == hostnet.ModeBridgedFastdp,
+		BridgedTunnels: mode == hostnet.ModeBridgedVXLAN,
+		Masquerade:     c.Masquerade,
+		SpoofGuard:     c.SpoofGuard,
+		Policies:       c.NetworkPolicies,
+		FlowRecords:    c.FlowRecords,
+	}
 
-	u.require(prereq.Datapath, mode == hostnet.ModeFastdp || mode == hostnet.ModeBridgedFastdp)
-	u.require(prereq.BridgedTunnels, mode == hostnet.ModeBridgedVXLAN)
-	u.require(prereq.Firewall, c.Masquerade)
-	u.require(prereq.PortGuards, c.SpoofGuard)
-	u.require(prereq.Policies, c.NetworkPolicies)
-	u.require(prereq.FlowRecords, c.FlowRecords)
+	u := newUsage()
+	for _, feature := range settings.Features() {
+		u[feature] = Failed
+	}
 	return u
 }
 

@@ -7,14 +7,12 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
-	"time"
+
+	"github.com/overweave/overweave/examples/weaver/internal/listeners"
 )
 
 // socketMode permits access to the control socket for its owner only.
 const socketMode = 0o600
-
-// maxSocketPath is the longest path of a Unix socket, in bytes.
-const maxSocketPath = len(syscall.RawSockaddrUnix{}.Path) - 1
 
 // Listen opens the control socket at an absolute path or at host:port. A Unix socket is accessible
 // only to its owner, and replaces a stale socket left by a crashed daemon.
@@ -32,20 +30,11 @@ func Listen(address string) (net.Listener, error) {
 // listenUnix opens a Unix socket. It creates the socket with a temporary name and restricted permissions, and then renames it,
 // which replaces the socket of a crashed daemon.
 func listenUnix(path string) (net.Listener, error) {
-	temporary := fmt.Sprintf("%s.%d", path, os.Getpid())
-	if excess := len(temporary) - maxSocketPath; excess > 0 {
-		return nil, fmt.Errorf("control socket %s: the path is %d bytes too long for a Unix socket", path, excess)
+	temporary, err := listeners.PrepareControlSocket(path)
+	if err != nil {
+		return nil, err
 	}
-	if c, err := net.DialTimeout("unix", path, time.Second); err == nil {
-		_ = c.Close()
-		return nil, fmt.Errorf("another daemon is listening at %s", path)
-	}
-	if info, err := os.Lstat(path); err == nil && info.Mode()&os.ModeSocket == 0 {
-		return nil, fmt.Errorf("control socket %s: the file exists and is not a socket", path)
-	}
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		return nil, fmt.Errorf("control socket: %w", err)
-	}
+
 	_ = os.Remove(temporary)                  // left by a crashed daemon with the same process ID, which is common in containers
 	old := syscall.Umask(0o777 &^ socketMode) // of the whole process, which creates no other files at this time
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: temporary, Net: "unix"})

@@ -46,6 +46,7 @@ func TestSplit(t *testing.T) {
 		"Systemd",                                         // the embedding program talks to the service manager
 		"WeaveNet.Replace",                                // only the command kills another program
 		"Config.DockerBridge", "Config.AllowDockerBridge", // package launch copies them from Docker
+		"Kubernetes.File",                  // only --network-policies follows a file
 		"Config.Gaps", "Security.Contents", // set by load
 		"Kubernetes.Addon", "Kubernetes.IsNode", "Kubernetes.Backends", "Flows.Services", // callbacks of the Kubernetes add-on
 	}

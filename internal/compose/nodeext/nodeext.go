@@ -39,6 +39,9 @@ type Options struct {
 	Prepare func(State) (*Import, error)
 	// Handover makes node.Reset leave the devices in place. It is called with the state file instead.
 	Handover func(State) error
+	// DryRun makes node.Join only check that it could start, and return no node. Join calls Prepare, but opens
+	// none of its ports and changes nothing. If all checks pass, it calls DryRun with the hostnet.Mode that it would use.
+	DryRun func(mode string)
 	// Built is called just before Config.Setup.
 	Built func(Node)
 }

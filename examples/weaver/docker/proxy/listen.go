@@ -15,6 +15,8 @@ import (
 	"syscall"
 
 	"github.com/overweave/overweave/internal/format/textfile"
+
+	"github.com/overweave/overweave/examples/weaver/internal/listeners"
 )
 
 // DefaultSocket is the Unix socket of the proxy. Other paths are links to it.
@@ -113,31 +115,20 @@ func listenUnix(dockerSocket string) (net.Listener, error) {
 
 // link makes a path a link to the socket. It replaces only links and sockets, and not that of Docker.
 func link(path, dockerSocket string) error {
-	switch {
-	case sameFile(path, DefaultSocket):
+	if listeners.SameFile(path, DefaultSocket) {
 		return nil
-	case sameFile(path, dockerSocket):
-		return fmt.Errorf("proxy address (-H): %s is Docker's own socket", path)
 	}
-	info, err := os.Lstat(path)
-	switch {
-	case err == nil && info.Mode()&(fs.ModeSymlink|fs.ModeSocket) == 0:
-		return fmt.Errorf("proxy socket: %s exists and is not a socket", path)
-	case err == nil:
-		err = os.Remove(path)
-	case errors.Is(err, fs.ErrNotExist):
-		err = os.MkdirAll(filepath.Dir(path), 0o755)
+	if err := listeners.CheckProxySocket(path, dockerSocket); err != nil {
+		return err
 	}
-	if err != nil {
+
+	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
 	return os.Symlink(DefaultSocket, path)
-}
-
-func sameFile(a, b string) bool {
-	one, errA := os.Stat(a)
-	other, errB := os.Stat(b)
-	return errA == nil && errB == nil && os.SameFile(one, other)
 }
 
 // maxPEM limits a certificate or key file. A bundle of all public CAs has about 250 KiB.

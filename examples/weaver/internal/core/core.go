@@ -64,17 +64,7 @@ func Open(ctx context.Context, c Config, join func(context.Context, node.Config)
 	s.Hooks.Report = append(s.Hooks.Report, reportProcess(time.Now()))
 	options := c.options()
 	options.Built = func(ext nodeext.Node) { s.Ext, s.Files = ext, ext.Files }
-	options.Prepare = func(state nodeext.State) (*nodeext.Import, error) {
-		s.State = state
-		for _, b := range features {
-			if p, ok := b.feature.(Preparer); ok {
-				if err := p.Prepare(&s.Startup); err != nil {
-					return nil, err
-				}
-			}
-		}
-		return s.Import, nil
-	}
+	options.Prepare = func(state nodeext.State) (*nodeext.Import, error) { return s.prepare(state, features) }
 	config := nodeConfig(c, func(addr netip.Addr) bool { return s.Hooks.HostExists != nil && s.Hooks.HostExists(addr) })
 	config.Setup = func(n *node.Node) error { return s.init(n, features) }
 	nodeext.Extend(&config, options)

@@ -40,7 +40,7 @@ type Binding struct {
 func Bind(f Feature, init func(Daemon) error) Binding { return Binding{f, init} }
 
 // Preparer is a Feature that has work to do before the core changes anything on the host, such as
-// opening a listener that may be in use.
+// opening a listener that may be in use. [DryRun] calls Prepare too; see Startup.DryRun.
 type Preparer interface {
 	Prepare(*Startup) error
 }
@@ -54,8 +54,24 @@ type Startup struct {
 	State nodeext.State
 	// Import may be set by a Preparer to give a new peer the name and addresses of its predecessor.
 	Import *nodeext.Import
+	// DryRun is nil in a real start. In a dry run, a Preparer must change nothing, and should also
+	// return the errors that it can foresee in its initialization.
+	DryRun *Plan
 
 	closers []func() error
+}
+
+// prepare calls the features that are Preparers, and returns the state to import.
+func (s *Startup) prepare(state nodeext.State, features []Binding) (*nodeext.Import, error) {
+	s.State = state
+	for _, b := range features {
+		if p, ok := b.feature.(Preparer); ok {
+			if err := p.Prepare(s); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return s.Import, nil
 }
 
 // OnClose registers a function to call when the daemon has stopped or has failed to start. The
@@ -64,19 +80,28 @@ func (s *Startup) OnClose(f func() error) { s.closers = append(s.closers, f) }
 
 // Listen opens a TCP listener that is closed with the daemon, or returns nil if the address is
 // empty. Errors name the flag. If loopback is true, the address must be a loopback address.
+// In a dry run, Listen only adds the address to the plan, and returns nil.
 func (s *Startup) Listen(flag, address string, loopback bool) (net.Listener, error) {
 	if address == "" {
 		return nil, nil
 	}
+	if s.DryRun != nil {
+		return nil, s.DryRun.addListener(flag, address, loopback)
+	}
+
 	l, err := net.Listen("tcp", address)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", flag, err)
 	}
 	s.closeSocket(l)
 	if loopback && !httpapi.IsLoopback(l.Addr()) {
-		return nil, fmt.Errorf("%s: %s is not a loopback address; this service must not be reachable from other hosts", flag, address)
+		return nil, notLoopback(flag, address)
 	}
 	return l, nil
+}
+
+func notLoopback(flag, address string) error {
+	return fmt.Errorf("%s: %s is not a loopback address; this service must not be reachable from other hosts", flag, address)
 }
 
 // closeSocket closes a socket with the daemon, unless its user has closed it by then.

@@ -25,6 +25,9 @@ import (
 // PasswordVariable is the environment variable for the password. Unlike a flag, it is not visible in the list of processes.
 const PasswordVariable = "WEAVE_PASSWORD"
 
+// DefaultDBPrefix is the default of --db-prefix.
+const DefaultDBPrefix = "/var/lib/weaver/"
+
 // Values of the flags --overlays and --mode. The preferred overlays come first.
 var (
 	OverlayNames = []string{"fastdp2", "fastdp", "sleeve2", "sleeve", "tcp"}
@@ -37,7 +40,7 @@ var (
 func (c *Config) AddLocalFlags(s *userinput.FlagSet, socketUsage string) {
 	s.Uint16Var(&c.Port, "port", 6783, "TCP and UDP port for peers; tunnels use the next UDP port")
 	userinput.Var(s, &c.Bridge, "weave-bridge", "weave", "name of the host's bridge", input.DeviceName)
-	userinput.Var(s, &c.DBPrefix, "db-prefix", "/var/lib/weaver/", "path prefix of the daemon's state files; empty stores nothing", input.Text)
+	userinput.Var(s, &c.DBPrefix, "db-prefix", DefaultDBPrefix, "path prefix of the daemon's state files; empty stores nothing", input.Text)
 	userinput.Var(s, &c.HTTPAddr, "http-addr", api.DefaultSocket, socketUsage, api.ParseAddress)
 }
 

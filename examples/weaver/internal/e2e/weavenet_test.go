@@ -40,6 +40,7 @@ type weaveHost struct {
 	container *lab.Namespace
 	addr      netip.Prefix // of the container
 	file      string       // the data file
+	password  string       // of Weave Net; may be empty
 	stop      func()       // ends the stand-in for Weave Net; nil if none runs
 	daemon    *lab.Cmd
 }
@@ -139,7 +140,7 @@ func (h *weaveHost) runWeaveNet() {
 	require.NoError(h.t, err)
 	router, err := mesh.New(mesh.Config{
 		Name: h.name, Listen: netip.AddrPortFrom(netip.IPv4Unspecified(), mesh.DefaultPort), Targets: h.peers, NoDeltas: true,
-		Switch: sw, Network: labNetwork{h.Host},
+		Password: []byte(h.password), Switch: sw, Network: labNetwork{h.Host},
 	})
 	require.NoError(h.t, err)
 	addresses, err := ipam.New(ipam.Config{Bus: router, Universe: weaveRange, Store: store})

@@ -1,13 +1,16 @@
 package e2e
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"net/netip"
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -15,7 +18,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/internal/rig/weavetest"
+	"github.com/overweave/overweave/mesh"
 )
 
 // lockDataFile locks a data file as a running Weave Net does, until the result is closed.
@@ -73,15 +79,20 @@ func (e *weaveEngine) changed() []string {
 	return e.changes
 }
 
-// replaceWeaveNet starts a daemon that kills the host's Weave Net through Docker. Attempts with
-// wrong settings must leave Weave Net alone.
+// replaceFlags returns the flags with which a daemon replaces the host's Weave Net, followed by more flags.
+func (h *weaveHost) replaceFlags(engine *weaveEngine, more ...string) []string {
+	flags := []string{"--replace-weave-net", "--import", h.file, "--docker-api", engine.address, "--password", h.password}
+	return slices.Concat(flags, h.peers, more)
+}
+
+// replaceWeaveNet starts a daemon that kills the host's Weave Net through Docker.
 func (h *weaveHost) replaceWeaveNet() {
-	engine := newWeaveEngine(h.t, h.dir)
-	flags := append([]string{"--replace-weave-net", "--import", h.file, "--docker-api", engine.address}, h.peers...)
-	h.fails("start with --ipalloc-range 10.32.0.0/12; Weave Net is still running", append(flags, "--ipalloc-range", "10.48.0.0/12")...)
-	h.fails("not a directory; Weave Net is still running", append(flags, "--db-prefix", h.file+"/db/")...)
-	h.fails("Weave Net is still running", append(flags, "--no-dns=false", "--dns-domain", "weave..local")...)
-	require.Empty(h.t, engine.changed())
+	h.killWeaveNet(func(engine *weaveEngine) { h.daemon = h.start(h.replaceFlags(engine)...) })
+}
+
+// killWeaveNet calls launch, which must kill the host's Weave Net through the given engine.
+func (h *weaveHost) killWeaveNet(launch func(*weaveEngine)) {
+	engine := newWeaveEngine(h.t, labtest.TempDir(h.t))
 
 	var stopping sync.WaitGroup
 	stopping.Go(func() {
@@ -91,7 +102,7 @@ func (h *weaveHost) replaceWeaveNet() {
 		case <-h.t.Context().Done():
 		}
 	})
-	h.daemon = h.start(flags...)
+	launch(engine)
 	require.Equal(h.t, []string{"restarts disabled: true", "signal: KILL"}, engine.changed())
 	stopping.Wait()
 }
@@ -112,6 +123,19 @@ func TestWeaveLaunchReplacesWeaveNet(t *testing.T) {
 	weaveNet := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}
 	go func() { _ = weaveNet.Serve(listener) }()
 	defer weaveNet.Close()
+	require.NoError(t, h.Do(func() error {
+		_, err := device.EnsureBridge(device.Bridge{Name: "weave", MTU: weaveMTU})
+		return err
+	}))
+	router, err := mesh.New(mesh.Config{
+		Name:    name,
+		Listen:  netip.AddrPortFrom(netip.IPv4Unspecified(), mesh.DefaultPort),
+		Network: labNetwork{h.Host},
+	})
+	require.NoError(t, err)
+	ctx, stopRouter := context.WithCancel(t.Context())
+	defer stopRouter()
+	go func() { _ = router.Run(ctx) }()
 
 	launched := make(chan string, 1)
 	go func() {
@@ -123,6 +147,7 @@ func TestWeaveLaunchReplacesWeaveNet(t *testing.T) {
 		return strings.Contains(log, "waiting until you kill Weave Net") || len(launched) > 0
 	})
 	require.Empty(t, launched)
+	stopRouter()
 	require.NoError(t, lock.Close())
 	require.NoError(t, weaveNet.Close())
 	require.Equal(t, "0", <-launched)

@@ -57,18 +57,40 @@ func Run(ctx context.Context, c Config) error {
 	}
 	history := events.NewLog(c.Log.Handler())
 	c.Log = slog.New(history)
-	if err := c.WeaveNet.ReplaceRunning(ctx, c.Config, c.Docker.API); err != nil {
+
+	killed, err := c.WeaveNet.ReplaceRunning(ctx, weavenet.Successor{
+		Config:      c.Config,
+		DockerAPI:   c.Docker.API,
+		Policies:    c.Kubernetes.Cluster != nil,
+		FlowRecords: c.Flows.Enabled(),
+		DryRun:      func() (core.Plan, error) { return dryRun(ctx, c, history) },
+	})
+	if err != nil {
 		return err
 	}
-	err = run(ctx, c, history)
+
+	err = core.Run(ctx, c.Config, features(c, history)...)
 	if renamed, ok := errors.AsType[*core.RenamedError](err); ok {
 		c.Name = renamed.Name // a configured name is never given up, so this happens only once
-		return run(ctx, c, history)
+		err = core.Run(ctx, c.Config, features(c, history)...)
+	}
+	if err != nil && killed {
+		return weavenet.ExplainFailure(err, c.Config)
 	}
 	return err
 }
 
-func run(ctx context.Context, c Config, history *events.Log) error {
+// dryRun makes the checks of a start with all features; see [core.DryRun].
+func dryRun(ctx context.Context, c Config, history *events.Log) (core.Plan, error) {
+	plan, err := core.DryRun(ctx, c.Config, features(c, history)...)
+	if err != nil {
+		return plan, err
+	}
+	return plan, c.Flows.CheckMode(plan.Mode)
+}
+
+// features returns the features for one run of the core.
+func features(c Config, history *events.Log) []core.Binding {
 	cluster, containers := kubernetes.New(c.Kubernetes), docker.New(c.Docker)
 	var proxyAddresses func() []string
 	if c.Docker.Proxy {
@@ -83,7 +105,7 @@ func run(ctx context.Context, c Config, history *events.Log) error {
 	notifier := systemd.New(c.Systemd)
 
 	// Each Init takes its own interface, to which these functions convert the daemon.
-	return core.Run(ctx, c.Config,
+	return []core.Binding{
 		core.Bind(cluster, func(d core.Daemon) error { return cluster.Init(d) }),
 		core.Bind(diagnosis, func(d core.Daemon) error { return diagnosis.Init(d) }),
 		core.Bind(flows, func(d core.Daemon) error { return flows.Init(d) }),
@@ -94,7 +116,7 @@ func run(ctx context.Context, c Config, history *events.Log) error {
 		core.Bind(notifier, func(d core.Daemon) error { return notifier.Init(d) }),
 		// Docker is last, because it starts a process that outlives a failed start.
 		core.Bind(containers, func(d core.Daemon) error { return containers.Init(d) }),
-	)
+	}
 }
 
 // Reset removes everything that the core and the features have set up on this host; see [core.Reset].

@@ -56,6 +56,9 @@ func (*Feature) Name() string { return "Docker" }
 
 // Prepare makes the plugin available before Docker asks for it. Docker's calls wait until the daemon has started.
 func (f *Feature) Prepare(s *core.Startup) error {
+	if s.DryRun != nil {
+		return f.dryRun(s)
+	}
 	if !f.cfg.Plugin {
 		return nil
 	}

@@ -2,6 +2,7 @@ package docker
 
 import (
 	"cmp"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -39,7 +40,8 @@ func (f *Feature) provideWait(dir string) error {
 // openProxy opens the proxy for Docker's API.
 func (f *Feature) openProxy(waitDir string) error {
 	c := f.cfg
-	security, err := c.TLS.Config()
+	upstream := f.watcher.API().DaemonHost()
+	addresses, security, err := c.proxyListeners(upstream)
 	if err != nil {
 		return err
 	}
@@ -63,18 +65,28 @@ func (f *Feature) openProxy(waitDir string) error {
 	if f.proxy, err = proxy.New(p); err != nil {
 		return err
 	}
-	upstream := f.watcher.API().DaemonHost()
-	addresses := c.Listen
-	if len(addresses) == 0 {
-		addresses = []string{proxy.DefaultAddress(upstream)}
-	}
-	isTCP := func(address string) bool { return !strings.HasPrefix(strings.TrimPrefix(address, "unix://"), "/") }
-	if security != nil && !slices.ContainsFunc(addresses, isTCP) {
-		return errors.New("--tls and --tlsverify apply only to TCP, but the proxy listens only on a Unix socket; add -H tcp://HOST:PORT")
-	}
 	f.listeners, err = proxy.Listen(addresses, strings.TrimPrefix(upstream, "unix://"), security)
 	f.core.OnClose(f.listeners.Close)
 	return err
+}
+
+// proxyListeners returns the addresses of a proxy for the Docker at upstream, and its TLS configuration, which may be nil.
+func (c Config) proxyListeners(upstream string) (addresses []string, security *tls.Config, err error) {
+	addresses = c.Listen
+	if len(addresses) == 0 {
+		addresses = []string{proxy.DefaultAddress(upstream)}
+	}
+
+	security, err = c.TLS.Config()
+	if security != nil && !slices.ContainsFunc(addresses, isTCP) {
+		err = errors.New("--tls and --tlsverify apply only to TCP, but the proxy listens only on a Unix socket; add -H tcp://HOST:PORT")
+	}
+	return addresses, security, err
+}
+
+// isTCP reports whether a listen address of the proxy is not the path of a Unix socket.
+func isTCP(address string) bool {
+	return !strings.HasPrefix(strings.TrimPrefix(address, "unix://"), "/")
 }
 
 // macOf returns the MAC address of a container's interface, "" if the container has just ended.

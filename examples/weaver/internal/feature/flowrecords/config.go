@@ -3,6 +3,7 @@ package flowrecords
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"net/netip"
 	"strconv"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
+	"github.com/overweave/overweave/fastdp/hostnet"
 )
 
 // ipfixPort is the port that IANA has assigned to IPFIX.
@@ -27,6 +29,14 @@ type Config struct {
 
 // Enabled reports whether connections are recorded.
 func (c Config) Enabled() bool { return c.Records || c.Collector != "" }
+
+// CheckMode returns an error if connections are to be recorded in a mode that does not allow it.
+func (c Config) CheckMode(mode hostnet.Mode) error {
+	if c.Enabled() && mode == hostnet.ModeFastdp {
+		return fmt.Errorf("--flow-records: in mode %s, frames between containers bypass connection tracking; use --mode %s", mode, hostnet.ModeBridgedFastdp)
+	}
+	return nil
+}
 
 // AddFlags defines the feature's flags of the launch command, which set c.
 func (c *Config) AddFlags(s *userinput.FlagSet) {

@@ -5,7 +5,6 @@ package flowrecords
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"net/netip"
 	"slices"
 	"time"
@@ -16,7 +15,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/fastdp/flowlog"
 	"github.com/overweave/overweave/fastdp/flowlog/ipfix"
-	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/engine/group"
@@ -72,8 +70,8 @@ func (f *Feature) Init(s Daemon) (err error) {
 		}
 		return nil
 	}
-	if s.Mode() == hostnet.ModeFastdp {
-		return fmt.Errorf("--flow-records: in mode %s, frames between containers bypass connection tracking; use --mode %s", s.Mode(), hostnet.ModeBridgedFastdp)
+	if err := f.cfg.CheckMode(s.Mode()); err != nil {
+		return err
 	}
 	f.enforcer, f.services, f.store = f.sources.Policies(), newServices(f.cfg.Services, s.Log()), flows.NewStore(f.describe)
 	if f.directory, err = newDirectory(s.Router()); err != nil {

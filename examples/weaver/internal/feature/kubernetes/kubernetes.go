@@ -5,11 +5,13 @@ package kubernetes
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/netip"
 	"sync/atomic"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
@@ -32,6 +34,8 @@ type Config struct {
 	Backends func(context.Context, policy.Connection) (service string, backends []policy.Connection, err error)
 	// PolicyMetricsAddr is an additional address, host:port, for the metrics of network policies.
 	PolicyMetricsAddr string
+	// File is the file that Cluster follows, if the policies come from a file.
+	File string
 }
 
 // ExcludesBackstop reports whether the daemon must run without tc filters. Without tcx, they would keep the add-on's
@@ -43,12 +47,13 @@ const StateCommand = "kubectl get namespaces,pods,networkpolicies -A -o json"
 
 // AddFlags defines the feature's flags of the launch command, which set c.
 func (c *Config) AddFlags(s *userinput.FlagSet) {
-	userinput.Var(s, &c.Cluster, "network-policies", "", "enforce the network policies in this file, which holds the output of '"+StateCommand+"' and is reloaded when it changes", followFile)
+	userinput.Var(s, &c.Cluster, "network-policies", "", "enforce the network policies in this file, which holds the output of '"+StateCommand+"' and is reloaded when it changes", c.followFile)
 }
 
-// followFile returns a Config.Cluster that takes the cluster's objects from a file.
-func followFile(text string) (func(context.Context, *enforce.Enforcer) error, error) {
+// followFile returns a Config.Cluster that takes the cluster's objects from a file, and sets c.File.
+func (c *Config) followFile(text string) (func(context.Context, *enforce.Enforcer) error, error) {
 	file, err := input.Text(text)
+	c.File = file
 	if file == "" {
 		return nil, err
 	}
@@ -75,6 +80,18 @@ func (*Feature) Name() string { return "Kubernetes" }
 
 // Enforcer returns the enforcer of network policies that Init has built, or nil.
 func (f *Feature) Enforcer() *enforce.Enforcer { return f.enforcer }
+
+// Prepare implements [core.Preparer]. Only a dry run insists on a valid file of policies. A daemon that
+// starts waits for the file to be corrected, because its host must come back after a reboot.
+func (f *Feature) Prepare(s *core.Startup) error {
+	if s.DryRun == nil || f.cfg.File == "" {
+		return nil
+	}
+	if _, _, err := kube.ReadFile(f.cfg.File); err != nil {
+		return fmt.Errorf("--network-policies: %w", err)
+	}
+	return nil
+}
 
 // Init builds the enforcer and hooks it into attaching, detaching, the report and readiness.
 func (f *Feature) Init(s Daemon) error {

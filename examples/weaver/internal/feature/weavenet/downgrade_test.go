@@ -42,7 +42,7 @@ func TestExportWithoutRing(t *testing.T) {
 			}
 			weaveNetFiles = []string{file}
 			writeDataFile(t, file, self)
-			w, err := importWeaveNet(c, ImportAuto, s)
+			w, err := importWeaveNet(c, ImportAuto, s, readWeaveNet)
 			require.NoError(t, err)
 			require.NotNil(t, w.Saved.State)
 		})
@@ -84,7 +84,7 @@ func TestExportPod(t *testing.T) {
 	from := filepath.Join(t.TempDir(), "weavedata.db")
 	_, err = exportWeaveNet(c, s, from)
 	require.NoError(t, err)
-	w, err := importWeaveNet(c, from, s)
+	w, err := importWeaveNet(c, from, s, readWeaveNet)
 	require.NoError(t, err)
 	require.Equal(t, []ipam.Holding{{Owner: "0123", Addr: pod.Addresses[0]}}, w.Saved.Holdings)
 	require.NoError(t, w.importInto(new(ipam.MemStore), s, c.Log))

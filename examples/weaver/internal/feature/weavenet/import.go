@@ -68,6 +68,9 @@ func RemoveFiles() error {
 	return errors.Join(errs...)
 }
 
+// A fileReader is readWeaveNet or readRunning.
+type fileReader func(file string) (dataFile, error)
+
 // readWeaveNet loads a data file of Weave Net.
 func readWeaveNet(file string) (w dataFile, err error) {
 	w.file = file
@@ -78,7 +81,8 @@ func readWeaveNet(file string) (w dataFile, err error) {
 }
 
 // importWeaveNet returns the data of Weave Net to import. There is none if the peer has data of its own.
-func importWeaveNet(c core.Config, from string, s nodeext.State) (w dataFile, err error) {
+// It loads a data file with read.
+func importWeaveNet(c core.Config, from string, s nodeext.State, read fileReader) (w dataFile, err error) {
 	if c.DBPrefix == "" {
 		return w, nil
 	}
@@ -88,7 +92,7 @@ func importWeaveNet(c core.Config, from string, s nodeext.State) (w dataFile, er
 	case own || err != nil:
 		return w, err
 	case from != "" && from != ImportAuto:
-		w, err = openWeaveNet(c, from)
+		w, err = openWeaveNet(c, from, read)
 		if err != nil {
 			err = fmt.Errorf("--import: %w", err)
 		}
@@ -100,7 +104,7 @@ func importWeaveNet(c core.Config, from string, s nodeext.State) (w dataFile, er
 	if file == "" {
 		return w, nil
 	}
-	if w, err = openWeaveNet(c, file); err != nil {
+	if w, err = openWeaveNet(c, file, read); err != nil {
 		c.Log.Warn("Weave Net data not imported", "file", file, "err", err)
 		return dataFile{}, nil
 	}
@@ -108,8 +112,8 @@ func importWeaveNet(c core.Config, from string, s nodeext.State) (w dataFile, er
 }
 
 // openWeaveNet loads a data file of Weave Net, and checks whether it matches the configuration.
-func openWeaveNet(c core.Config, file string) (dataFile, error) {
-	w, err := readWeaveNet(file)
+func openWeaveNet(c core.Config, file string, read fileReader) (dataFile, error) {
+	w, err := read(file)
 	if err != nil {
 		return w, err
 	}

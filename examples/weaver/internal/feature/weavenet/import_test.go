@@ -47,7 +47,7 @@ func TestImportAuto(t *testing.T) {
 	s := new(state)
 	from := ImportAuto
 	imports := func(c core.Config) peer.Name {
-		w, err := importWeaveNet(c, from, s)
+		w, err := importWeaveNet(c, from, s, readWeaveNet)
 		require.NoError(t, err)
 		return w.Peer
 	}

@@ -4,25 +4,21 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
 	"time"
 
 	"github.com/containerd/errdefs"
-	"github.com/miekg/dns"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/client"
 
 	"github.com/overweave/overweave/examples/weaver/docker"
+	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
-	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/examples/weaver/internal/listeners"
 	"github.com/overweave/overweave/internal/engine/backoff"
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/mesh"
 )
 
 const (
@@ -35,95 +31,73 @@ const (
 	releaseTime = 2 * time.Second
 )
 
-// ReplaceRunning ends a running Weave Net as late as possible, and returns when the daemon can start in its place. It does
-// nothing unless c.Replace is set and Weave Net has its data file open. dockerAPI is as for [docker.Dial].
+// Successor describes the daemon that is to replace Weave Net.
+type Successor struct {
+	Config      core.Config
+	DockerAPI   string // as for [docker.Dial]
+	Policies    bool   // the daemon enforces network policies
+	FlowRecords bool
+	// DryRun makes the checks of the daemon's start; see [core.DryRun].
+	DryRun func() (core.Plan, error)
+}
+
+// ReplaceRunning ends a running Weave Net as late as possible, and returns true when the daemon can start in its
+// place. It leaves Weave Net alone unless every check passes. It does nothing unless c.Replace is set and Weave Net
+// has its data file open.
 //
 // Weave Net must be killed with SIGKILL. After SIGTERM it removes its IPsec state, but leaves its flows in the
 // kernel, which then sends the containers' frames unencrypted.
-func (c Config) ReplaceRunning(ctx context.Context, daemon core.Config, dockerAPI string) error {
+func (c Config) ReplaceRunning(ctx context.Context, s Successor) (killed bool, err error) {
 	if !c.Replace {
-		return nil
+		return false, nil
 	}
+	file := c.lockedFile()
+	if file == "" {
+		return false, nil
+	}
+
+	plan, err := s.check(ctx, file)
+	if err != nil {
+		return false, fmt.Errorf("--replace-weave-net: %w; Weave Net is still running", err)
+	}
+
+	s.Config.Log.Info("ready to replace Weave Net", "file", file, "mode", plan.Mode)
+	if err := end(ctx, s.Config, s.DockerAPI, file); err != nil {
+		return false, fmt.Errorf("--replace-weave-net: %w", err)
+	}
+	awaitPorts(ctx, plan.Ports...)
+	return true, nil
+}
+
+// lockedFile returns the data file of the running Weave Net, or "" if there is none.
+func (c Config) lockedFile() string {
 	candidates := matching(weaveNetFiles)
 	if c.Import != "" && c.Import != ImportAuto {
 		candidates = []string{c.Import}
 	}
-	i := slices.IndexFunc(candidates, isLocked)
-	if i < 0 {
-		return nil
+
+	if i := slices.IndexFunc(candidates, isLocked); i >= 0 {
+		return candidates[i]
 	}
-	file := candidates[i]
-	if err := checkStart(daemon); err != nil {
-		return fmt.Errorf("--replace-weave-net: %w; Weave Net is still running", err)
-	}
-	if err := checkRunning(daemon, file); err != nil {
-		return fmt.Errorf("--replace-weave-net: %w; Weave Net is still running", err)
-	}
-	// The kernel caches what this search looks up, which speeds up the search for the containers to adopt.
-	containers, err := device.Containers(daemon.Bridge)
-	if err != nil {
-		return fmt.Errorf("--replace-weave-net: %w; Weave Net is still running", err)
-	}
-	daemon.Log.Info("ready to replace Weave Net", "file", file, "containers", len(containers))
-	if err := end(ctx, daemon, dockerAPI, file); err != nil {
-		return fmt.Errorf("--replace-weave-net: %w", err)
-	}
-	awaitPorts(ctx, fmt.Sprint(":", daemon.Port), c.Addr, c.StatusAddr, daemon.DNSListen)
-	return nil
+	return ""
 }
 
-// checkStart looks for mistakes that the daemon would otherwise find only after Weave Net has been killed.
-func checkStart(daemon core.Config) error {
-	if _, valid := dns.IsDomainName(daemon.DNSDomain); !valid && !daemon.NoDNS {
-		return fmt.Errorf("--dns-domain: invalid domain %q", daemon.DNSDomain)
+// ExplainFailure adds the ways out to the error of a daemon that has killed Weave Net. Starting Weave Net's
+// container again would not be safe, because the daemon may already have changed the devices or allocated addresses.
+func ExplainFailure(err error, daemon core.Config) error {
+	command := "weaver downgrade"
+	for _, flag := range []struct{ name, value, standard string }{
+		{"--db-prefix", daemon.DBPrefix, core.DefaultDBPrefix},
+		{"--weave-bridge", daemon.Bridge, host.DefaultBridge},
+		{"--port", fmt.Sprint(daemon.Port), fmt.Sprint(mesh.DefaultPort)},
+	} {
+		if flag.value != flag.standard {
+			command += fmt.Sprintf(" %s=%q", flag.name, flag.value)
+		}
 	}
-	if err := checkWritable(daemon.Files()); err != nil {
-		return fmt.Errorf("--db-prefix: %w", err)
-	}
-	return nil
-}
 
-// checkWritable returns an error if the daemon cannot create its files.
-func checkWritable(files nodeext.Prefix) error {
-	if files == "" {
-		return nil
-	}
-	state, err := files.File(nodeext.StateFile)
-	if err != nil {
-		return err
-	}
-	probe, err := os.CreateTemp(filepath.Dir(state), "probe")
-	if err != nil {
-		return err
-	}
-	defer os.Remove(probe.Name())
-	_, errWrite := probe.Write(make([]byte, os.Getpagesize())) // a full disk still accepts an empty file
-	errClose := probe.Close()
-	return errors.Join(errWrite, errClose)
-}
-
-// checkRunning compares the data file of a running Weave Net with the configuration. It reads a copy, because the file
-// is locked. Weave Net may write while the file is copied, so a copy that cannot be decoded is not an error.
-func checkRunning(daemon core.Config, file string) error {
-	data, err := os.ReadFile(file)
-	if err != nil {
-		return err
-	}
-	temporary, err := os.CreateTemp("", "weavedata")
-	if err != nil {
-		daemon.Log.Warn("Weave Net data not checked in advance", "err", err)
-		return nil
-	}
-	defer os.Remove(temporary.Name())
-	_, errWrite := temporary.Write(data)
-	errClose := temporary.Close()
-	w, errRead := readWeaveNet(temporary.Name())
-	if err := errors.Join(errWrite, errClose, errRead); err != nil || w.Peer == 0 {
-		daemon.Log.Warn("Weave Net data not checked in advance", "err", err)
-		return nil
-	}
-	w.file = file
-	return w.check(daemon)
+	return fmt.Errorf("%w; Weave Net has been stopped: correct the cause and start the daemon again, "+
+		"or go back to Weave Net with `%s` and the `weave launch` command that it prints", err, command)
 }
 
 // end kills Weave Net's container, or waits for the operator if there is no such container. It returns as soon as the
@@ -177,18 +151,26 @@ func killContainer(ctx context.Context, dockerAPI string) (found bool, err error
 		return true, fmt.Errorf("disable the restarts of container %s: %w", weaveContainer, err)
 	}
 	if _, err := engine.ContainerKill(ctx, c.ID, client.ContainerKillOptions{Signal: "KILL"}); err != nil {
-		return true, fmt.Errorf("kill container %s: %w", weaveContainer, err)
+		return true, fmt.Errorf("kill container %s: %w; Docker no longer restarts it, until you run `docker update --restart=%s %[1]s`",
+			weaveContainer, err, restartPolicy(c))
 	}
 	return true, nil
 }
 
-// awaitPorts waits until the addresses are free for TCP and for UDP, or for releaseTime. The daemon reports any
-// port that is still in use when it opens that port.
-func awaitPorts(ctx context.Context, addresses ...string) {
+func restartPolicy(c container.InspectResponse) container.RestartPolicyMode {
+	if c.HostConfig == nil || c.HostConfig.RestartPolicy.Name == "" {
+		return container.RestartPolicyAlways
+	}
+	return c.HostConfig.RestartPolicy.Name
+}
+
+// awaitPorts waits until the ports are free, or for releaseTime. The daemon reports any port that is
+// still in use when it opens that port.
+func awaitPorts(ctx context.Context, ports ...core.Port) {
 	ctx, cancel := context.WithTimeout(ctx, releaseTime)
 	defer cancel()
-	for _, address := range addresses {
-		for address != "" && inUse(address) {
+	for _, p := range ports {
+		for inUse(p) {
 			if backoff.Sleep(ctx, exitPoll) != nil {
 				return
 			}
@@ -196,12 +178,10 @@ func awaitPorts(ctx context.Context, addresses ...string) {
 	}
 }
 
-func inUse(address string) bool {
-	taken := func(socket io.Closer, err error) bool {
-		if err == nil {
-			_ = socket.Close()
-		}
-		return errors.Is(err, syscall.EADDRINUSE)
+func inUse(p core.Port) bool {
+	socket, err := listeners.Open(p.Protocol, p.Address)
+	if err == nil {
+		_ = socket.Close()
 	}
-	return taken(net.Listen("tcp", address)) || taken(net.ListenPacket("udp", address))
+	return errors.Is(err, syscall.EADDRINUSE)
 }

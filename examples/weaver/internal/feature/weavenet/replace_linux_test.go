@@ -38,7 +38,7 @@ func TestEndNoticesTheKill(t *testing.T) {
 		require.NoError(t, end(t.Context(), daemon, "unix://"+filepath.Join(dir, "no-docker.sock"), data.Name()))
 		require.WithinRange(t, time.Now(), began.Add(killed), began.Add(killed+10*time.Millisecond))
 
-		awaitPorts(t.Context(), port.Addr().String())
+		awaitPorts(t.Context(), core.Port{Protocol: "tcp", Address: port.Addr().String()})
 		require.WithinRange(t, time.Now(), began.Add(released), began.Add(released+10*time.Millisecond))
 	})
 }

@@ -61,8 +61,13 @@ func (*Feature) Name() string { return "Weave Net compatibility" }
 
 // Prepare looks for data to import and opens the listeners. Weave Net's API has no authentication,
 // so the complete API is limited to loopback.
-func (f *Feature) Prepare(s *core.Startup) error {
-	data, err := importWeaveNet(s.Config, f.cfg.Import, s.State)
+func (f *Feature) Prepare(s *core.Startup) (err error) {
+	var data dataFile
+	if s.DryRun != nil {
+		data, err = f.cfg.previewImport(s.Config, s.State)
+	} else {
+		data, err = importWeaveNet(s.Config, f.cfg.Import, s.State, readWeaveNet)
+	}
 	if err != nil {
 		return err
 	}
