@@ -11,7 +11,6 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/check"
-	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/security"
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
 	"github.com/overweave/overweave/examples/weaver/policy/kube"
@@ -77,7 +76,7 @@ func runChecks(cmd *cobra.Command, f *launchFlags, peers []string, timeout time.
 
 	service, found := inspectService(cmd)
 	if hasFlags || !found || !service.UsesSettings() {
-		return check.Run(ctx, checkConfig(d, f.Lookup("network-policies").Value.String(), timeout)), nil
+		return check.Run(ctx, checkConfig(d, timeout)), nil
 	}
 	if service.unread != nil {
 		return nil, fmt.Errorf("read the settings of the service: %w", service.unread)
@@ -101,7 +100,7 @@ func runChecks(cmd *cobra.Command, f *launchFlags, peers []string, timeout time.
 		}
 	}
 
-	return append(results, check.Run(ctx, checkConfig(d, service.config.effective.Value("network-policies"), timeout))...), nil
+	return append(results, check.Run(ctx, checkConfig(d, timeout))...), nil
 }
 
 func serviceResults(list ...problem.Problem) (results []check.Result) {
@@ -115,9 +114,9 @@ func serviceResults(list ...problem.Problem) (results []check.Result) {
 	return results
 }
 
-// checkConfig describes a daemon to package check. policies is the value of --network-policies.
-func checkConfig(d launch.Config, policies string, timeout time.Duration) check.Config {
-	policies = input.Trim(policies)
+// checkConfig describes a daemon to package check.
+func checkConfig(d launch.Config, timeout time.Duration) check.Config {
+	policies := d.Kubernetes.File
 	if policies != "" {
 		if _, _, err := kube.ReadFile(policies); err != nil {
 			d.Gaps = append(d.Gaps, api.ProtectionGap{Text: "network policies would not be loaded: " + err.Error(), Mistake: true})
