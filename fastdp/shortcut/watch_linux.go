@@ -55,7 +55,7 @@ func (s *Shortcut) routeGroups() []uint32 {
 
 // rulesChanged ignores the frequent changes that cannot affect the check of the rules. That check holds for
 // any contents of named sets. It skips the datapath's table, which has a chain for each peer, the
-// access rules, and the tables with the stateless checks, of which only the list of guarded ports matters.
+// access rules, the DNS server's table, and the tables with the stateless checks, of which only the list of guarded ports matters.
 func (e *engine) rulesChanged(b nlwatch.Batch) {
 	e.mu.Lock()
 	bridge := e.state.Bridge
@@ -66,6 +66,7 @@ func (e *engine) rulesChanged(b nlwatch.Batch) {
 		element := c.Kind == unix.NFT_MSG_NEWSETELEM || c.Kind == unix.NFT_MSG_DELSETELEM
 		switch {
 		case !ok, strings.HasPrefix(c.Table, ruleset.TunnelTables), strings.HasPrefix(c.Table, ruleset.AccessTables):
+		case strings.HasPrefix(c.Table, ruleset.DNSTables):
 		case c.Family == unix.NFPROTO_BRIDGE && ruleset.IsCheckTable(c.Table, bridge):
 			inPorts := element && nlmsg.Value(c.Data).Get(unix.NFTA_SET_ELEM_LIST_SET).Text() == nftchecks.SetPorts
 			guarded = guarded || inPorts || c.Kind == unix.NFT_MSG_DELTABLE

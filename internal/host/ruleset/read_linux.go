@@ -23,9 +23,13 @@ var errTooMany = errors.New("too many to check")
 // have tc filters of their own, and the shortcut does not serve such ports.
 const AccessTables = "overweave-access-"
 
-// Read returns the nftables rules of the calling thread's network namespace, except for [AccessTables].
-// The result may be
-// inconsistent if the rules change meanwhile, so the caller must watch for changes.
+// DNSTables starts the names of the tables that hold port 53 for a DNS server. Those rules affect only the packets
+// of the server's sockets, and translate no address into another.
+const DNSTables = "overweave-hold-"
+
+// Read returns the nftables rules of the calling thread's network namespace, except for [AccessTables] and
+// [DNSTables]. The result may be inconsistent if the rules change meanwhile, so the caller must watch
+// for changes.
 func Read() (*Ruleset, error) {
 	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, nil)
 	if err != nil {
@@ -40,7 +44,8 @@ func Read() (*Ruleset, error) {
 	}{{unix.NFT_MSG_GETCHAIN, "chains", maxChains}, {unix.NFT_MSG_GETRULE, "rules", maxRules}} {
 		err := dump(conn, d.kind, unix.NFPROTO_UNSPEC, nil, func(data []byte) bool {
 			// Chains and rules have the name of their table in the same attribute.
-			if !strings.HasPrefix(attributes{data[headerLen:]}.string(unix.NFTA_CHAIN_TABLE), AccessTables) {
+			table := attributes{data[headerLen:]}.string(unix.NFTA_CHAIN_TABLE)
+			if !strings.HasPrefix(table, AccessTables) && !strings.HasPrefix(table, DNSTables) {
 				dumps[i] = append(dumps[i], netlink.Message{Data: slices.Clone(data)})
 			}
 			return len(dumps[i]) <= d.limit
