@@ -18,6 +18,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/listeners"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/dnshold"
 )
 
 // checkFiles checks that the daemon can write its files.
@@ -62,7 +63,8 @@ func checkPorts(_ context.Context, c *Config) (list []Result) {
 		dns = ""
 	}
 	if resolver == eachAddress || resolver == overlayip.ResolverOnBridges || resolver == overlayip.ResolverWildcard {
-		if resolver = eachAddress; canBindNewAddress() {
+		shares := resolver != overlayip.ResolverWildcard && dnshold.CheckSharing() == nil
+		if resolver = eachAddress; shares || canBindNewAddress() {
 			resolver = "" // the daemon leaves the addresses that are in use to their servers
 		}
 	}
@@ -110,7 +112,8 @@ func checkPorts(_ context.Context, c *Config) (list []Result) {
 }
 
 // eachAddress is the value of Config.DNSListen for the default. The daemon then binds the host's addresses one by
-// one, or only the bridges' addresses if the host has its own resolver. Either way it needs port 53 only on the overlay.
+// one, or only the bridges' addresses if the host has its own resolver. Either way it needs port 53 only on the
+// overlay, and not even there if it can share the port.
 const eachAddress = ":53"
 
 // canBindNewAddress reports whether port 53 will be free on the host's future address on the overlay. A server

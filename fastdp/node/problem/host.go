@@ -36,7 +36,7 @@ var hostKinds = []Kind{{
 }, {
 	Code:    DatapathFailed,
 	Meaning: "Forwarding in the kernel has stopped",
-	Remedy:  "look for another program that changes the bridge or the Open vSwitch datapath, and restart the daemon",
+	Remedy:  "look for another program that has the UDP port of the tunnels, or that changes the bridge or the Open vSwitch datapath, and restart the daemon",
 }, {
 	Code:    EncryptionFailed,
 	Meaning: "The IPsec state of the kernel tunnels cannot be maintained",

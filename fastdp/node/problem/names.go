@@ -2,9 +2,10 @@ package problem
 
 // Problems with DNS.
 const (
-	NameIgnored     Code = "name-ignored"
-	DNSNotListening Code = "dns-not-listening"
-	DNSOverloaded   Code = "dns-overloaded"
+	NameIgnored      Code = "name-ignored"
+	DNSNotListening  Code = "dns-not-listening"
+	DNSPortNotShared Code = "dns-port-not-shared"
+	DNSOverloaded    Code = "dns-overloaded"
 )
 
 var nameKinds = []Kind{{
@@ -15,7 +16,12 @@ var nameKinds = []Kind{{
 }, {
 	Code:    DNSNotListening,
 	Meaning: "The DNS server cannot listen on one of the host's addresses, so workloads that use that address resolve no overlay names",
-	Remedy:  "find the program that holds the port with `ss -lntup sport = :53`, and bind it to specific addresses",
+	Remedy:  "find the program that holds the port with `ss -lntup sport = :53`, and bind it only to other addresses",
+}, {
+	Code:    DNSPortNotShared,
+	Meaning: "The DNS server has to bind port 53 itself, and may take a port from another program if it starts first after a reboot",
+	Remedy:  "limit the DNS server to the overlay and to Docker's bridge with the listen address `bridges`",
+	Warning: true,
 }, {
 	Code:    DNSOverloaded,
 	Meaning: "A network has exceeded its share of the DNS server in the last minute, so some of its own lookups fail",

@@ -3,7 +3,7 @@ package overlayip
 import (
 	"context"
 	"encoding/binary"
-	"fmt"
+	"encoding/hex"
 	"net"
 	"net/netip"
 	"os"
@@ -83,24 +83,48 @@ func IsResolvedStub(addr netip.Addr) bool {
 // /etc/resolv.conf says that systemd-resolved will. The DNS server's default is then ResolverOnBridges.
 // own lists the addresses of the caller's own sockets.
 func HasSystemResolver(own ...netip.AddrPort) bool {
-	sockets, _ := os.ReadFile("/proc/thread-self/net/udp") // only Linux has the file
-	return slices.ContainsFunc(ResolversIn("/etc/resolv.conf"), IsResolvedStub) || listsLoopbackResolver(string(sockets), own...)
+	if slices.ContainsFunc(ResolversIn("/etc/resolv.conf"), IsResolvedStub) {
+		return true
+	}
+	return slices.ContainsFunc(ResolverSockets(), func(addr netip.Addr) bool {
+		return addr.Is4() && addr.IsLoopback() && !slices.Contains(own, netip.AddrPortFrom(addr, ResolverPort))
+	})
 }
 
-// listsLoopbackResolver reports whether a table in the format of /proc/net/udp has a socket on port 53 of a
-// loopback address, apart from the caller's own sockets.
-func listsLoopbackResolver(table string, own ...netip.AddrPort) bool {
+// ResolverSockets returns the addresses on which UDP port 53 is bound in the calling thread's network namespace.
+func ResolverSockets() (addrs []netip.Addr) {
+	for _, name := range []string{"udp", "udp6"} {
+		table, _ := os.ReadFile("/proc/thread-self/net/" + name) // only Linux has the files
+		addrs = append(addrs, parseResolverSockets(string(table))...)
+	}
+	return addrs
+}
+
+// parseResolverSockets returns the addresses of the sockets on port 53 in a table in the format of /proc/net/udp.
+func parseResolverSockets(table string) (addrs []netip.Addr) {
 	for line := range strings.Lines(table) {
-		var slot, addr, port uint32
-		if _, err := fmt.Sscanf(line, "%d: %X:%X", &slot, &addr, &port); err != nil || port != ResolverPort {
+		fields := strings.Fields(line)
+		if len(fields) < 2 {
 			continue
 		}
-		ip := netip.AddrFrom4([4]byte(binary.NativeEndian.AppendUint32(nil, addr)))
-		if ip.IsLoopback() && !slices.Contains(own, netip.AddrPortFrom(ip, ResolverPort)) {
-			return true
+		digits, isResolver := strings.CutSuffix(fields[1], ":0035")
+		if !isResolver {
+			continue
+		}
+		raw, err := hex.DecodeString(digits)
+		if err != nil || len(raw)%4 != 0 {
+			continue
+		}
+
+		// The kernel prints each four bytes of the address as a number.
+		for word := range slices.Chunk(raw, 4) {
+			binary.NativeEndian.PutUint32(word, binary.BigEndian.Uint32(word))
+		}
+		if addr, ok := netip.AddrFromSlice(raw); ok {
+			addrs = append(addrs, addr.Unmap())
 		}
 	}
-	return false
+	return addrs
 }
 
 // ResolversIn returns the name servers in files that have the format of resolv.conf.

@@ -16,18 +16,19 @@ func TestRenewsUntilStopped(t *testing.T) {
 		a, b := netip.MustParseAddr("10.32.0.1"), netip.MustParseAddr("10.32.0.2")
 		writes := make(chan []netip.Addr, 1000)
 		k := NewKeeper("weave", slog.Default())
-		k.write = func(addrs []netip.Addr) error {
-			writes <- addrs
+		k.write = func(addrs Addresses) error {
+			writes <- addrs.Held
 			return nil
 		}
+		k.watch = func(context.Context, func()) error { return nil }
 		ctx, stop := context.WithCancel(t.Context())
 		go k.Run(ctx)
 		time.Sleep(time.Hour + time.Second)
 		require.Empty(t, writes, "a server without addresses needs no rules")
 
-		k.Set([]netip.Addr{b, a, b})
+		k.Set(Addresses{Held: []netip.Addr{b, a, b}})
 		require.Equal(t, []netip.Addr{a, b}, <-writes)
-		k.Set([]netip.Addr{a, b})
+		k.Set(Addresses{Held: []netip.Addr{a, b}})
 		synctest.Wait()
 		require.Empty(t, writes)
 		for range 10 {
@@ -36,7 +37,7 @@ func TestRenewsUntilStopped(t *testing.T) {
 			require.Less(t, time.Since(last), lifetime/2)
 		}
 
-		k.Set([]netip.Addr{a})
+		k.Set(Addresses{Held: []netip.Addr{a}})
 		stop()
 		require.Equal(t, []netip.Addr{a}, <-writes, "the last change is written")
 		time.Sleep(time.Hour)

@@ -1,12 +1,14 @@
 package dnshold
 
 import (
+	"context"
 	"net/netip"
 	"time"
 
 	"github.com/google/nftables"
 
 	"github.com/overweave/overweave/internal/host/nft"
+	"github.com/overweave/overweave/internal/host/ruleset"
 )
 
 const (
@@ -16,40 +18,59 @@ const (
 	priority = -310
 )
 
-// A family names the set with the addresses of one IP version.
+// A family names the sets for the [Addresses] of one IP version.
 type family struct {
-	ip  *nft.IP
-	set string
+	ip                     *nft.IP
+	held, shared, reserved string
 }
 
-var families = []family{{nft.IPv4, "servers4"}, {nft.IPv6, "servers6"}}
+var families = []family{
+	{nft.IPv4, "servers4", "shared4", "reserved4"},
+	{nft.IPv6, "servers6", "shared6", "reserved6"},
+}
+
+func tableName(bridge string) string { return ruleset.DNSTables + bridge }
 
 type table struct {
-	name     string
+	kernel   *nft.Table
 	lifetime time.Duration
 }
 
-// write replaces the addresses, and restarts their lifetime. Unless another program has changed the rules, it changes
-// only set elements, because the eBPF shortcut pauses after each change of the host's rules.
-func (t *table) write(addrs []netip.Addr) error {
-	_, err := nft.NewTable(nftables.TableFamilyINet, t.name, 0).Sync(func(b *nft.Batch) { t.describe(b, addrs) })
+func newTable(name string, lifetime time.Duration) *table {
+	return &table{
+		kernel:   nft.NewTable(nftables.TableFamilyINet, name, 0),
+		lifetime: lifetime,
+	}
+}
+
+// write replaces the addresses, and restarts their lifetime. It usually changes only set elements.
+func (t *table) write(addrs Addresses) error {
+	sets := elementsOf(addrs)
+	_, err := t.kernel.Sync(func(b *nft.Batch) { t.describe(b, sets) })
 	if err != nil {
 		return err
 	}
-	return t.renew(addrs) // Sync leaves existing elements with the rest of their lifetime
+
+	// Sync leaves existing elements with the rest of their lifetime.
+	return t.kernel.Refill(sets)
 }
 
-func (t *table) describe(b *nft.Batch, addrs []netip.Addr) {
-	b.BaseChain(chain, nftables.ChainTypeFilter, nftables.ChainHookOutput, priority)
+// watch calls changed whenever another program may have changed the rules, until ctx is canceled.
+func (t *table) watch(ctx context.Context, changed func()) error { return t.kernel.Watch(ctx, changed) }
+
+// elements holds the elements of the table's sets by the name of the set.
+type elements = map[string][]nftables.SetElement
+
+func elementsOf(addrs Addresses) elements {
+	sets := elements{}
 	for _, f := range families {
-		b.Set(nftables.Set{Name: f.set, KeyType: f.ip.Addr, HasTimeout: true, Timeout: t.lifetime})
-		for _, e := range f.elements(addrs) {
-			b.Add(f.set, e)
-		}
-		for _, refusal := range f.ip.Refusals(dnsPort) {
-			b.Rule(chain, refusal, nft.In(f.set, f.ip.Source), nft.Drop())
+		sets[f.held] = f.elements(addrs.Held)
+		if len(addrs.Shared) > 0 {
+			sets[f.shared] = f.elements(addrs.Shared)
+			sets[f.reserved] = f.elements(addrs.Reserved)
 		}
 	}
+	return sets
 }
 
 func (f family) elements(addrs []netip.Addr) (list []nftables.SetElement) {
@@ -61,13 +82,35 @@ func (f family) elements(addrs []netip.Addr) (list []nftables.SetElement) {
 	return list
 }
 
-// renew replaces the elements in one transaction. It fails if another program has removed the table.
-func (t *table) renew(addrs []netip.Addr) error {
-	sets := map[string][]nftables.SetElement{}
+func (t *table) describe(b *nft.Batch, sets elements) {
+	sharing := false
 	for _, f := range families {
-		sets[f.set] = f.elements(addrs)
+		for _, name := range []string{f.held, f.shared, f.reserved} {
+			list, exists := sets[name]
+			if !exists {
+				continue
+			}
+
+			b.Set(nftables.Set{Name: name, KeyType: f.ip.Addr, HasTimeout: true, Timeout: t.lifetime})
+			for _, e := range list {
+				b.Add(name, e)
+			}
+		}
+		sharing = sharing || len(sets[f.shared]) > 0
 	}
-	return nft.NewTable(nftables.TableFamilyINet, t.name, 0).Refill(sets)
+
+	b.BaseChain(chain, nftables.ChainTypeFilter, nftables.ChainHookOutput, priority)
+	for _, f := range families {
+		for _, refusal := range f.ip.Refusals(dnsPort) {
+			b.Rule(chain, refusal, nft.In(f.held, f.ip.Source), nft.Drop())
+		}
+	}
+
+	if sharing {
+		describeQueries(b)
+		describeResponses(b)
+		describeReservations(b, sets)
+	}
 }
 
 // Remove removes the rules of the daemon with a bridge. It succeeds if there are none.

@@ -27,7 +27,7 @@ func hold(t *testing.T, rules *table) *lab.Namespace {
 }
 
 func write(t *testing.T, ns *lab.Namespace, rules *table, addrs []netip.Addr) {
-	err := ns.Do(func() error { return rules.write(addrs) })
+	err := ns.Do(func() error { return rules.write(Addresses{Held: addrs}) })
 	if errors.Is(err, errors.ErrUnsupported) {
 		labtest.Unavailable(t, err)
 	}
@@ -63,7 +63,7 @@ func requireHeld(t *testing.T, ns *lab.Namespace) {
 }
 
 func TestHoldsOnlyRefusals(t *testing.T) {
-	rules := &table{name: tableName("weave"), lifetime: time.Hour}
+	rules := newTable(tableName("weave"), time.Hour)
 	ns := hold(t, rules)
 	requireHeld(t, ns)
 
@@ -90,21 +90,21 @@ func TestHoldsOnlyRefusals(t *testing.T) {
 }
 
 func TestExpires(t *testing.T) {
-	ns := hold(t, &table{name: tableName("weave"), lifetime: 100 * time.Millisecond})
+	ns := hold(t, newTable(tableName("weave"), 100*time.Millisecond))
 	require.True(t, refused(t, ns, "tcp", "127.0.0.1:53", time.Minute), "a repeated SYN is refused")
 	require.True(t, refused(t, ns, "udp", "[::1]:53", time.Minute))
 }
 
 func TestSavedRuleset(t *testing.T) {
 	labtest.Heavy(t)
-	ns := hold(t, &table{name: tableName("weave"), lifetime: time.Hour})
+	ns := hold(t, newTable(tableName("weave"), time.Hour))
 	nfttest.Reload(t, ns)
 	requireHeld(t, ns)
 }
 
 func TestRestoresEditedRules(t *testing.T) {
 	labtest.Heavy(t)
-	rules := &table{name: "hold", lifetime: time.Hour}
+	rules := newTable("hold", time.Hour)
 	ns := hold(t, rules)
 	for _, damage := range []string{"flush table inet hold", "insert rule inet hold refusals accept"} {
 		nfttest.Run(t, ns, damage)

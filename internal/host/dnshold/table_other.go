@@ -3,17 +3,23 @@
 package dnshold
 
 import (
+	"context"
 	"errors"
-	"net/netip"
 	"time"
 )
 
-type table struct {
-	name     string
-	lifetime time.Duration
-}
+type table struct{}
 
-func (*table) write([]netip.Addr) error { return errors.ErrUnsupported }
+func tableName(bridge string) string { return bridge }
+
+func newTable(string, time.Duration) *table { return &table{} }
+
+func (*table) write(Addresses) error { return errors.ErrUnsupported }
+
+func (*table) watch(context.Context, func()) error { return errors.ErrUnsupported }
+
+// CheckSharing returns [errors.ErrUnsupported].
+func CheckSharing() error { return errors.ErrUnsupported }
 
 // Remove does nothing.
 func Remove(string) error { return nil }

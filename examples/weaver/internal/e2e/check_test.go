@@ -113,7 +113,7 @@ func TestCheckBeforeLaunch(t *testing.T) {
 		{"tunnel port in use", listen("udp4", "10.99.0.1:6784"), nil, "UDP port 6784 for kernel tunnels"},
 		{"ports in use at other addresses", listen("tcp4", "10.99.0.1:6783"), []string{"--host", "127.0.0.1", "--dns-listen-address", "[::1]:53"}, ""},
 		{"resolver of the system", listen("udp4", "127.0.0.53:53"), nil, ""},
-		{"resolver on all addresses", listen("udp4", ":53"), nil, "UDP port 53 for DNS"},
+		{"resolver on all addresses", listen("udp4", ":53"), []string{"--dns-listen-address", "0.0.0.0:53"}, "UDP port 53 for DNS"},
 		{"no bridge", func(h, _ *host) error {
 			return h.Do(func() error {
 				return netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "weave"}, PeerName: "other"})

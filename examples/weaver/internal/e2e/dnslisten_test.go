@@ -29,12 +29,18 @@ func newDNSHost(t *testing.T) *host {
 
 // setResolvConf sets the contents of /etc/resolv.conf for the host's daemons and checks. The machine's own file
 // would otherwise decide on which addresses the DNS server listens.
-func (h *host) setResolvConf(text string) {
+func (h *host) setResolvConf(text string) { h.setResolvConfFor(weaverPath(h.t), text) }
+
+// setResolvConfFor is like setResolvConf, and makes the host use the given weaver command.
+func (h *host) setResolvConfFor(weaver, text string) {
 	file := filepath.Join(h.dir, "etc-resolv.conf")
 	require.NoError(h.t, os.WriteFile(file, []byte(text), 0o644))
 	h.program = filepath.Join(h.dir, "weaver")
+
+	// The script sets LISTEN_PID as systemd would, so that a released daemon finds the kept sockets too.
 	script := fmt.Sprintf(`#!/bin/sh
-		exec unshare --mount sh -ec '[ ! -e /etc/resolv.conf ] || mount -n --bind %s /etc/resolv.conf; exec "$@"' sh %q "$@"`, file, weaverPath(h.t))
+		[ -z "$LISTEN_PID" ] || LISTEN_PID=$$
+		exec unshare --mount sh -ec '[ ! -e /etc/resolv.conf ] || mount -n --bind %s /etc/resolv.conf; exec "$@"' sh %q "$@"`, file, weaver)
 	require.NoError(h.t, os.WriteFile(h.program, []byte(script), 0o755))
 }
 
@@ -151,7 +157,9 @@ func TestDNSBesideWildcardServer(t *testing.T) {
 	require.NoError(t, err)
 	defer everywhere.Close()
 	h.fails("--dns-listen-address", "--dns-listen-address", "127.0.0.1:53")
-	h.start("--expose")
+
+	// With this flag, the daemon binds port 53 itself on every kernel.
+	h.start("--expose", "--dns-listen-address", "0.0.0.0:53")
 	request := api.AttachRequest{NetNS: h.container("c1").Path(), DefaultRoute: true}
 	h.attach(request)
 	require.True(t, hasProblem(h, problem.DNSNotListening))

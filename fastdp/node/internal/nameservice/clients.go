@@ -54,10 +54,22 @@ func (n *Service) followSubnets(ctx context.Context) error {
 			chans.Wake(changed)
 		}
 	})
+
+	var search <-chan time.Time
+	if n.shares {
+		ticker := time.NewTicker(otherServersPoll)
+		defer ticker.Stop()
+		search = ticker.C
+	}
+
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
+		case <-search:
+			if !n.noteOtherServers() {
+				continue
+			}
 		case <-changed:
 		}
 		began := time.Now()

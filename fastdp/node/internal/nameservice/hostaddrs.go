@@ -119,6 +119,16 @@ func (h *hostAddrs) yield(addr netip.Addr) {
 	}
 }
 
+// taken returns the addresses that were left to other servers.
+func (h *hostAddrs) taken() (addrs []netip.Addr) {
+	for _, a := range h.list {
+		if a.taken {
+			addrs = append(addrs, a.addr)
+		}
+	}
+	return addrs
+}
+
 // withLoopback returns a copy of the devices in which the loopback device has further addresses. The kernel
 // accepts all of 127.0.0.0/8, but lists only 127.0.0.1.
 func withLoopback(devices []machine.AddressedDevice, further []netip.Addr) []machine.AddressedDevice {

@@ -1,10 +1,7 @@
 package nameservice
 
 import (
-	"encoding/binary"
-	"fmt"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -64,18 +61,20 @@ func (k *keptSockets) dropFallback() {
 
 // hasOtherServer reports whether UDP port 53 is bound on an IPv4 address that is not in own.
 func hasOtherServer(own []netip.AddrPort) bool {
-	table, _ := os.ReadFile("/proc/thread-self/net/udp") // without the table, the attempt to bind decides
-	for line := range strings.Lines(string(table)) {
-		var slot, addr, port uint32
-		if _, err := fmt.Sscanf(line, "%d: %X:%X", &slot, &addr, &port); err != nil || port != overlayip.ResolverPort {
-			continue
-		}
-		ip := netip.AddrFrom4([4]byte(binary.NativeEndian.AppendUint32(nil, addr)))
-		if !slices.Contains(own, netip.AddrPortFrom(ip, overlayip.ResolverPort)) {
-			return true
+	return slices.ContainsFunc(overlayip.ResolverSockets(), func(addr netip.Addr) bool {
+		return addr.Is4() && !slices.Contains(own, netip.AddrPortFrom(addr, overlayip.ResolverPort))
+	})
+}
+
+// dropPort drops the previous run's sockets on a port.
+func (k *keptSockets) dropPort(port uint16) {
+	var names []string
+	for _, addr := range k.inherited() {
+		if addr.Port() == port {
+			names = append(names, k.prefix+addr.String())
 		}
 	}
-	return false
+	k.files.Drop(names...)
 }
 
 // listenFixed opens the sockets for a configured address, which stay until the configuration changes.
@@ -83,7 +82,7 @@ func (k *keptSockets) listenFixed(addr string, listen func(string) (*dnsserver.S
 	return fdstore.Open(k.files, k.prefix+addr, dnsserver.FileSockets, func() (*dnsserver.Sockets, error) { return listen(addr) })
 }
 
-// listen implements dnsserver.Config.Listen. The server asks for the addresses on the overlay first.
+// listen opens the sockets for one of the addresses that the server follows. The server asks for the addresses on the overlay first.
 func (k *keptSockets) listen(addr string) (*dnsserver.Sockets, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -32,12 +32,14 @@ type listening struct {
 
 	resolversMu sync.Mutex // taken before mu
 
-	mu      sync.Mutex
-	docker  []netip.Addr // of Docker's bridge
-	bridge  []netip.Addr // of our bridge, including addresses that were added by hand
-	host    hostAddrs
-	failed  map[netip.AddrPort]error
-	omitted int // addresses beyond maxHostAddrs
+	mu       sync.Mutex
+	docker   []netip.Addr // of Docker's bridge
+	bridge   []netip.Addr // of our bridge, including addresses that were added by hand
+	host     hostAddrs
+	others   otherServers // empty unless the server shares port 53
+	failed   map[netip.AddrPort]error
+	required []netip.Addr // the addresses that workloads use, which are never left to another server
+	omitted  int          // addresses beyond maxHostAddrs
 }
 
 // followsAddresses reports whether the server binds addresses one by one, instead of a configured address.
@@ -53,6 +55,7 @@ func (n *Service) listenDNS() (*dnsserver.Sockets, error) {
 		n.cfg.Listen = overlayip.ResolverOnBridges
 	}
 	if n.followsAddresses() {
+		n.startSharing()
 		return nil, nil
 	}
 	addr := n.cfg.Listen
@@ -143,21 +146,28 @@ func (n *Service) overlayAddrs() (addrs []netip.Addr) {
 // Rebind makes the server listen on the current addresses. It takes the host's addresses on the overlay from
 // the node's records and does not ask the kernel, so a request that may have added such an address can call it.
 func (n *Service) Rebind() {
+	running := n.Server != nil && chans.IsClosed(n.listening.running)
 	n.rebind()
-	if n.Table != nil {
-		n.listening.resolversMu.Lock() // otherwise an older list could be set last
-		defer n.listening.resolversMu.Unlock()
-		resolvers := n.resolvers()
-		n.rules.SetResolvers(resolvers)
-		n.hold.Set(slices.Concat(resolvers, n.boundAddrs()))
+	if n.Table == nil {
+		return
+	}
+
+	n.listening.resolversMu.Lock() // otherwise an older list could be set last
+	defer n.listening.resolversMu.Unlock()
+
+	resolvers := n.resolvers()
+	n.rules.SetResolvers(resolvers)
+
+	// A daemon that fails to start must leave the rules of the previous run alone.
+	if running {
+		addrs := n.sharedAddrs()
+		addrs.Held = slices.Concat(resolvers, n.boundAddrs(), addrs.Shared)
+		n.hold.Set(addrs)
 	}
 }
 
-// boundAddrs returns the addresses that have their own sockets on port 53.
+// boundAddrs returns the addresses that have their own sockets for port 53.
 func (n *Service) boundAddrs() (addrs []netip.Addr) {
-	if n.Server == nil {
-		return nil
-	}
 	for _, a := range n.Server.Status().Addresses {
 		if a.Port() == overlayip.ResolverPort && !a.Addr().IsUnspecified() {
 			addrs = append(addrs, a.Addr())
@@ -191,28 +201,49 @@ func (n *Service) rebind() {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	// The order matters, because clients use the first address for "docker run --dns".
-	required := slices.Concat(l.docker, n.overlayAddrs(), l.bridge)
+	docker, lost := l.dockerAddrs()
+	l.required = slices.Concat(docker, n.overlayAddrs(), l.bridge)
+
+	// If the server shares the port, binding an address does not reveal that another server has it.
 	optional, next := l.host.due(time.Now())
+	optional = slices.DeleteFunc(optional, func(addr netip.Addr) bool {
+		if slices.Contains(l.docker, addr) || slices.Contains(l.required, addr) {
+			return true
+		}
+		if l.others.receive(addr) {
+			n.yield(addr)
+			return true
+		}
+		return false
+	})
 	l.omitted = max(0, len(optional)-maxHostAddrs)
-	var wanted []netip.AddrPort
-	for _, addr := range slices.Concat(required, optional[:len(optional)-l.omitted]) {
-		wanted = append(wanted, netip.AddrPortFrom(addr, port))
+
+	var wanted, sockets []netip.AddrPort
+	for _, ip := range slices.Concat(l.required, optional[:len(optional)-l.omitted]) {
+		addr := netip.AddrPortFrom(ip, port)
+		wanted = append(wanted, addr)
+		sockets = append(sockets, n.socketAddr(addr))
 	}
 	l.wanted.Store(&wanted)
-	n.kept.retain(wanted)
+	n.kept.retain(sockets)
 
-	failed := bindErrors(n.Server.Rebind())
+	failed := bindErrors(n.Server.Rebind(), port)
 	if len(failed) > 0 && next.IsZero() {
 		next = time.Now().Add(bindRetry)
 	}
+	for _, addr := range lost {
+		failed[netip.AddrPortFrom(addr, port)] = syscall.EADDRINUSE
+	}
+
 	for addr, err := range failed {
+		isOptional := slices.Contains(optional, addr.Addr())
 		switch {
 		case errors.Is(err, syscall.EADDRNOTAVAIL): // the address is about to be added, or was just removed
 			delete(failed, addr)
-		case errors.Is(err, syscall.EADDRINUSE) && !slices.Contains(required, addr.Addr()):
-			n.cfg.Log.Info("address left to another DNS server", "addr", addr)
-			l.host.yield(addr.Addr())
+		case errors.Is(err, syscall.EADDRINUSE) && isOptional:
+			n.yield(addr.Addr())
 			delete(failed, addr)
 		case l.failed[addr] == nil:
 			n.cfg.Log.Warn("cannot listen for DNS queries", "addr", addr, "err", err)
@@ -224,8 +255,15 @@ func (n *Service) rebind() {
 	}
 }
 
-// bindErrors splits the error of [dnsserver.Server.Rebind] by address.
-func bindErrors(err error) map[netip.AddrPort]error {
+// yield leaves an address outside the overlay to another server. The caller must hold listening.mu.
+func (n *Service) yield(addr netip.Addr) {
+	n.cfg.Log.Info("address left to another DNS server", "addr", addr)
+	n.listening.host.yield(addr)
+}
+
+// bindErrors splits the error of [dnsserver.Server.Rebind] by address. The keys have the port at which the
+// server answers, even if its sockets have another port.
+func bindErrors(err error, port uint16) map[netip.AddrPort]error {
 	failed := map[netip.AddrPort]error{}
 	joined, ok := err.(interface{ Unwrap() []error })
 	if !ok {
@@ -234,7 +272,11 @@ func bindErrors(err error) map[netip.AddrPort]error {
 	for _, err := range joined.Unwrap() {
 		if op, ok := errors.AsType[*net.OpError](err); ok && op.Addr != nil {
 			addr, _ := netip.ParseAddrPort(op.Addr.String()) // it was formatted from an AddrPort
-			failed[addr] = op.Err
+			cause := op.Err
+			if addr.Port() != port {
+				cause = fmt.Errorf("port %d: %w", addr.Port(), cause)
+			}
+			failed[netip.AddrPortFrom(addr.Addr(), port)] = cause
 		}
 	}
 	return failed
@@ -253,7 +295,7 @@ func (n *Service) Problems() (list []problem.Problem) {
 		p.Remedy, p.Warning = "listen on 0.0.0.0:53 with "+n.cfg.Terms.Of(nodeext.TermResolverAddr), true
 		list = append(list, p)
 	}
-	return append(list, n.overloads()...)
+	return slices.Concat(list, n.sharingProblems(), n.overloads())
 }
 
 // listensAt reports whether the configuration makes the server listen on port 53 of an address on the overlay.

@@ -74,6 +74,8 @@ type Service struct {
 	listening   listening
 	kept        *keptSockets
 	hold        *dnshold.Keeper
+	shares      bool          // the sockets are bound to dnshold.SocketPort instead of port 53
+	sharingErr  error         // why the server does not share the port, if its configuration permits that
 	changed     chan struct{} // wakes followSubnets
 	manual      *manualNames  // nil until Restore, and without DNS or files
 	manualDue   chan struct{} // wakes manual
@@ -149,6 +151,7 @@ func (n *Service) Open(e *compose.Engines, pools overlayip.Pools) (err error) {
 	if n.Server, err = n.newServer(); err != nil {
 		return errors.Join(err, n.Close())
 	}
+	n.noteOtherServers()
 	n.readSubnets() // followSubnets repeats a reading that fails
 	return nil
 }
@@ -182,7 +185,7 @@ func (n *Service) newServer() (*dnsserver.Server, error) {
 			c.Allow = append(c.Allow, range6)
 		}
 	}
-	c.Addresses, c.Listen = n.initListening(), n.kept.listen
+	c.Addresses, c.Listen = n.initListening(), n.listenAt
 	if c.Tenant == nil {
 		c.Tenant = n.tenant
 	}

@@ -1,0 +1,203 @@
+package e2e
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+
+	"github.com/google/nftables"
+	"github.com/miekg/dns"
+	"github.com/stretchr/testify/require"
+	"github.com/vishvananda/netlink"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/daemontest"
+	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/internal/host/dnshold"
+	"github.com/overweave/overweave/internal/lab"
+	"github.com/overweave/overweave/internal/lab/labtest"
+)
+
+var (
+	dnsOnLAN      = netip.MustParseAddrPort("192.0.2.1:53")
+	dnsOnDocker   = netip.MustParseAddrPort("172.17.0.1:53")
+	dnsOnLoopback = netip.MustParseAddrPort("127.0.0.1:53")
+)
+
+// newSharingHost returns a host without a resolver of its own, which has a LAN address and Docker's bridge.
+func newSharingHost(t *testing.T) *host {
+	h := newDNSHost(t)
+	if err := h.Do(dnshold.CheckSharing); err != nil {
+		labtest.Unavailable(t, err)
+	}
+	h.setResolvConf("")
+	h.args = append(h.args, "--expose")
+
+	bridge := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "docker0", Flags: net.FlagUp}}
+	require.NoError(t, h.Do(func() error { return netlink.LinkAdd(bridge) }))
+	addAddress(t, h.Namespace, "docker0", dnsOnDocker.Addr(), 16)
+	addAddress(t, h.Namespace, "lo", dnsOnLAN.Addr(), 32)
+	return h
+}
+
+// attachWeb attaches the container whose name sendQuery asks for.
+func (h *host) attachWeb() (*lab.Namespace, api.Attachment) {
+	c := h.container("web")
+	return c, h.attach(api.AttachRequest{NetNS: c.Path(), Names: []string{"web"}, Resolver: true, DefaultRoute: true})
+}
+
+// requireOverlayNames checks that the daemon answers at each address, over UDP and TCP.
+func requireOverlayNames(t *testing.T, from *lab.Namespace, servers ...netip.AddrPort) {
+	t.Helper()
+	for _, server := range servers {
+		sendQuery(t, from, "udp", server)()
+		sendQuery(t, from, "tcp", server)()
+	}
+}
+
+// knowsPrinter reports whether a server resolves the name that only dnsmasq has.
+func (h *host) knowsPrinter(network string, server netip.AddrPort) bool {
+	response, err := exchangeDNS(h.t, h.Namespace, network, server.String(), "printer.example.")
+	return err == nil && len(response.Answer) == 1
+}
+
+// startDNSMasq starts a name server, and waits until it answers at an address.
+func (h *host) startDNSMasq(at netip.AddrPort, flags ...string) (stop func()) {
+	program := labtest.RequireTool(h.t, "dnsmasq", "dnsmasq-base")
+	flags = append(flags, "--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--no-hosts", "--address=/printer.example/192.0.2.9")
+	cmd := h.Command(h.t.Context(), program, flags...)
+	require.NoError(h.t, cmd.Start())
+
+	stop = func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait()
+	}
+	h.t.Cleanup(stop)
+
+	waitFor(h.t, func() bool { return h.knowsPrinter("tcp", at) })
+	require.True(h.t, h.knowsPrinter("udp", at))
+	return stop
+}
+
+// TestDNSSharesPort starts and restarts another name server while the daemon runs.
+func TestDNSSharesPort(t *testing.T) {
+	t.Parallel()
+	for name, flags := range map[string][]string{
+		"wildcard":     nil,
+		"each address": {"--bind-interfaces", "--except-interface=docker0"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			h := newSharingHost(t)
+			upstreams := filepath.Join(h.dir, "upstreams")
+			require.NoError(t, os.WriteFile(upstreams, []byte("nameserver 127.0.0.1\n"), 0o644))
+			h.args = append(h.args, "--ipv6", "--resolv-conf", upstreams)
+			daemon := h.start()
+
+			c, att := h.attachWeb()
+			overlay := netip.AddrPortFrom(att.Resolver, 53)
+			overlay6 := netip.AddrPortFrom(att.Gateway6, 53)
+			waitFor(t, func() bool { return askDNS(t.Context(), c, overlay6.String(), "web.weave.local.", dns.TypeA) != nil })
+			requireOverlayNames(t, h.Namespace, dnsOnLoopback, dnsOnLAN)
+
+			requireBoth := func() {
+				t.Helper()
+				requireOverlayNames(t, c, overlay, overlay6, dnsOnDocker)
+				require.True(t, h.knowsPrinter("udp", dnsOnLoopback))
+
+				// The daemon has to notice that its upstream address is not its own any more.
+				waitFor(t, func() bool { return h.knowsPrinter("udp", overlay) })
+				require.False(t, hasProblem(h, problem.DNSNotListening))
+			}
+
+			stop := h.startDNSMasq(dnsOnLAN, flags...)
+			requireBoth()
+
+			stop()
+			h.startDNSMasq(dnsOnLAN, flags...)
+			requireBoth()
+
+			t.Log("the daemon starts after the other server")
+			end(t, daemon, syscall.SIGTERM)
+			require.NotContains(t, h.checked(), "port 53")
+			h.start()
+			waitFor(t, func() bool { return h.report().DNS.Address != "" })
+			requireBoth()
+		})
+	}
+}
+
+// TestDNSLeavesDockerBridge checks that a server which asks for the address of Docker's bridge gets it.
+func TestDNSLeavesDockerBridge(t *testing.T) {
+	t.Parallel()
+	h := newSharingHost(t)
+	h.start()
+	c, att := h.attachWeb()
+
+	stop := h.startDNSMasq(dnsOnDocker, "--bind-interfaces", "--listen-address=172.17.0.1")
+	waitFor(t, func() bool { return hasProblem(h, problem.DNSNotListening) })
+	requireOverlayNames(t, c, netip.AddrPortFrom(att.Resolver, 53))
+
+	stop()
+	waitFor(t, func() bool { return !hasProblem(h, problem.DNSNotListening) })
+	requireOverlayNames(t, h.Namespace, dnsOnDocker)
+}
+
+func TestDNSAfterFlush(t *testing.T) {
+	t.Parallel()
+	h := newSharingHost(t)
+	h.start()
+	c, att := h.attachWeb()
+
+	h.nft(func(conn *nftables.Conn) { conn.FlushRuleset() })
+	server := netip.AddrPortFrom(att.Resolver, 53).String()
+	waitFor(t, func() bool { return askDNS(t.Context(), c, server, "web.weave.local.", dns.TypeA) != nil })
+}
+
+// TestDNSWithoutSharing checks that the daemon binds port 53 if another program has the port of its sockets.
+func TestDNSWithoutSharing(t *testing.T) {
+	t.Parallel()
+	h := newSharingHost(t)
+	other, err := h.ListenPacket("udp4", fmt.Sprint(":", dnshold.SocketPort))
+	require.NoError(t, err)
+	defer other.Close()
+
+	h.start()
+	c, att := h.attachWeb()
+	requireOverlayNames(t, c, netip.AddrPortFrom(att.Resolver, 53), dnsOnDocker)
+	require.True(t, hasProblem(h, problem.DNSPortNotShared))
+}
+
+// TestDNSPortAcrossReleases upgrades from release 0.7 and rolls back, while the supervisor keeps the sockets.
+func TestDNSPortAcrossReleases(t *testing.T) {
+	labtest.Heavy(t)
+	t.Parallel()
+	h := newSharingHost(t)
+	h.store = daemontest.NewDescriptorStore(t)
+	released := weaverAt(t, "29aa9fcf")
+	h.setResolvConfFor(released, "")
+
+	daemon := h.start()
+	c, att := h.attachWeb()
+	overlay := netip.AddrPortFrom(att.Resolver, 53)
+	require.True(t, h.isBound(":53"))
+
+	restart := func(program string) {
+		t.Helper()
+		end(t, daemon, syscall.SIGTERM)
+		h.setResolvConfFor(program, "")
+		daemon = h.start()
+
+		require.False(t, hasProblem(h, problem.DNSNotListening))
+		requireOverlayNames(t, c, overlay, dnsOnDocker)
+		requireOverlayNames(t, h.Namespace, dnsOnLoopback, dnsOnLAN)
+	}
+
+	restart(weaverPath(t))
+	require.False(t, h.isBound(":53"))
+	restart(released)
+}
