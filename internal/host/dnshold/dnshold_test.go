@@ -44,3 +44,29 @@ func TestRenewsUntilStopped(t *testing.T) {
 		require.Empty(t, writes)
 	})
 }
+
+func TestRestoresAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		writes := 0
+		var foreignChange func()
+
+		k := NewKeeper("weave", slog.Default())
+		k.write = func(Addresses) error {
+			writes++
+			return nil
+		}
+		k.watch = func(_ context.Context, changed func()) error {
+			foreignChange = changed
+			return nil
+		}
+
+		k.Set(Addresses{Held: []netip.Addr{netip.MustParseAddr("10.32.0.1")}})
+		require.Equal(t, 1, writes, "Set returns only when the rules are in place")
+
+		go k.Run(t.Context())
+		synctest.Wait()
+		foreignChange()
+		synctest.Wait()
+		require.Equal(t, 2, writes)
+	})
+}
