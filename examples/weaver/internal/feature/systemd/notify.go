@@ -63,8 +63,10 @@ func (f *Feature) Run(ctx context.Context) error {
 }
 
 func (f *Feature) run(ctx context.Context, notify func(state string)) {
+	// STOPPING=1 is never sent. A cloned host runs the daemon again in the same process, under a new name,
+	// and systemd would kill a process that is still running 90 seconds after that message.
 	notify("READY=1")
-	defer notify("STOPPING=1")
+
 	// Three keepalives per timeout tolerate one that is lost or late. Without a watchdog, tick is nil.
 	tick := time.Tick(f.cfg.Watchdog / 3)
 	for {

@@ -95,12 +95,23 @@ func TestNotifiesSocket(t *testing.T) {
 	cancel()
 	require.NoError(t, (&Feature{cfg: Config{Socket: "notify"}, log: slog.Default()}).Run(ctx))
 	require.NoError(t, socket.SetDeadline(time.Now().Add(time.Minute)))
-	for _, want := range []string{"READY=1", "STOPPING=1"} {
-		b := make([]byte, 100)
-		n, _, err := socket.ReadFrom(b)
-		require.NoError(t, err)
-		require.Equal(t, want, string(b[:n]))
+
+	b := make([]byte, 100)
+	n, _, err := socket.ReadFrom(b)
+	require.NoError(t, err)
+	require.Equal(t, "READY=1", string(b[:n]))
+}
+
+// TestSecondRunStaysActive stands for a clone, whose first run ends when it learns that its name is taken.
+func TestSecondRunStaysActive(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+
+	var sent []string
+	for range 2 {
+		new(Feature).run(ctx, func(state string) { sent = append(sent, state) })
 	}
+	require.Equal(t, []string{"READY=1", "READY=1"}, sent)
 }
 
 func TestKeepalivesStopWhileStuck(t *testing.T) {
