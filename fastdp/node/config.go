@@ -101,7 +101,7 @@ type Settings struct {
 	// server runs. The value "bridges" limits the server to the overlay and to Docker's default bridge. That is
 	// also the default on a host with its own resolver on a loopback address, such as systemd-resolved.
 	//
-	// Without a listen address and with "bridges", the sockets are bound to port 6753 if the kernel permits it, and
+	// Without a listen address and with "bridges", the sockets are bound to port 253 if the kernel permits it, and
 	// nftables rules pass the queries for port 53 to them. Other programs can then bind port 53 at any time.
 	ResolverAddr string
 	// NoDNS disables names and the DNS server.

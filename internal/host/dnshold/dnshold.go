@@ -27,9 +27,9 @@ import (
 )
 
 const (
-	// SocketPort is the port that a server binds in order to share port 53. IANA has not assigned it, and
-	// it lies below the ports that the kernel gives to clients.
-	SocketPort = 6753
+	// SocketPort is the port that a server binds in order to share port 53. No service uses it. It is
+	// privileged like port 53, because the rules outlive the server, and pass the queries to whoever binds it.
+	SocketPort = 253
 
 	// lifetime is how long an address stays in the rules after its last renewal. It matches the time for
 	// which peers wait for an absent daemon.
