@@ -75,7 +75,7 @@ func runChecks(cmd *cobra.Command, f *launchFlags, peers []string, timeout time.
 	}
 
 	service, found := inspectService(cmd)
-	if hasFlags || !found || !service.UsesSettings() {
+	if hasFlags || !found || service.config.overridden {
 		return check.Run(ctx, checkConfig(d, timeout)), nil
 	}
 	if service.unread != nil {

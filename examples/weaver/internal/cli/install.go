@@ -14,7 +14,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/docker/plugin"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/docker"
-	"github.com/overweave/overweave/examples/weaver/internal/feature/systemd"
 	"github.com/overweave/overweave/examples/weaver/internal/install"
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
 	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
@@ -73,15 +72,20 @@ func installService(ctx context.Context, out io.Writer, given install.Options, f
 	}
 	c.program = true
 
-	if isInstalled(c.service, c.old) && isBare(given, c.old) {
-		if c.old.invalid != nil {
-			return fmt.Errorf("%w; nothing was changed", c.old.invalid)
+	bare := len(given.Flags) == 0 && len(given.Peers) == 0
+	if bare && isInstalled(c.service, c.old) {
+		// A password in the environment may be a setting, or a leftover from an earlier command.
+		password := os.Getenv(core.PasswordVariable)
+		if password == "" || slices.Contains(c.old.passwords(), password) {
+			return c.upgrade(ctx)
 		}
-		c.next = c.old
-		return c.apply(ctx)
+		if !force && c.old.hasMoreThanPassword() {
+			return fmt.Errorf("$%s differs from the service's password, so this command would replace all settings; "+
+				`unset the variable to upgrade, use "weaver set --password-file" to change the password, or pass --force`, core.PasswordVariable)
+		}
 	}
 
-	c.next, err = newServiceConfig(c.old.file, given)
+	c.next, err = newServiceConfig(c.old, given)
 	if err != nil {
 		return err
 	}
@@ -94,20 +98,32 @@ func installService(ctx context.Context, out io.Writer, given install.Options, f
 	return c.apply(ctx)
 }
 
-// isBare reports whether a command asks for no settings. A password in the environment is a setting,
-// unless the service has that password already.
-func isBare(given install.Options, installed serviceConfig) bool {
-	if len(given.Flags) > 0 || len(given.Peers) > 0 {
-		return false
+// upgrade restarts the service with this executable and its present settings.
+func (c *serviceChange) upgrade(ctx context.Context) error {
+	if c.old.invalid != nil {
+		return fmt.Errorf("%w; nothing was changed", c.old.invalid)
 	}
-	password := os.Getenv(core.PasswordVariable)
-	return password == "" || slices.Contains(installed.passwords(), password)
+
+	// An edit of the settings file may have lost the password since the daemon started.
+	c.next = c.old
+	if !c.next.overridden && c.requiresPassword() && c.next.checkPassword() != nil {
+		return errPasswordDropped
+	}
+	return c.apply(ctx)
+}
+
+// hasMoreThanPassword reports whether the options have anything that "weaver install" does not set by itself.
+func (s serviceConfig) hasMoreThanPassword() bool {
+	o := s.options.Clone()
+	delete(o.Flags, "password-file")
+	delete(o.Flags, "min-security")
+	return len(o.Flags) > 0 || len(o.Peers) > 0
 }
 
 // newServiceConfig returns the configuration that consists of the given options alone. Of the
 // settings file, it keeps the comments and the other variables. It changes nothing on the host.
-func newServiceConfig(file systemd.Settings, given install.Options) (serviceConfig, error) {
-	s := serviceConfig{file: file.WithoutPassword(), options: given.Clone()}
+func newServiceConfig(old serviceConfig, given install.Options) (serviceConfig, error) {
+	s := serviceConfig{file: old.file.WithoutPassword(), options: given.Clone(), unitEnv: old.unitEnv}
 
 	if password := os.Getenv(core.PasswordVariable); password != "" && !hasPasswordFlag(s.options) {
 		s.options.Flags["password"] = []string{"--password=" + password}
@@ -131,7 +147,7 @@ func newServiceConfig(file systemd.Settings, given install.Options) (serviceConf
 }
 
 func explainNoSystemd(given install.Options) error {
-	s, err := newServiceConfig(systemd.Settings{}, given)
+	s, err := newServiceConfig(serviceConfig{}, given)
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -18,6 +19,10 @@ import (
 	"github.com/overweave/overweave/internal/format/passwordfile"
 )
 
+// errPasswordDropped does not name the flag that turns encryption off, because the cause is usually a mistake.
+var errPasswordDropped = errors.New(`the service would have no password; restore it with "weaver set --password-file FILE" ` +
+	`(to remove the password on purpose, follow the guide "Changing the password")`)
+
 var errOverridden = errors.New("a drop-in replaces the command line of " + install.Unit + ", so the settings in " +
 	systemdunit.EnvironmentFile + ` have no effect; edit or remove it with "systemctl edit weaver"`)
 
@@ -27,18 +32,19 @@ type serviceChange struct {
 	service install.Service
 	force   bool
 
-	old    serviceConfig
-	before *api.Report // of the old daemon; nil if it does not run
-	next   serviceConfig
+	old     serviceConfig
+	before  *api.Report     // of the old daemon; nil if it does not run
+	running install.Options // of the old daemon; the same as in old if it does not run
+	next    serviceConfig
 
 	program     bool // install this executable, and enable the service
 	newSettings bool // write the settings file
 	newPeers    bool // the peers of next replace the changes that the daemon remembers from connect and forget
 
-	hadState      bool        // a daemon has run with the files of next
-	keptPasswords bool        // the old passwords go to install.PreviousPasswordFile
-	after         *api.Report // of the new daemon; nil if it cannot be asked
-	failure       error       // a verdict that fails the command although the change is kept
+	hadState       bool        // a daemon has run with the files of next
+	passwordBackup string      // where the old passwords go, if any are replaced
+	after          *api.Report // of the new daemon; nil if it cannot be asked
+	failure        error       // a verdict that fails the command although the change is kept
 }
 
 // beginChange finds out how the service runs now. To change it, the caller must hold [install.Lock], set
@@ -50,13 +56,15 @@ func beginChange(ctx context.Context, out io.Writer, force bool) (c *serviceChan
 	if err != nil {
 		return nil, err
 	}
-	c.old, err = installedConfig()
+	c.old, err = installedConfig(c.service)
 	if err != nil {
 		return nil, err
 	}
 
-	if c.service.PID != 0 {
-		if r, err := reportOf(ctx, c.old.daemon); err == nil {
+	c.running = c.old.options
+	if running, found := runningOptions(c.service, c.old.options); found {
+		c.running = running
+		if r, err := reportOf(ctx, c.runningDaemon()); err == nil {
 			c.before = &r
 		}
 	}
@@ -72,12 +80,25 @@ func reportOf(ctx context.Context, daemon launch.Config) (api.Report, error) {
 	return api.NewClient(daemon.HTTPAddr).Report(ctx)
 }
 
-// currentPeers returns the peers that the old daemon connects to, after any connect and forget.
-func (c *serviceChange) currentPeers() []string {
-	if c.before != nil {
-		return c.before.Targets
+// runningDaemon returns the configuration of the old daemon, as far as is needed to reach it.
+func (c *serviceChange) runningDaemon() launch.Config {
+	daemon := c.old.daemon
+	if c.running.Has("http-addr") {
+		daemon.HTTPAddr, _ = api.ParseAddress(c.running.Value("http-addr")) // the daemon has accepted it
 	}
-	return c.old.daemon.Peers
+	return daemon
+}
+
+// requiresPassword reports whether the host has been using a password. Settings with a mistake may
+// have been meant to set one.
+func (c *serviceChange) requiresPassword() bool {
+	if len(c.old.passwords()) > 0 {
+		return true
+	}
+	if c.before != nil {
+		return c.before.Router.Encryption
+	}
+	return c.old.invalid != nil
 }
 
 // apply restarts the service with the next configuration, and keeps that configuration if it works.
@@ -97,13 +118,14 @@ func (c *serviceChange) apply(ctx context.Context) error {
 	c.printChanges()
 
 	outcome, err := c.service.Apply(ctx, install.Change{
-		Files:   files,
-		Program: c.program,
-		Verify:  c.verify,
-		Undo:    c.undo,
+		Files:     files,
+		Program:   c.program,
+		Verify:    c.verify,
+		Undo:      c.undo,
+		Restoring: c.restoringSettings(),
 	})
 	if err != nil {
-		return errors.Join(c.advise(err), c.restorePeers(context.WithoutCancel(ctx)))
+		return errors.Join(c.advise(err), c.verifyUndo(context.WithoutCancel(ctx)))
 	}
 
 	c.printOutcome(outcome)
@@ -124,6 +146,10 @@ func (c *serviceChange) saveOnly(ctx context.Context) error {
 		return err
 	}
 
+	if c.newPeers {
+		fmt.Fprintln(c.out, `The new list of peers ends the effects of any "weaver connect" and "weaver forget".`)
+	}
+
 	_, err = fmt.Fprintln(c.out, install.Unit, `is stopped, so the settings are saved but not tried. Start it with "systemctl start weaver".`)
 	return err
 }
@@ -133,7 +159,7 @@ func (c *serviceChange) prepare(ctx context.Context) (files []install.File, err 
 	if !c.newSettings {
 		return nil, nil
 	}
-	if !c.service.UsesSettings() {
+	if c.old.overridden {
 		return nil, errOverridden
 	}
 	if err := c.checkPlugin(ctx); err != nil {
@@ -147,19 +173,35 @@ func (c *serviceChange) prepare(ctx context.Context) (files []install.File, err 
 	files = append(files, settingsFile(text))
 
 	if lost := c.replacedPasswords(); lost != nil {
-		files = append(files, secretFile(install.PreviousPasswordFile, passwordfile.Format(lost)))
-		c.keptPasswords = true
+		text := passwordfile.Format(lost)
+		c.passwordBackup = install.PasswordBackup(text)
+		files = append(files, secretFile(c.passwordBackup, text))
 	}
-	if c.next.password != "" {
+	if c.replacesCopy() {
 		files = append(files, secretFile(install.PasswordFile, c.next.password))
 	}
 	return files, nil
 }
 
-func settingsFile(text string) install.File { return secretFile(systemdunit.EnvironmentFile, text) }
+// settingsFile returns the settings file with the given text. If the file is a symbolic link, as a
+// configuration tool may have made it, the text goes to its target.
+func settingsFile(text string) install.File {
+	target, err := filepath.EvalSymlinks(systemdunit.EnvironmentFile)
+	if err != nil || text == "" {
+		target = systemdunit.EnvironmentFile
+	}
+	return secretFile(target, text)
+}
 
 func secretFile(path, text string) install.File {
 	return install.File{Path: path, Content: []byte(text), Mode: 0o600}
+}
+
+// replacesCopy reports whether the change overwrites the service's copy of the password, or removes that
+// copy because nothing reads it any more.
+func (c *serviceChange) replacesCopy() bool {
+	readsCopy := func(s serviceConfig) bool { return s.daemon.Security.File.Path == install.PasswordFile }
+	return c.next.password != "" || (readsCopy(c.old) && !readsCopy(c.next))
 }
 
 // replacedPasswords returns the old passwords if the change would destroy the only copy of any of them.
@@ -168,7 +210,7 @@ func (c *serviceChange) replacedPasswords() []string {
 	if c.old.daemon.Security.File.Path == "" { // the password is in the settings file
 		old = c.old.passwords()
 	}
-	if c.next.password != "" {
+	if c.replacesCopy() {
 		copied, _ := passwordfile.File{Path: install.PasswordFile}.ReadAgain() // an unreadable copy is of no use
 		old = slices.Concat(old, copied.Listed)
 	}
@@ -221,11 +263,11 @@ func (c *serviceChange) verify(ctx context.Context) error {
 		}
 	}
 
-	trial := install.Trial{Report: func(ctx context.Context) (api.Report, error) { return reportOf(ctx, daemon) }}
+	var before api.Report
 	if c.before != nil && !c.force {
-		trial.Before = *c.before
+		before = *c.before
 	}
-	r, err := trial.Run(ctx)
+	r, err := trialOf(daemon, before).Run(ctx)
 
 	isVerdict := errors.Is(err, install.ErrCutOff) || errors.Is(err, install.ErrRefused)
 	if err == nil || isVerdict {
@@ -282,15 +324,31 @@ func (c *serviceChange) undo() (err error) {
 	return err
 }
 
-// restorePeers repeats the old daemon's connect and forget, which it discards when its list of peers changes.
-func (c *serviceChange) restorePeers(ctx context.Context) error {
-	if c.before == nil || !c.newPeers {
+// verifyUndo waits until the restored daemon has its neighbours again. It first repeats the old daemon's connect
+// and forget, which a daemon discards when its list of peers changes.
+func (c *serviceChange) verifyUndo(ctx context.Context) error {
+	if c.before == nil {
 		return nil
 	}
-	if err := setPeers(ctx, c.old.daemon, c.before.Targets); err != nil {
-		return fmt.Errorf("restore the peers: %w", err)
+	daemon := c.runningDaemon()
+
+	err := setPeers(ctx, daemon, c.before.Targets)
+	if err == nil {
+		_, err = trialOf(daemon, *c.before).Run(ctx)
+	}
+
+	switch {
+	case errors.Is(err, install.ErrCutOff):
+		return errors.New(`the host has not reconnected to all its neighbours yet; run "weaver check"`)
+	case err != nil && !errors.Is(err, install.ErrRefused):
+		return fmt.Errorf("the restored daemon does not respond: %w", err)
 	}
 	return nil
+}
+
+func trialOf(daemon launch.Config, before api.Report) install.Trial {
+	report := func(ctx context.Context) (api.Report, error) { return reportOf(ctx, daemon) }
+	return install.Trial{Report: report, Before: before}
 }
 
 // advise adds a remedy to the error of a change that was undone.

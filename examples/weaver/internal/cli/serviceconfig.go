@@ -31,6 +31,11 @@ var pathFlags = strings.Fields("db-prefix import network-policies password-file 
 type serviceConfig struct {
 	file    systemd.Settings // supplies the variables and comments of the settings file
 	options install.Options
+	unitEnv []string // the variables that drop-ins of the unit add
+
+	// These fields are set by installedConfig.
+	malformed  bool // systemd would not read the settings file as its author intended
+	overridden bool // a drop-in replaces the options
 
 	// These fields are set by evaluate.
 	daemon    launch.Config   // if invalid is set, it has only the valid values
@@ -43,17 +48,24 @@ type serviceConfig struct {
 
 // installedConfig returns the configuration in the service's settings file. A mistake in the file is no
 // error; see the field invalid.
-func installedConfig() (serviceConfig, error) {
+func installedConfig(service install.Service) (serviceConfig, error) {
 	file, err := systemd.ReadSettings(systemdunit.EnvironmentFile)
 	if err != nil {
 		return serviceConfig{}, err
 	}
 
-	s := configOf(file)
+	unitEnv, hasOptions := systemd.OtherVariables(systemdunit.EnvironmentFile, service.Env, service.EnvFiles)
+	s := configOf(file, unitEnv)
+
+	s.overridden = hasOptions || !service.UsesSettings()
+	if s.overridden {
+		s.invalid = nil // the options do not count
+	}
 
 	// This error names the line, and explains the other errors, such as a missing password.
 	if err := systemd.CheckEnvironmentFile(systemdunit.EnvironmentFile); err != nil {
 		s.invalid = err
+		s.malformed = true
 	} else if s.invalid != nil {
 		s.invalid = fmt.Errorf("%s: %w", systemdunit.EnvironmentFile, s.invalid)
 	}
@@ -61,8 +73,8 @@ func installedConfig() (serviceConfig, error) {
 }
 
 // configOf returns the configuration that a settings file describes.
-func configOf(file systemd.Settings) serviceConfig {
-	s := serviceConfig{file: file, options: parseOptions(file.Flags)}
+func configOf(file systemd.Settings, unitEnv []string) serviceConfig {
+	s := serviceConfig{file: file, options: parseOptions(file.Flags), unitEnv: unitEnv}
 
 	// PEERS is parsed by itself, so that its first word is not taken for the value of an unknown flag.
 	more := parseOptions(file.Peers)
@@ -90,7 +102,7 @@ func isInstalled(service install.Service, s serviceConfig) bool {
 // file instead of the user's environment.
 func (s *serviceConfig) evaluate() {
 	cmd := newLaunchWith(func(_ *cobra.Command, f *launchFlags, peers []string) (err error) {
-		f.reader.Env = append([]string{}, s.file.Env...)
+		f.reader.Env = append([]string{}, slices.Concat(s.unitEnv, s.file.Env)...)
 
 		s.effective = optionsOf(f.FlagSet, peers, func(flag *pflag.Flag) bool { return flag.Value.String() != flag.DefValue })
 		s.daemon, err = f.config(peers)

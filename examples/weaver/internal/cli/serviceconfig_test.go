@@ -8,7 +8,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/internal/core"
-	"github.com/overweave/overweave/examples/weaver/internal/feature/systemd"
 	"github.com/overweave/overweave/examples/weaver/internal/install"
 )
 
@@ -40,7 +39,7 @@ func TestServiceConfig(t *testing.T) {
 	} {
 		f, err := parseLaunchFlags(strings.Fields(line))
 		require.NoError(t, err, line)
-		s, err := newServiceConfig(systemd.Settings{}, givenOptions(f.FlagSet, nil))
+		s, err := newServiceConfig(serviceConfig{}, givenOptions(f.FlagSet, nil))
 		if want.err != "" {
 			require.ErrorContains(t, err, want.err, line)
 			continue

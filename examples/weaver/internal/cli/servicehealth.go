@@ -34,9 +34,7 @@ func inspectService(cmd *cobra.Command) (h hostService, found bool) {
 		return h, false
 	}
 
-	if h.UsesSettings() {
-		h.config, h.unread = installedConfig()
-	}
+	h.config, h.unread = installedConfig(h.Service)
 	return h, isInstalled(h.Service, h.config)
 }
 
@@ -97,11 +95,23 @@ func (h hostService) problems() (list []problem.Problem) {
 
 	if err := h.config.invalid; err != nil {
 		list = append(list, problems.ServiceMisconfigured.New(systemdunit.EnvironmentFile, "the next start of %s will fail: %v", install.Unit, err))
+	} else if edits := h.pendingEdits(); len(edits) > 0 {
+		list = append(list, problems.ServiceOutdated.New(systemdunit.EnvironmentFile,
+			"%s has been edited, and the next start of %s will %s", systemdunit.EnvironmentFile, install.Unit, install.Abridge(edits)))
 	}
 	if !h.Enabled {
 		list = append(list, problems.ServiceDisabled.New(install.Unit, "%s does not start at boot", install.Unit))
 	}
 	return list
+}
+
+// pendingEdits lists the differences between the running daemon and the settings file.
+func (h hostService) pendingEdits() []string {
+	running, found := runningOptions(h.Service, h.config.options)
+	if !found || h.unread != nil || h.config.overridden {
+		return nil
+	}
+	return running.Diff(h.config.options)
 }
 
 // serviceProblems returns the problems of the service that a command is aimed at, if there is one.

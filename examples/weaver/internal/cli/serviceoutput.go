@@ -28,11 +28,11 @@ import (
 
 // printChanges lists the differences from the installed service.
 func (c *serviceChange) printChanges() {
-	if !isInstalled(c.service, c.old) {
+	if !isInstalled(c.service, c.old) || c.old.overridden {
 		return
 	}
 
-	old, next := c.old.options, c.next.options
+	old, next := c.running, c.next.options
 	old.Peers, next.Peers = nil, nil
 	if c.newPeers {
 		old.Peers, next.Peers = c.currentPeers(), c.next.daemon.Peers
@@ -44,6 +44,12 @@ func (c *serviceChange) printChanges() {
 	}
 	if c.program && c.before != nil && c.before.Version != version {
 		lines = append(lines, fmt.Sprintf("replace version %s by %s", escape.Line(c.before.Version), version))
+	}
+
+	for _, name := range rememberedFlags {
+		if old.Has(name) && !next.Has(name) {
+			lines = append(lines, fmt.Sprintf("the daemon may keep its present %s; pass --%[1]s to change that", name))
+		}
 	}
 
 	if len(lines) == 0 {
@@ -66,8 +72,8 @@ func (c *serviceChange) printOutcome(o install.Outcome) {
 	for _, err := range o.Skipped {
 		fmt.Fprintln(c.out, "Left out:", err)
 	}
-	if c.keptPasswords {
-		fmt.Fprintf(c.out, "The password has changed. The previous password is kept in %s.\n", install.PreviousPasswordFile)
+	if c.passwordBackup != "" {
+		fmt.Fprintf(c.out, "The password has changed. The previous password is kept in %s.\n", c.passwordBackup)
 	}
 }
 
@@ -133,10 +139,8 @@ func writeHealth(out io.Writer, r api.Report) {
 	all := problems.Of(r)
 
 	var rows []string
-	for _, t := range r.Router.Targets {
-		if t.Direct {
-			rows = append(rows, t.Address+"\t"+targetState(t, all))
-		}
+	for _, t := range configuredTargets(r) {
+		rows = append(rows, t.Address+"\t"+targetState(t, all))
 	}
 	for _, p := range paths.Of(r) {
 		if p.Connected && p.Kind != paths.Direct {
@@ -159,6 +163,22 @@ func writeHealth(out io.Writer, r api.Report) {
 	}
 }
 
+// configuredTargets returns the state of each peer that the daemon was given.
+func configuredTargets(r api.Report) (list []mesh.TargetStatus) {
+	for _, p := range r.Targets {
+		// The router has no entry for a peer that had connected before the router could dial it.
+		t := mesh.TargetStatus{Address: addPort(p, r.Router.Listen.Port()), State: "suspended"}
+
+		if i := slices.IndexFunc(r.Router.Targets, func(known mesh.TargetStatus) bool { return known.Address == t.Address }); i >= 0 {
+			t = r.Router.Targets[i]
+		} else if len(r.Router.Connections) == 0 {
+			t.State = "waiting"
+		}
+		list = append(list, t)
+	}
+	return list
+}
+
 // targetState describes a configured peer.
 func targetState(t mesh.TargetStatus, list []problem.Problem) string {
 	unreachable := slices.ContainsFunc(list, func(p problem.Problem) bool {
@@ -168,7 +188,7 @@ func targetState(t mesh.TargetStatus, list []problem.Problem) string {
 	switch {
 	case t.Self:
 		return "this host"
-	case t.Refused:
+	case install.HasRefused(t):
 		return "refused: " + t.Reason
 	case t.State == "connected" || t.State == "suspended":
 		return "connected"

@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -33,7 +35,7 @@ If the service is stopped, it only saves the settings.`,
   weaver set host3 --remove-peer host2`,
 	}
 	force := addServiceFlags(cmd)
-	cmd.Flags().StringSlice("unset", nil, "restore the defaults of the flags with these names")
+	cmd.Flags().StringSlice("unset", nil, "remove the flags with these names from the settings")
 	cmd.Flags().StringSlice("remove-peer", nil, "remove these peers")
 	asJSON := cmd.Flags().Bool("json", false, "show the settings as JSON")
 
@@ -93,7 +95,11 @@ func setService(ctx context.Context, out io.Writer, e edit, force bool) error {
 		return errNotInstalled
 	}
 
-	c.next, err = e.apply(c.old, c.currentPeers())
+	if c.old.malformed { // rewriting the file would lose whatever was misread
+		return fmt.Errorf("%w; correct the file with an editor first", c.old.invalid)
+	}
+
+	c.next, err = e.apply(c)
 	if err != nil {
 		return err
 	}
@@ -106,9 +112,10 @@ func setService(ctx context.Context, out io.Writer, e edit, force bool) error {
 	return c.apply(ctx)
 }
 
-// apply returns the edited configuration. peers are the peers that the daemon connects to now.
-func (e edit) apply(old serviceConfig, peers []string) (s serviceConfig, err error) {
-	s = serviceConfig{file: old.file, options: old.options.Clone()}
+// apply returns the old configuration of a change with the edit.
+func (e edit) apply(c *serviceChange) (s serviceConfig, err error) {
+	old := c.old
+	s = serviceConfig{file: old.file, options: old.options.Clone(), unitEnv: old.unitEnv}
 
 	unset, err := e.unsetNames(old.options)
 	if err != nil {
@@ -140,13 +147,16 @@ func (e edit) apply(old serviceConfig, peers []string) (s serviceConfig, err err
 	}
 
 	if e.changesPeers() {
-		s.options.Peers, err = e.editPeers(peers, old.options.Peers)
+		s.options.Peers, err = e.editPeers(c.currentPeers(), old.options.Peers, old.daemon.Port)
 		if err != nil {
 			return s, err
 		}
 	}
 
 	s.evaluate()
+	if s.invalid != nil && old.invalid != nil {
+		return s, fmt.Errorf("%w; %s already has a mistake, which --unset can remove", s.invalid, systemdunit.EnvironmentFile)
+	}
 	if s.invalid != nil {
 		return s, s.invalid
 	}
@@ -154,8 +164,8 @@ func (e edit) apply(old serviceConfig, peers []string) (s serviceConfig, err err
 	if newPassword {
 		s.placePassword()
 	}
-	if hadPassword || hasPasswordFlag(old.options) {
-		return s, s.checkPassword()
+	if c.requiresPassword() && s.checkPassword() != nil {
+		return s, errPasswordDropped
 	}
 	return s, nil
 }
@@ -187,23 +197,38 @@ func (e edit) unsetNames(installed install.Options) (names []string, err error) 
 
 // editPeers removes and adds peers. saved are the peers in the settings file, which the daemon may have
 // been told to forget.
-func (e edit) editPeers(current, saved []string) ([]string, error) {
+func (e edit) editPeers(current, saved []string, port uint16) ([]string, error) {
 	peers := canonicalPeers(current)
-
-	for _, p := range canonicalPeers(input.List(e.removePeers...)) {
-		if !slices.Contains(peers, p) && !slices.Contains(canonicalPeers(saved), p) {
-			return nil, fmt.Errorf("--remove-peer: %q is not among the peers (%s)", p, install.Abridge(peers))
-		}
-		peers = slices.DeleteFunc(peers, func(other string) bool { return other == p })
+	equals := func(p string) func(string) bool {
+		return func(other string) bool { return addPort(other, port) == addPort(p, port) }
 	}
 
+	for _, p := range canonicalPeers(e.removePeers) {
+		if !slices.ContainsFunc(slices.Concat(peers, canonicalPeers(saved)), equals(p)) {
+			return nil, fmt.Errorf("--remove-peer: %q is not among the peers (%s)", p, install.Abridge(peers))
+		}
+		peers = slices.DeleteFunc(peers, equals(p))
+	}
+
+	flags := newLaunchFlags()
 	for _, p := range canonicalPeers(e.given.Peers) {
-		if !slices.Contains(peers, p) {
+		if name, _, _ := strings.Cut(p, "="); flags.Lookup(name) != nil {
+			return nil, fmt.Errorf("peer %q: did you mean --%[1]s? For a host of that name, write %s", p, addPort(name, port))
+		}
+		if !slices.ContainsFunc(peers, equals(p)) {
 			peers = append(peers, p)
 		}
 	}
 
 	return peers, nil
+}
+
+// addPort adds the default port to the address of a peer that has no port.
+func addPort(address string, port uint16) string {
+	if _, _, err := net.SplitHostPort(address); err == nil {
+		return address
+	}
+	return net.JoinHostPort(strings.Trim(address, "[]"), strconv.Itoa(int(port)))
 }
 
 // canonicalPeers returns peers in the form in which the daemon reports them. Invalid addresses stay as they are.
@@ -247,7 +272,7 @@ func showSettings(ctx context.Context, out io.Writer, asJSON bool) error {
 		_, err = fmt.Fprintf(out, "Flags:\n%sPeers:\n%sPassword: %s\n", indented(shown.Flags), indented(shown.Peers), c.old.passwordSource())
 	}
 
-	if !c.service.UsesSettings() {
+	if c.old.overridden {
 		return errOverridden
 	}
 	return errors.Join(err, c.old.invalid)

@@ -41,27 +41,30 @@ func TestEdit(t *testing.T) {
 		{file: "PEERS=a\n", line: "--expose", want: "--expose a"},
 		{file: "PEERS=a\n", line: "--password-file new", want: copied + " --min-security=pake a", password: "new"},
 		{file: "WEAVER_FLAGS=--config yaml\n", line: "b", want: "--config=yaml a b", password: "old"},
-		{file: "WEAVER_FLAGS=--expse --plugin\n", line: "--unset expse --expose", want: "--expose --plugin"},
+		{file: byHand[:len(byHand)-1] + " --expse\n", line: "--unset expse", want: "--port=7000", password: "old"},
+		{file: installed, line: "--remove-peer a:6783", want: base + " b", password: "old"},
 
 		{file: "WEAVER_FLAGS=--expse\n", line: "--plugin", err: "did you mean --expose?"},
+		{file: "WEAVER_FLAGS=--pasword-file=old\n", line: "--unset pasword-file", err: "would have no password"},
+		{file: installed, line: "expose", err: "did you mean --expose?"},
 		{file: installed, line: "--unset plugn", err: `did you mean "plugin"?`},
 		{file: installed, line: "--unset plugin --plugin", err: "contradict"},
 		{file: installed, line: "--remove-peer c", err: "not among the peers (a, b)"},
 		{file: installed, line: "--mtu 5", err: "MTU 5 is not between"},
 		{file: installed, line: "--password=", err: "is empty"},
 		{file: installed, line: "--unset password-file", err: "requires a password"},
-		{file: byHand, line: "--unset password", err: "needs a password"},
+		{file: byHand, line: "--unset password", err: "would have no password"},
 	} {
 		require.NoError(t, os.WriteFile("settings", []byte(c.file), 0o600))
 		file, err := systemd.ReadSettings("settings")
 		require.NoError(t, err)
-		old := configOf(file)
+		old := configOf(file, nil)
 
 		cmd := newSet()
 		acceptYesAndNo(cmd.Flags())
 		require.NoError(t, cmd.ParseFlags(strings.Fields(c.line)))
 
-		next, err := editOf(cmd.Flags(), cmd.Flags().Args()).apply(old, old.daemon.Peers)
+		next, err := editOf(cmd.Flags(), cmd.Flags().Args()).apply(&serviceChange{old: old})
 		if c.err != "" {
 			require.ErrorContains(t, err, c.err, c.line)
 			continue
@@ -70,6 +73,6 @@ func TestEdit(t *testing.T) {
 
 		require.Equal(t, c.want, strings.Join(append(next.options.Words(), next.options.Peers...), " "), c.line)
 		require.Equal(t, c.password, string(next.daemon.Password), c.line)
-		require.Equal(t, c.file == byHand && c.password == "old", next.file.Password != "", c.line)
+		require.Equal(t, strings.HasPrefix(c.file, "WEAVE_PASSWORD") && c.password == "old", next.file.Password != "", c.line)
 	}
 }

@@ -83,7 +83,7 @@ func (r *removal) load() (err error) {
 	if err != nil {
 		return err
 	}
-	r.config, err = installedConfig()
+	r.config, err = installedConfig(r.service)
 	if err != nil {
 		return err
 	}
@@ -107,6 +107,7 @@ func (r *removal) removeService(ctx context.Context) error {
 
 	// A full disk must not prevent the removal. A second run then falls back on the default flags.
 	r.record.Removed = true
+	r.record.HasDevices = true
 	r.record.Flags = r.config.locatingFlags()
 	if err := r.record.Save(); err != nil {
 		fmt.Fprintln(r.out, "The settings are not saved for a second run:", err)
@@ -148,13 +149,20 @@ func (r *removal) cleanUp(ctx context.Context, purge bool) error {
 		_, err := fmt.Fprintln(r.out, install.Unit, "is not installed. The running daemon was started in another way.")
 		return err
 	}
-	if err := launch.Reset(daemon); err != nil {
-		return fmt.Errorf(`the service is removed, but its devices remain: %w; repeat this command`, err)
+
+	// Once the service's devices are gone, any new devices belong to a daemon that was started in another way.
+	if r.record.HasDevices || purge {
+		if err := launch.Reset(daemon); err != nil {
+			return fmt.Errorf(`the service is removed, but its devices remain: %w; repeat this command`, err)
+		}
+		r.record.HasDevices = false
+		r.record.Removed = true
+		_ = r.record.Save() // the next run would only reset the host again
 	}
 
 	remaining, errDocker := docker.RemoveDriver(ctx, daemon.Docker, daemon.Config, purge)
 	finished := len(remaining) == 0 && errDocker == nil
-	if purge && finished && !r.record.Since.IsZero() {
+	if purge && finished && daemon.Docker.Plugin && !r.record.Since.IsZero() {
 		errDocker = docker.RemoveGateway(ctx, daemon.Docker, r.record.Since)
 	}
 	if errors.Is(errDocker, docker.ErrStopped) && !daemon.Docker.Plugin {
@@ -186,13 +194,17 @@ func (r *removal) purge(ctx context.Context, daemon launch.Config, finished bool
 	fmt.Fprintln(r.out, install.Unit, "is removed, with the daemon's data and its copy of the password.")
 
 	if !finished {
-		r.record.Removed = true
-		return r.record.Save()
+		return nil
 	}
 
 	others, err := r.record.Forget()
 	if len(others) > 0 {
 		fmt.Fprintln(r.out, "These files were not created by the service, and remain:", install.Abridge(others))
+	}
+	if self, _ := os.Executable(); self != "" {
+		if _, gone := os.Stat(self); gone == nil {
+			fmt.Fprintln(r.out, "The executable", self, "remains.")
+		}
 	}
 	return err
 }

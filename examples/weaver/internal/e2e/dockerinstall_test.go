@@ -35,7 +35,7 @@ func TestDockerHostInstall(t *testing.T) {
 	m := newMachines(t, docker.Old)[0]
 	m.boot()
 	m.sh(`mkdir "my files"; head -c 24 /dev/urandom | base64 >"my files/password"`)
-	for _, step := range []func(*machine){installIsRefused, installBesideOtherDaemons, installAndChange, settingsWithMistakes, uninstallInSteps, installWithPackage} {
+	for _, step := range []func(*machine){installIsRefused, installBesideOtherDaemons, installAndChange, settingsWithMistakes, settingsByHand, uninstallInSteps, installWithPackage} {
 		step(m)
 	}
 }
@@ -161,6 +161,45 @@ func settingsWithMistakes(m *machine) {
 	m.sh("rm -r /etc/systemd/system/weaver.service.d; systemctl daemon-reload")
 }
 
+// settingsByHand mixes the commands with edits of the files.
+func settingsByHand(m *machine) {
+	t := m.t
+	const restore = "cp settings /etc/default/weaver"
+	m.sh("cp /etc/default/weaver settings")
+	arguments := m.daemonArgs()
+
+	// No command applies an edit that has lost the password.
+	m.sh("echo WEAVER_FLAGS=--expose >>/etc/default/weaver")
+	m.refuses("weaver set --nickname x", "set twice.*editor")
+	m.sh(restore + "; sed -i 's/^WEAVER_FLAGS/#&/' /etc/default/weaver")
+	require.Contains(t, m.sh("weaver status problems"), "will remove --password-file")
+	m.refuses("weaver set --nickname x", "would have no password")
+	m.refuses("weaver install", "would have no password")
+
+	// An undo returns to what was running, even if the file cannot start.
+	m.sh(restore + "; sed -i 's/--plugin/--plugin --expse/' /etc/default/weaver")
+	m.refuses("weaver set --unset expse --host 192.0.2.99", "runs with its previous settings$")
+	require.Equal(t, arguments, m.daemonArgs())
+
+	m.sh(restore + `; sed -i 's/^PEERS=.*/PEERS=192.0.2.7/' /etc/default/weaver; mv /etc/default/weaver /etc/linked; ln -s /etc/linked /etc/default/weaver`)
+	m.sh("weaver set 192.0.2.8; test -L /etc/default/weaver")
+	require.Equal(t, []string{"192.0.2.7", "192.0.2.8"}, m.report().Targets)
+	m.sh("weaver set --remove-peer 192.0.2.7,192.0.2.8; mv /etc/linked /etc/default/weaver")
+
+	m.refuses("WEAVE_PASSWORD=leftover weaver install", "unset the variable")
+
+	// A second change must not destroy the password that the first change has saved.
+	m.sh("cp /var/lib/weaver/password first; weaver set --password second; weaver set --password third")
+	m.sh("grep -qxFf first /var/lib/weaver/password.previous*; grep -qx second /var/lib/weaver/password.previous*")
+
+	m.sh(`mkdir /etc/systemd/system/weaver.service.d; cd /etc/systemd/system/weaver.service.d
+		printf '[Service]\nEnvironment="WEAVE_PASSWORD=in a drop-in"\n' >override.conf; systemctl daemon-reload`)
+	m.sh("weaver set --unset password-file; weaver install")
+	require.True(t, m.report().Router.Encryption)
+	require.NotContains(t, m.sh("weaver status problems"), "service-")
+	m.sh("weaver set --password-file first; rm -r /etc/systemd/system/weaver.service.d; systemctl daemon-reload")
+}
+
 // uninstallInSteps removes the service before its containers, and reboots in between.
 func uninstallInSteps(m *machine) {
 	t := m.t
@@ -182,6 +221,10 @@ func uninstallInSteps(m *machine) {
 	m.sh("docker rm new")
 	require.NotContains(t, m.sh("weaver uninstall"), "Docker")
 	require.Empty(t, m.sh("docker network ls --quiet --filter driver=weavemesh; find /run/docker/plugins -name 'weavemesh*'"))
+
+	// The devices of a daemon that was started by hand are not the service's.
+	m.sh("systemd-run --unit terminal --service-type notify weaver launch --password-file /var/lib/weaver/password")
+	m.sh("ip netns add c; weaver attach /run/netns/c; systemctl stop terminal; weaver uninstall; ip link show weave")
 
 	m.sh("mv /var/lib/weaver/background.json /var/lib/weaver/notes") // "weave launch" has left that file
 	require.Contains(t, m.sh("weaver uninstall --purge"), "remain: /var/lib/weaver/notes")

@@ -219,8 +219,17 @@ func (w week) makeMistakes() {
 	a.refuses("weaver set --unset plugin", `weave \(containers: web\)`)
 
 	a.refuses("weaver set --password-file weaver-password", "cut this host off from .*password does not match.*was undone")
-	w.awaitReachable()
+	w.requireReachable()
 	a.sh("cmp new-password /var/lib/weaver/password")
+
+	// The daemon remembers these two flags, so restoring the file would not be enough.
+	before := a.report()
+	a.refuses("weaver set --password-file weaver-password --mtu 1300 --name 02:00:00:00:00:99", "was undone")
+	a.sh("systemctl restart weaver")
+	after := a.report()
+	require.Equal(w.t, before.Bridge.MTU, after.Bridge.MTU)
+	require.Equal(w.t, before.Router.Name, after.Router.Name)
+	w.awaitReachable()
 }
 
 // replaceLeakedPassword insists on a password that the other host does not have yet.

@@ -25,6 +25,8 @@ type Change struct {
 	Verify func(context.Context) error
 	// Undo is called if the change is taken back, while the daemon is stopped.
 	Undo func() error
+	// Restoring replaces files only for the start that follows an undo.
+	Restoring []File
 }
 
 // Outcome describes a change that has succeeded.
@@ -56,7 +58,7 @@ func (s Service) Apply(ctx context.Context, c Change) (o Outcome, err error) {
 	o.Skipped = append(o.Skipped, reloadManagers(ctx, changes.created)...)
 
 	if err := try(ctx, c.Verify); err != nil {
-		return o, s.restore(context.WithoutCancel(ctx), &changes, c.Undo, err)
+		return o, s.restore(context.WithoutCancel(ctx), &changes, c, err)
 	}
 
 	err = errors.Join(changes.commit(), recordCreated(changes.created))
@@ -88,20 +90,19 @@ func try(ctx context.Context, verify func(context.Context) error) error {
 }
 
 // restore returns the host to its state before the change that failed with cause.
-func (s Service) restore(ctx context.Context, changes *transaction, undo func() error, cause error) error {
+func (s Service) restore(ctx context.Context, changes *transaction, c Change, cause error) error {
 	if errors.Is(cause, context.Canceled) {
 		cause = errors.New("interrupted")
 	}
 
 	err := systemdunit.Systemctl(ctx, "stop", Unit)
-	err = errors.Join(err, undo(), changes.rollBack())
+	err = errors.Join(err, c.Undo(), changes.rollBack())
 
 	var outcome string
 	switch {
 	case s.Running:
 		outcome = "the change was undone, and the service runs with its previous settings"
-		_, failure := restart(ctx)
-		err = errors.Join(err, failure)
+		err = errors.Join(err, restartWith(ctx, c.Restoring))
 	case s.File == "":
 		outcome = "the service was not installed"
 		err = errors.Join(err, reload(ctx))
@@ -114,6 +115,16 @@ func (s Service) restore(ctx context.Context, changes *transaction, undo func() 
 		return fmt.Errorf("%w; restore the previous settings: %w", cause, err)
 	}
 	return fmt.Errorf("%w; %s", cause, outcome)
+}
+
+// restartWith restarts the daemon with files that exist only for that moment.
+func restartWith(ctx context.Context, files []File) error {
+	var temporary transaction
+	err := temporary.apply(files)
+	if err == nil {
+		_, err = restart(ctx)
+	}
+	return errors.Join(err, temporary.rollBack())
 }
 
 // Write replaces files without starting the service.

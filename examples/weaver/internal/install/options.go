@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
+
+	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 )
 
 // Options are the command line with which the service starts the daemon. They may be invalid.
@@ -108,11 +110,13 @@ func (o Options) Words() []string {
 	return words
 }
 
-// Shown is like Words, but hides a password.
+// Shown is like Words, but hides a password, even if the name of its flag has a typo.
 func (o Options) Shown() []string {
 	o = o.Clone()
-	if o.Has("password") {
-		o.Flags["password"] = []string{"--password=(hidden)"}
+	for name := range o.Flags {
+		if name == "password" || userinput.Resembles(name, "password") {
+			o.Flags[name] = []string{"--" + name + "=(hidden)"}
+		}
 	}
 	return o.Words()
 }

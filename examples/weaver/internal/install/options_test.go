@@ -47,6 +47,7 @@ func TestDiff(t *testing.T) {
 		"remove --password=(hidden)", "remove --port=1", "add --password-file=f", "add --port=2", "remove peer a", "add peer c",
 	}, old.Diff(next))
 	require.Empty(t, old.Diff(old))
+	require.Equal(t, []string{"--pasword=(hidden)"}, parse("--pasword secret").Shown())
 }
 
 // requireSameMeaning checks that a valid command line means the same after it has been parsed and written again.

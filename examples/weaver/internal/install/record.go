@@ -19,9 +19,9 @@ const (
 	// PasswordFile is the service's copy of the password. It is not in /etc, because the unit makes
 	// /etc read-only, and the daemon rewrites the file when the password is rotated.
 	PasswordFile = StateDir + "/password"
-	// PreviousPasswordFile keeps the passwords that a command has replaced. After a rotation, there may
-	// be no other copy of them.
-	PreviousPasswordFile = StateDir + "/password.previous"
+	// previousPasswordFile keeps the passwords that a command has replaced. After a rotation, there may
+	// be no other copy of them. Further files have a number at the end.
+	previousPasswordFile = StateDir + "/password.previous"
 
 	recordFile = StateDir + "/install.json"
 )
@@ -37,6 +37,8 @@ type Record struct {
 	// and its Docker engine.
 	Removed bool     `json:"removed,omitempty"`
 	Flags   []string `json:"flags,omitempty"`
+	// HasDevices is set until the devices and rules of the removed service are gone too.
+	HasDevices bool `json:"hasDevices,omitempty"`
 }
 
 // ReadRecord returns the record of this host, which is empty if no file has been written.
@@ -49,8 +51,9 @@ func ReadRecord() (r Record, err error) {
 		return r, err
 	}
 
-	if err := json.Unmarshal(text, &r); err != nil {
-		return Record{}, fmt.Errorf("read %s: %w; remove that file", recordFile, err)
+	// Without the record, a removal only leaves more behind.
+	if json.Unmarshal(text, &r) != nil {
+		return Record{}, nil
 	}
 	return r, nil
 }
@@ -81,8 +84,26 @@ func recordCreated(paths []string) error {
 	return Record{Since: cmp.Or(old.Since, time.Now()), Created: slices.Compact(all)}.Save()
 }
 
+// PasswordBackup returns a path at which text can be saved without overwriting other passwords.
+func PasswordBackup(text string) string {
+	path := previousPasswordFile
+	for n := 2; ; n++ {
+		existing, err := os.ReadFile(path)
+		if err != nil || string(existing) == text {
+			return path
+		}
+		path = fmt.Sprint(previousPasswordFile, ".", n)
+	}
+}
+
 // RemovePasswords removes the service's copies of the password.
-func RemovePasswords() error { return errors.Join(remove(PasswordFile), remove(PreviousPasswordFile)) }
+func RemovePasswords() error {
+	numbered, err := filepath.Glob(previousPasswordFile + ".[0-9]*")
+	for _, path := range append(numbered, previousPasswordFile, PasswordFile) {
+		err = errors.Join(err, remove(path))
+	}
+	return err
+}
 
 // Forget removes the record, the executable if the installation has created it, and the directories
 // that are empty then. It returns the files that remain in [StateDir].

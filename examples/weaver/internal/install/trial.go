@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -70,11 +71,24 @@ func (t Trial) isDecided(r api.Report, elapsed time.Duration) bool {
 		return answered
 	}
 
-	// Traffic is down while the trial lasts, so it ends as soon as a new refusal explains the loss.
-	explained := slices.ContainsFunc(refusals(r), func(now mesh.TargetStatus) bool {
-		return !slices.ContainsFunc(refusals(t.Before), func(old mesh.TargetStatus) bool { return old.Address == now.Address })
-	})
+	// Traffic is down while the trial lasts, so it ends as soon as a refusal explains the loss.
+	explained := slices.ContainsFunc(refusals(r), t.wasConnected)
 	return (answered && explained) || elapsed >= returnTime
+}
+
+// wasConnected reports whether a target leads to a former neighbour.
+func (t Trial) wasConnected(target mesh.TargetStatus) bool {
+	for _, old := range t.Before.Router.Targets {
+		if old.Address == target.Address {
+			return old.Reason == ""
+		}
+	}
+
+	// The daemon lists no target for a neighbour that has dialled it.
+	addr, err := netip.ParseAddrPort(target.Address)
+	return err == nil && slices.ContainsFunc(t.Before.Router.Connections, func(c mesh.ConnStatus) bool {
+		return c.Address.Addr().Unmap() == addr.Addr()
+	})
 }
 
 func (t Trial) verdict(r api.Report) error {
@@ -119,7 +133,8 @@ func isWaiting(r api.Report) bool {
 			return true
 		}
 	}
-	if len(r.Router.Targets) == 0 && len(r.Targets) > 0 { // the router has not started yet
+	idle := len(r.Router.Targets) == 0 && len(r.Router.Connections) == 0
+	if idle && len(r.Targets) > 0 { // the router has not started yet
 		return true
 	}
 	return slices.ContainsFunc(r.Router.Connections, func(c mesh.ConnStatus) bool { return c.State == paths.Pending })
@@ -130,11 +145,16 @@ func IsRefused(r api.Report) bool { return len(r.Router.Connections) == 0 && len
 
 func refusals(r api.Report) (list []mesh.TargetStatus) {
 	for _, t := range r.Router.Targets {
-		if t.Refused {
+		if HasRefused(t) {
 			list = append(list, t)
 		}
 	}
 	return list
+}
+
+// HasRefused reports whether a target has refused this host. Release 0.7 reports only the text.
+func HasRefused(t mesh.TargetStatus) bool {
+	return t.Refused || strings.Contains(t.Reason, "password does not match")
 }
 
 // Abridge joins the first items of a list for a message, and counts the rest.

@@ -20,6 +20,7 @@ const (
 	silent neighbour = iota
 	down
 	refusing
+	refusingReleased // as release 0.7 reports it
 	noFrames
 	working
 )
@@ -39,6 +40,8 @@ func reportWith(states ...neighbour) (r api.Report) {
 		case refusing:
 			target.Reason = "password does not match"
 			target.Refused = true
+		case refusingReleased:
+			target.Reason = "password does not match"
 		case noFrames:
 			conn.State = "pending"
 			fallthrough
@@ -73,6 +76,13 @@ func TestTrial(t *testing.T) {
 		"one neighbour is too old":     {before: states{working, working}, first: states{working, refusing}, err: ErrCutOff},
 		"neighbour stays away":         {before: states{working}, first: states{down}, err: ErrCutOff, takes: returnTime},
 		"frames do not pass":           {before: states{working}, first: states{noFrames}, err: ErrCutOff, takes: returnTime},
+		"wrong password for 0.7":       {first: states{refusingReleased}, err: ErrRefused},
+		"upgrade beside a stale peer": {
+			before: states{working, refusingReleased}, first: states{down, refusing}, later: states{working, refusing}, takes: later,
+		},
+		"a new peer's refusal explains nothing": {
+			before: states{working}, first: states{down, refusing}, later: states{working, refusing}, takes: later,
+		},
 		"an old refusal explains nothing": {
 			before: states{working, refusing}, first: states{down, refusing}, later: states{working, refusing}, takes: later,
 		},

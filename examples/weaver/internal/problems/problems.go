@@ -97,6 +97,6 @@ func Kinds() []problem.Kind {
 		KubernetesFailed, KubernetesIncomplete, DockerUnreachable, DockerMisconfigured, DockerPluginOff, FlowsUnrecorded, FlowsUnexported,
 		HostDNSNoAddress, HostDNSNoResolved, HostDNSFailed, HostDNSFallback, HostDNSBypassed,
 		NoDNSRelay,
-		ServiceDown, ServiceMisconfigured, ServiceDisabled,
+		ServiceDown, ServiceMisconfigured, ServiceOutdated, ServiceDisabled,
 	)
 }

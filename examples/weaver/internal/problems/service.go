@@ -12,7 +12,13 @@ var (
 	ServiceMisconfigured = problem.Kind{
 		Code:    "service-misconfigured",
 		Meaning: "The service's settings have a mistake, so the daemon cannot start with them",
-		Remedy:  `correct the settings with "weaver set" or an editor, and run "systemctl restart weaver"`,
+		Remedy:  `correct /etc/default/weaver, and run "systemctl restart weaver"`,
+	}
+	ServiceOutdated = problem.Kind{
+		Code:    "service-outdated",
+		Meaning: "The service's settings have been edited since the daemon started",
+		Remedy:  `take the edit back, or apply it with "weaver install", which undoes a restart that cuts the host off`,
+		Warning: true,
 	}
 	ServiceDisabled = problem.Kind{
 		Code:    "service-disabled",

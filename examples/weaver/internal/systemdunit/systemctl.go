@@ -68,24 +68,31 @@ func Journal(ctx context.Context, out io.Writer, args ...string) error {
 
 // State is the state of a unit.
 type State struct {
-	File     string // path of the unit file, or empty if there is no such unit
-	Command  string // describes ExecStart, with the command line before the expansion of variables
-	Enabled  bool   // the unit starts at boot
-	Running  bool   // the unit was not stopped; it may be waiting for a restart
-	Failed   bool   // the last run ended with an error
-	PID      int    // ID of the main process, or 0
-	Restarts int    // number of automatic restarts
+	File     string   // path of the unit file, or empty if there is no such unit
+	Command  string   // describes ExecStart, with the command line before the expansion of variables
+	Env      string   // the variables of Environment=, as quoted words
+	EnvFiles []string // the paths in EnvironmentFile=
+	Enabled  bool     // the unit starts at boot
+	Running  bool     // the unit was not stopped; it may be waiting for a restart
+	Failed   bool     // the last run ended with an error
+	PID      int      // ID of the main process, or 0
+	Restarts int      // number of automatic restarts
 }
 
 // Show returns the state of the named unit.
 func Show(ctx context.Context, name string) (st State, err error) {
-	out, err := systemctl(ctx, "show", "--property=FragmentPath,ExecStart,UnitFileState,ActiveState,Result,MainPID,NRestarts", name)
+	out, err := systemctl(ctx, "show", "--property=FragmentPath,ExecStart,Environment,EnvironmentFiles,UnitFileState,ActiveState,Result,MainPID,NRestarts", name)
 	for line := range strings.Lines(out) {
 		switch key, value, _ := strings.Cut(strings.TrimSpace(line), "="); key {
 		case "FragmentPath":
 			st.File = value
 		case "ExecStart":
 			st.Command = value
+		case "Environment":
+			st.Env = value
+		case "EnvironmentFiles":
+			path, _, _ := strings.Cut(value, " (ignore_errors=")
+			st.EnvFiles = append(st.EnvFiles, path)
 		case "UnitFileState":
 			st.Enabled = value == "enabled"
 		case "ActiveState":

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"os/exec"
 	"slices"
 	"strings"
 	"time"
@@ -67,7 +68,11 @@ func DriverNetworks(ctx context.Context, c Config) ([]DriverNetwork, error) {
 
 	found, err := docker.NetworkList(ctx, moby.NetworkListOptions{Filters: moby.Filters{}.Add("driver", plugin.Name)})
 	if moby.IsErrConnectionFailed(err) {
-		return nil, nil
+		_, missing := exec.LookPath("docker")
+		if missing != nil && docker.DaemonHost() == moby.DefaultDockerHost {
+			return nil, nil
+		}
+		return nil, ErrStopped
 	}
 	if err != nil {
 		return nil, fmt.Errorf("list Docker networks: %w", err)

@@ -82,6 +82,27 @@ func (s *Settings) add(statement string) {
 	}
 }
 
+// OtherVariables returns the variables that a unit sets outside its settings file at path, in the form
+// NAME=value. env and files are the unit's Environment= and EnvironmentFile=. It reports whether they
+// include flags or peers.
+func OtherVariables(path, env string, files []string) (list []string, hasOptions bool) {
+	list = splitWords(env)
+	hasOptions = slices.ContainsFunc(list, func(v string) bool {
+		return strings.HasPrefix(v, "WEAVER_FLAGS=") || strings.HasPrefix(v, "PEERS=")
+	})
+
+	for _, file := range files {
+		if file == path {
+			continue
+		}
+		s, _ := ReadSettings(file) // systemd cannot read it either
+		list = append(list, s.Env...)
+		hasOptions = hasOptions || len(s.Flags) > 0 || len(s.Peers) > 0
+	}
+
+	return list, hasOptions
+}
+
 // WithoutPassword returns the settings without WEAVE_PASSWORD.
 func (s Settings) WithoutPassword() Settings {
 	s.Password = ""
