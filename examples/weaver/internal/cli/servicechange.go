@@ -19,10 +19,6 @@ import (
 	"github.com/overweave/overweave/internal/format/passwordfile"
 )
 
-// errPasswordDropped does not name the flag that turns encryption off, because the cause is usually a mistake.
-var errPasswordDropped = errors.New(`the service would have no password; restore it with "weaver set --password-file FILE" ` +
-	`(to remove the password on purpose, follow the guide "Changing the password")`)
-
 var errOverridden = errors.New("a drop-in replaces the command line of " + install.Unit + ", so the settings in " +
 	systemdunit.EnvironmentFile + ` have no effect; edit or remove it with "systemctl edit weaver"`)
 
@@ -87,18 +83,6 @@ func (c *serviceChange) runningDaemon() launch.Config {
 		daemon.HTTPAddr, _ = api.ParseAddress(c.running.Value("http-addr")) // the daemon has accepted it
 	}
 	return daemon
-}
-
-// requiresPassword reports whether the host has been using a password. Settings with a mistake may
-// have been meant to set one.
-func (c *serviceChange) requiresPassword() bool {
-	if len(c.old.passwords()) > 0 {
-		return true
-	}
-	if c.before != nil {
-		return c.before.Router.Encryption
-	}
-	return c.old.invalid != nil
 }
 
 // apply restarts the service with the next configuration, and keeps that configuration if it works.
@@ -197,32 +181,6 @@ func secretFile(path, text string) install.File {
 	return install.File{Path: path, Content: []byte(text), Mode: 0o600}
 }
 
-// replacesCopy reports whether the change overwrites the service's copy of the password, or removes that
-// copy because nothing reads it any more.
-func (c *serviceChange) replacesCopy() bool {
-	readsCopy := func(s serviceConfig) bool { return s.daemon.Security.File.Path == install.PasswordFile }
-	return c.next.password != "" || (readsCopy(c.old) && !readsCopy(c.next))
-}
-
-// replacedPasswords returns the old passwords if the change would destroy the only copy of any of them.
-func (c *serviceChange) replacedPasswords() []string {
-	var old []string
-	if c.old.daemon.Security.File.Path == "" { // the password is in the settings file
-		old = c.old.passwords()
-	}
-	if c.replacesCopy() {
-		copied, _ := passwordfile.File{Path: install.PasswordFile}.ReadAgain() // an unreadable copy is of no use
-		old = slices.Concat(old, copied.Listed)
-	}
-
-	for _, p := range old {
-		if !slices.Contains(c.next.passwords(), p) {
-			return old
-		}
-	}
-	return nil
-}
-
 func (c *serviceChange) dropsPlugin() bool {
 	return c.old.daemon.Docker.Plugin && !c.next.daemon.Docker.Plugin
 }
@@ -300,7 +258,7 @@ func setPeers(ctx context.Context, daemon launch.Config, peers []string) error {
 	return api.NewClient(daemon.HTTPAddr).Connect(ctx, true, peers...)
 }
 
-// undo takes back what the new daemon has changed outside the service's files. No daemon runs.
+// undo reverts the changes that the new daemon has made outside the service's files. No daemon runs.
 func (c *serviceChange) undo() (err error) {
 	next := c.next.daemon
 	if next.Config, err = next.WithDefaults(); err != nil {
@@ -367,8 +325,4 @@ func (c *serviceChange) advise(err error) error {
 		return fmt.Errorf("%w; the cluster's password is in %s; %s", err, c.old.passwordSource(), insist)
 	}
 	return fmt.Errorf("%w; all hosts need the same password file; %s", err, insist)
-}
-
-func (c *serviceChange) changesPassword() bool {
-	return !slices.Equal(c.old.passwords(), c.next.passwords())
 }

@@ -24,7 +24,7 @@ import (
 	"github.com/overweave/overweave/mesh"
 )
 
-// This file tells the user what a serviceChange does, and what has come of it.
+// This file prints the plan and the result of a serviceChange.
 
 // printChanges lists the differences from the installed service.
 func (c *serviceChange) printChanges() {

@@ -135,7 +135,7 @@ func (s serviceConfig) locatingFlags() (words []string) {
 	return words
 }
 
-// cleanUp removes what the daemon has left on the host.
+// cleanUp removes the devices, rules and Docker networks of the stopped daemon.
 func (r *removal) cleanUp(ctx context.Context, purge bool) error {
 	// Other flags may be invalid, or name files that are gone, which must not prevent the cleanup.
 	located := serviceConfig{file: r.config.file, options: parseOptions(r.config.locatingFlags())}
@@ -181,7 +181,7 @@ func (r *removal) cleanUp(ctx context.Context, purge bool) error {
 	return nil
 }
 
-// purge removes the password and the data. Unless the removal is finished, it keeps what the next run needs.
+// purge removes the password and the data. Unless the removal is finished, it keeps the record and the executable for the next run.
 func (r *removal) purge(ctx context.Context, daemon launch.Config, finished bool) error {
 	if err := errors.Join(launch.RemoveState(daemon), install.RemovePasswords()); err != nil {
 		return err
