@@ -42,8 +42,8 @@ func TestSplit(t *testing.T) {
 	}
 
 	exempt := []string{
-		"Docker",                                          // a conversion, which the compiler checks
-		"Systemd",                                         // the embedding program talks to the service manager
+		"Docker",                       // a conversion, which the compiler checks
+		"Systemd", "Config.Supervised", // the embedding program talks to the service manager
 		"WeaveNet.Replace",                                // only the command kills another program
 		"Config.DockerBridge", "Config.AllowDockerBridge", // package launch copies them from Docker
 		"Kubernetes.File",                  // only --network-policies follows a file
