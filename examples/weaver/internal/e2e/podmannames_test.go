@@ -103,9 +103,13 @@ func testPodmanBesideBridge(t *testing.T, a *host, restart restarter) {
 	a.podman("network create --disable-dns nameless")
 	require.Equal(t, "db", a.podman("run --rm --network nameless --network shop:dns_relay=false busybox nc -w9 db 80"))
 
-	t.Log("a container can publish port 53 if the daemon listens only on the bridges")
-	const publish = "podman run -d --network podman -p 10.0.0.1:53:53 -p 10.0.0.1:53:53/udp busybox nc -ll -p 53 -e echo published"
-	a.failsWith("already in use", publish)
+	t.Log("a container can publish port 53 beside the daemon")
+	const published = "podman run --rm --network host busybox nc -w2 10.0.0.1 53"
+	a.podman("run -d --network podman -p 10.0.0.1:53:53 -p 10.0.0.1:53:53/udp busybox nc -ll -p 53 -e echo published")
+	a.awaitPrints("published", published)
+	a.awaitPrints("cache db", late)
+
+	t.Log("the relays need a server on port 53 of the overlay")
 	restart(func() {
 		for _, name := range []string{"clerk", "late"} { // the office's server must not get the overlay's names
 			a.failsWith("timed out", "podman exec "+name+" nslookup -type=a -timeout=1 nas.office.example")
@@ -113,7 +117,6 @@ func testPodmanBesideBridge(t *testing.T, a *host, restart restarter) {
 	}, "--dns-listen-address", "127.0.0.1:5353")
 	waitFor(t, func() bool { return hasProblem(a, "dns-relay-failed") })
 	restart(func() {}, "--dns-listen-address", "bridges")
-	a.run("sh", "-c", publish)
-	a.awaitPrints("published", "podman run --rm --network host busybox nc -w2 10.0.0.1 53")
+	a.awaitPrints("published", published)
 	a.awaitPrints("cache db", late)
 }
