@@ -59,6 +59,9 @@ weaver status | grep 'Encryption: enabled'
 bash -c '. /usr/share/bash-completion/completions/weaver && complete -p weaver'
 weave status targets | grep 127.0.0.3:1
 ip -d link show type tun | grep 'master weave'
+
+# A new host waits for its peers before it attaches a workload.
+weaver set --remove-peer 127.0.0.2:1,127.0.0.3:1
 ip netns add container
 weaver attach /run/netns/container
 ip -n container addr show ethwe | grep 'inet 10\.'
