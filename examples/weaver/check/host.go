@@ -64,7 +64,8 @@ func checkPorts(_ context.Context, c *Config) (list []Result) {
 	}
 	if resolver == eachAddress || resolver == overlayip.ResolverOnBridges || resolver == overlayip.ResolverWildcard {
 		shares := resolver != overlayip.ResolverWildcard && dnshold.CheckSharing() == nil
-		if resolver = eachAddress; shares || canBindNewAddress() {
+		resolver = eachAddress
+		if shares || canBindNewAddress() {
 			resolver = "" // the daemon leaves the addresses that are in use to their servers
 		}
 	}

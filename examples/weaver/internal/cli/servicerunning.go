@@ -68,8 +68,8 @@ func (c *serviceChange) currentPeers() []string {
 	return peers
 }
 
-// restoringSettings returns the settings file with which an undo starts the daemon, or nil if the old
-// file will do. That file may have been edited since the daemon's start, and it may omit a remembered
+// restoringSettings returns the settings file with which an undo starts the daemon, or nil if no daemon
+// was running. The old file may have been edited since the daemon's start, and it may omit a remembered
 // flag, which would then keep the value of the failed trial.
 func (c *serviceChange) restoringSettings() []install.File {
 	if c.before == nil {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/overweave/overweave/examples/weaver/internal/listeners"
 	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
 )
 
@@ -69,11 +70,7 @@ func belongsToRoot(path string) bool {
 }
 
 // isSelf reports whether path leads to this executable.
-func isSelf(path string) bool {
-	a, errA := os.Stat(path)
-	b, errB := os.Stat(self)
-	return errA == nil && errB == nil && os.SameFile(a, b)
-}
+func isSelf(path string) bool { return listeners.SameFile(path, self) }
 
 // unitText returns the unit for an executable that did not come from a package. The package's unit
 // also opens Weave Net's API to all local users, for its weave command. This unit does not.
