@@ -2,7 +2,6 @@ package mesh
 
 import (
 	"bytes"
-	"encoding/binary"
 	"maps"
 	"sync/atomic"
 	"time"
@@ -20,10 +19,6 @@ const (
 	minPullProgress = 64 << 10
 	maxPullTime     = 30 * time.Second // because the bytes may belong to streams
 )
-
-// maxFetches is how often a channel that was joined late asks for the state, pullTimeout apart, until gossip
-// arrives. A relay ignores a request that closely follows another peer's request; see pullWindow.
-const maxFetches = 2
 
 // A reconciler runs the anti-entropy of one channel. Apart from offer, it belongs to that channel's goroutine.
 //
@@ -43,8 +38,7 @@ type reconciler struct {
 	timeout  <-chan time.Time // nil if no state is awaited
 	lost     <-chan struct{}  // closed when the connection to awaited ends
 
-	fetchesLeft int
-	refetch     <-chan time.Time // fires when fetch is due again; otherwise nil
+	refetch <-chan time.Time // fires when fetchViaRelays is due
 }
 
 // byNeighbour holds the latest message of one kind from each neighbour. The zero value is empty.
@@ -75,19 +69,33 @@ func (r *reconciler) await(n *neighbour) {
 // stopWaiting lets the next offer cause a pull.
 func (r *reconciler) stopWaiting() { r.awaited, r.timeout, r.lost = nil, nil, nil }
 
-// fetch pulls the state of a channel that was joined late. It asks all neighbours at once, because those
-// without the channel do not respond.
-func (r *reconciler) fetch() {
+// catchUp fetches the state of a channel that was joined late. It asks all neighbours that lead to
+// subscribers, because any of them may fail to respond.
+func (r *reconciler) catchUp() {
+	r.fetch(r.channel.leadsToSubscribers)
+
+	peers := len(r.channel.view.Load().graph.Entries())
+	r.refetch = time.After(subscriptionDelay(peers))
+}
+
+// fetchViaRelays completes catchUp. Messages have passed this peer by until its filter had spread, and
+// unlike subscribers, relays cannot repeat them.
+func (r *reconciler) fetchViaRelays() {
+	c := r.channel
+	r.fetch(func(n *neighbour) bool {
+		filter := c.view.Load().graph.Entry(n.name()).Channels()
+		hasJoined := filter != "" && filter.Matches(c.key)
+		return !hasJoined && c.leadsToSubscribers(n)
+	})
+}
+
+// fetch pulls the state from the chosen neighbours.
+func (r *reconciler) fetch(chosen func(*neighbour) bool) {
 	digest := r.digestOf(r.state())
 	for _, n := range r.channel.view.Load().neighbours {
-		if n.exchangesDigests() {
+		if n.exchangesDigests() && chosen(n) {
 			r.send(n, wire.DeltaPull, digest)
 		}
-	}
-	r.fetchesLeft--
-	r.refetch = nil
-	if r.fetchesLeft > 0 {
-		r.refetch = time.After(pullTimeout)
 	}
 }
 
@@ -96,7 +104,6 @@ func (r *reconciler) state() gossip.Data {
 }
 
 func (r *reconciler) onGossip(from peer.Name) {
-	r.refetch = nil
 	if r.awaited != nil && r.awaited.name() == from {
 		r.stopWaiting()
 	}
@@ -138,6 +145,9 @@ func (r *reconciler) process(b backlog) {
 	}
 	leaving := b.processed != nil // a leaving peer cannot wait for the neighbour to pull
 	for _, n := range b.stateTo {
+		if !c.leadsToSubscribers(n) {
+			continue
+		}
 		if len(digest) == 0 || !n.exchangesDigests() || leaving || !r.send(n, wire.DeltaOffer, hash) {
 			c.send(n, 0, whole)
 		}
@@ -194,7 +204,7 @@ func (d *dispatcher) dispatchDigest(n *neighbour, kind byte, body []byte) error 
 	c := d.channels.named(name)
 	if c == nil {
 		if kind == wire.DeltaOffer {
-			d.pullUnjoined(n, name, value)
+			d.relayOffer(n, name, value)
 		} else {
 			d.relayPull(n, name)
 		}
@@ -213,33 +223,4 @@ func (d *dispatcher) dispatchDigest(n *neighbour, kind byte, body []byte) error 
 		}
 	})
 	return nil
-}
-
-// pullUnjoined requests a state that other peers may depend on this peer to relay. Most neighbours offer
-// the same state, so it pulls each state only once per gossip interval.
-func (d *dispatcher) pullUnjoined(n *neighbour, channel, hash []byte) {
-	now := time.Now()
-	round := binary.AppendVarint(nil, now.UnixNano()/int64(d.cfg.GossipInterval))
-	if d.surrogates.fresh(channel, append(round, hash...), now) {
-		_ = n.Out.Send(wire.ChannelMessage(wire.DeltaPull, string(channel), nil)) // Out counts drops
-	}
-}
-
-// relayPull passes on the pull of a neighbour that has joined a channel late, because the peers with that
-// channel may all be behind this peer. It skips the peers that the neighbour has asked itself.
-func (d *dispatcher) relayPull(from *neighbour, channel []byte) {
-	v := d.view.Load()
-	unasked := maps.Clone(v.neighbours)
-	delete(unasked, from.name())
-	for e := range v.graph.Neighbours(from.name()) {
-		delete(unasked, e.Name)
-	}
-	if len(unasked) == 0 || !d.surrogates.beginPull(channel, time.Now()) {
-		return
-	}
-	for _, n := range unasked {
-		if n.exchangesDigests() {
-			_ = n.Out.Send(wire.ChannelMessage(wire.DeltaPull, string(channel), nil)) // Out counts drops
-		}
-	}
 }

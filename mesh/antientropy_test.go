@@ -246,7 +246,8 @@ func TestRelayPullsEachStateOncePerInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := meshtest.NewNetwork(time.Millisecond)
 		relay := start(t, inMemory(n, 1))
-		synctest.Wait()
+		startLetterPeer(t, inMemory(n, 2, 1), "")
+		time.Sleep(time.Second)
 		c := joinAs(t, n, wire.Features{Name: name(9), ConnID: 1, Delta: true})
 		for range 2 {
 			for _, state := range []string{"a", "a", "b", "a"} {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/internal/loop"
 	"github.com/overweave/overweave/mesh/internal/reason"
@@ -28,6 +29,7 @@ import (
 type channel struct {
 	*core
 	name     string
+	key      topology.ChannelKey
 	set      *channelSet
 	receiver gossip.Receiver
 	joining  gossip.JoinReceiver // receiver, if it implements the interface
@@ -42,6 +44,9 @@ type channel struct {
 	closed   chan struct{}      // closed by Close
 	ended    chan struct{}      // closed when run has returned
 
+	joinedAt time.Time
+	activeAt atomic.Int64 // see markActive; the time since joinedAt
+
 	unicastOut *unicast.Sender
 	unicastIn  *unicast.Receiver
 
@@ -50,8 +55,12 @@ type channel struct {
 	lastFault atomic.Pointer[string]
 }
 
+var _ optional.ChannelSender = (*channel)(nil)
+
 func newChannel(co *core, set *channelSet, name string, recv gossip.Receiver) (_ *channel, err error) {
 	c := &channel{core: co, name: name, set: set, receiver: recv, closed: make(chan struct{}), ended: make(chan struct{})}
+	c.key = topology.KeyOf([]byte(name))
+	c.joinedAt = time.Now()
 	c.lanes.byNeighbour = map[*neighbour]*sendq.Lane{}
 	c.joining, _ = recv.(gossip.JoinReceiver)
 	c.encoder = sendq.NewEncoder(name, co.cfg.Name, &c.counters, c.fault)
@@ -81,6 +90,12 @@ func (c *channel) Close() error {
 }
 
 func (c *channel) isClosed() bool { return chans.IsClosed(c.closed) }
+
+// Stopped implements optional.ChannelSender.
+func (c *channel) Stopped() <-chan struct{} { return c.stopped }
+
+// CountDropped implements optional.ChannelSender.
+func (c *channel) CountDropped(n uint64) { c.counters.Dropped.Add(n) }
 
 // Unicast implements gossip.Sender.
 func (c *channel) Unicast(ctx context.Context, to peer.Name, msg []byte) (err error) {
@@ -131,7 +146,11 @@ func (c *channel) broadcast(src, via peer.Name, data gossip.Data, sum uint32) {
 	}
 
 	v := c.view.Load()
-	hops, ok := c.loops.hops(v.graph, src, via)
+	if len(v.graph.BroadcastHops(src)) > 0 {
+		c.markActive()
+	}
+
+	hops, ok := c.loops.hops(v.graph, c.key, src, via)
 	if !ok && c.withheld == nil {
 		c.withheld = time.After(strayDelay)
 	}
@@ -148,7 +167,8 @@ func (c *channel) broadcast(src, via peer.Name, data gossip.Data, sum uint32) {
 // gossip sends data, which may be nil, to some random neighbours other than except.
 func (c *channel) gossip(except peer.Name, data gossip.Data) {
 	if v := c.view.Load(); data != nil {
-		c.push(v, v.gossipTargets(except), 0, data)
+		c.markActive()
+		c.push(v, c.gossipTargets(v, except), 0, data)
 	}
 }
 
@@ -202,7 +222,7 @@ func (c *channel) run(ctx context.Context) {
 		case <-c.repair.lost:
 			c.repair.stopWaiting()
 		case <-c.repair.refetch:
-			c.repair.fetch()
+			c.repair.fetchViaRelays()
 		case <-c.withheld:
 			c.withheld = nil
 			c.repeatBroadcasts()
@@ -240,12 +260,14 @@ func (c *channel) process(ctx context.Context, b backlog) {
 		return
 	}
 	if b.late {
-		c.repair.fetchesLeft = maxFetches
-		c.repair.fetch()
+		c.repair.catchUp()
+	}
+	if b.repeat {
+		c.repeatBroadcasts()
 	}
 	if b.antiEntropy {
 		v := c.view.Load()
-		for _, name := range v.gossipTargets(c.cfg.Name) {
+		for _, name := range c.gossipTargets(v, c.cfg.Name) {
 			b.sendState(v.neighbours[name])
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"sync/atomic"
 
 	"github.com/overweave/overweave/mesh/internal/sendq"
 	"github.com/overweave/overweave/mesh/peer"
@@ -14,37 +13,31 @@ import (
 // channelSet holds the joined channels. Only the loop may call start, add and remove. The other methods are
 // safe for concurrent use.
 type channelSet struct {
-	joined atomic.Pointer[channelIndex]
-	ctx    context.Context // ends the channels; nil before start
+	ctx     context.Context // ends the channels; nil before start
+	changed func()          // called when a channel is added or removed after start
 
-	mu      sync.Mutex
+	mu      sync.RWMutex
+	joined  []*channel // oldest first; elements are never overwritten
+	byName  map[string]*channel
 	running map[*channel]bool // includes closed channels whose goroutines have not exited yet
 }
 
-// A channelIndex is an immutable snapshot of the joined channels, so that connections find them without a lock.
-type channelIndex struct {
-	list   []*channel // oldest first
-	byName map[string]*channel
-}
-
 func newChannelSet() *channelSet {
-	s := &channelSet{running: map[*channel]bool{}}
-	s.publish(nil)
-	return s
-}
-
-func (s *channelSet) publish(list []*channel) {
-	index := &channelIndex{list: list, byName: make(map[string]*channel, len(list))}
-	for _, c := range list {
-		index.byName[c.name] = c
-	}
-	s.joined.Store(index)
+	return &channelSet{byName: map[string]*channel{}, running: map[*channel]bool{}}
 }
 
 // all returns the joined channels. The caller must not modify the result.
-func (s *channelSet) all() []*channel { return s.joined.Load().list }
+func (s *channelSet) all() []*channel {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.joined
+}
 
-func (s *channelSet) named(name []byte) *channel { return s.joined.Load().byName[string(name)] }
+func (s *channelSet) named(name []byte) *channel {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.byName[string(name)]
+}
 
 // active returns the channels whose goroutines are running.
 func (s *channelSet) active() []*channel {
@@ -78,7 +71,11 @@ func (s *channelSet) launch(c *channel) {
 // add adds a channel. If the router is running, the channel catches up with what it has missed: the news of
 // the members, and the exchange of states with each neighbour.
 func (s *channelSet) add(c *channel) {
-	s.publish(append(slices.Clone(s.all()), c))
+	s.mu.Lock()
+	s.joined = append(s.joined, c)
+	s.byName[c.name] = c
+	s.mu.Unlock()
+
 	if s.ctx == nil {
 		return
 	}
@@ -97,10 +94,19 @@ func (s *channelSet) add(c *channel) {
 		}
 	})
 	s.launch(c)
+	s.changed()
 }
 
 func (s *channelSet) remove(c *channel) {
-	s.publish(slices.DeleteFunc(slices.Clone(s.all()), func(other *channel) bool { return other == c }))
+	s.mu.Lock()
+	i := slices.Index(s.joined, c)
+	s.joined = slices.Concat(s.joined[:i], s.joined[i+1:])
+	delete(s.byName, c.name)
+	s.mu.Unlock()
+
+	if s.ctx != nil {
+		s.changed()
+	}
 }
 
 // detach drops all references to a former neighbour, which a blocked receiver would otherwise keep. The

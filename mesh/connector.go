@@ -211,6 +211,7 @@ func (c *connector) features(n *neighbour) wire.Features {
 func (c *connector) introduction(own *topology.Entry, n *neighbour) topology.Details {
 	p := own.Details.Profile()
 	p.Suspects, p.Fallbacks, p.Silent = nil, nil, nil
+	p.Channels = "" // a filter counts only together with the peer's connections
 	if len(p.Addrs) == 0 && n.Local.IsValid() {
 		p.Addrs = []netip.AddrPort{netip.AddrPortFrom(n.Local.Addr(), own.Port)}
 	}

@@ -2,18 +2,14 @@ package mesh
 
 import (
 	"fmt"
-	"maps"
-	"math/rand/v2"
 	"slices"
 	"sync/atomic"
-	"time"
 
 	"github.com/overweave/overweave/mesh/internal/identity"
 	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/internal/stream"
 	"github.com/overweave/overweave/mesh/internal/wire"
 	"github.com/overweave/overweave/mesh/overlay"
-	"github.com/overweave/overweave/mesh/peer"
 )
 
 // A dispatcher routes received messages to their consumers. It runs on the connections' goroutines.
@@ -119,7 +115,13 @@ func (d *dispatcher) dispatchGossip(n *neighbour, m wire.Message) error {
 		c.deliver(delivery{m, n.name()})
 		return nil
 	}
-	d.relayUnjoined(n, m)
+
+	switch m.Tag {
+	case wire.TagBroadcast:
+		d.relayBroadcast(n, m)
+	case wire.TagGossip:
+		d.relayGossip(n, m)
+	}
 	return nil
 }
 
@@ -134,33 +136,5 @@ func (d *dispatcher) relayUnicast(from *neighbour, m wire.Message) {
 		next.sendFrame(m.Src, m.Dst, m.Payload)
 	} else {
 		_ = next.Out.Send(wire.EncodeMessage(m.Tag, string(m.Channel), m.Src, m.Dst, m.Payload)) // Out counts drops
-	}
-}
-
-// relayUnjoined forwards gossip and broadcasts on a channel that was not joined locally.
-func (d *dispatcher) relayUnjoined(from *neighbour, m wire.Message) {
-	v, now, src := d.view.Load(), time.Now(), m.Src
-	var hops []peer.Name
-	switch {
-	case m.Tag == wire.TagBroadcast && d.surrogates.admit(m.Channel, now):
-		var ok bool
-		hops, ok = d.surrogates.loops.hops(v.graph, m.Src, from.name())
-		if !ok {
-			d.surrogates.dropped.Add(1)
-		}
-	case m.Tag == wire.TagGossip && d.surrogates.fresh(m.Channel, m.Payload, now):
-		hops, src = v.graph.GossipTargets(m.Src, rand.IntN), d.cfg.Name
-		if d.surrogates.pulling(m.Channel, now) { // random targets could miss the neighbour that has asked
-			hops = slices.Collect(maps.Keys(v.neighbours))
-		}
-	}
-	if len(hops) == 0 {
-		return
-	}
-	msg := wire.EncodeMessage(m.Tag, string(m.Channel), src, 0, m.Payload)
-	for _, hop := range hops {
-		if n := v.neighbours[hop]; n != nil && n != from {
-			n.Out.Relay(msg)
-		}
 	}
 }

@@ -90,9 +90,12 @@ func TestCounters(t *testing.T) {
 		require.NoError(t, two.Connect(false, host(77).String())) // there is no peer
 		time.Sleep(time.Second)
 		require.NotZero(t, two.Status().Terminations)
+		_, err := two.Join("ch", silent{&echo{}})
+		require.NoError(t, err)
+		time.Sleep(time.Second)
 		c := join(t, n, name(9), 1)
-		for i := range maxSurrogates + 3 {
-			c.send(t, wire.EncodeMessage(wire.TagBroadcast, fmt.Sprint("ch", i), name(9), 0, nil))
+		for i := range maxRemembered + 3 {
+			c.send(t, wire.EncodeMessage(wire.TagGossip, "ch", name(9), 0, fmt.Append(nil, i)))
 		}
 		synctest.Wait()
 		st := one.Status()

@@ -34,6 +34,7 @@ type backlog struct {
 	stateTo       []*neighbour // the neighbours that need the state
 	antiEntropy   bool         // send the state to some random neighbours too
 	late          bool         // the channel was joined while the router ran, and has to fetch the state
+	repeat        bool         // new subscribers may lack the recent broadcasts
 	offers, pulls byNeighbour
 	processed     chan struct{} // closed after all of this work; may be nil
 

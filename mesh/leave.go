@@ -158,6 +158,26 @@ func (r *Router) confirmNeighbours(ctx context.Context) error {
 	return errors.New("no neighbour is connected, so recent gossip may be lost")
 }
 
+// Drain implements optional.ChannelSender.
+func (c *channel) Drain() {
+	neighbours := c.view.Load().neighbours
+	if len(neighbours) == 0 || c.isClosed() || c.hasStopped() {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
+	defer cancel()
+	_ = c.flush(ctx) // the channel is closed in any case
+
+	var waiting sync.WaitGroup
+	for _, n := range neighbours {
+		if c.leadsToSubscribers(n) {
+			waiting.Go(func() { n.flush(ctx, []*channel{c}) })
+		}
+	}
+	waiting.Wait()
+}
+
 // flush waits until the receiver has handled the queued messages, and its state and its unicasts are on
 // their way. The state covers broadcasts that were lost with an earlier connection.
 func (c *channel) flush(ctx context.Context) error {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -34,6 +35,20 @@ func TestVectorSurrogate(t *testing.T) {
 			require.Len(t, s.channels["ch"].seen, len(w.Remember))
 		}
 	})
+}
+
+func TestSurrogatesAreBoundedAndExpire(t *testing.T) {
+	s, now := newSurrogates(30*time.Second), time.Now()
+	for i := range maxSurrogates + 3 {
+		s.fresh([]byte(strconv.Itoa(i)), nil, now)
+	}
+	require.EqualValues(t, 3, s.dropped.Load())
+	require.False(t, s.fresh([]byte("0"), nil, now))
+
+	later := now.Add(s.interval)
+	s.expire(later)
+	require.Empty(t, s.channels)
+	require.True(t, s.fresh([]byte("0"), nil, later))
 }
 
 // TestLimit: peers join with a limit of 8, in any order: 300 in the long simulations. All

@@ -35,8 +35,8 @@ type loopGuard struct {
 
 // hops returns the next hops of a broadcast from src that arrived from the neighbour via. If ok is false, the
 // broadcast must be withheld. The caller must not modify hops.
-func (g *loopGuard) hops(graph *topology.Graph, src, via peer.Name) (hops []peer.Name, ok bool) {
-	hops = graph.BroadcastHops(src)
+func (g *loopGuard) hops(graph *topology.Graph, key topology.ChannelKey, src, via peer.Name) (hops []peer.Name, ok bool) {
+	hops = graph.ChannelHops(key, src)
 	if len(hops) == 0 || via == src || via == graph.BroadcastParent(src) {
 		return hops, true
 	}

@@ -44,6 +44,7 @@ func checkMeta(meta string) error {
 // WatchPeers. It belongs to the loop.
 type membership struct {
 	*core
+	channels      *channelSet
 	profile       topology.Profile
 	subscriptions []*subscription
 	published     roster // the state that the application sees; it stops changing when this peer departs
@@ -54,8 +55,8 @@ type membership struct {
 
 // newMembership calls announce when the local entry must be published immediately, refresh when the
 // set of failed peers has changed, and stalled when a neighbour stops or resumes answering.
-func newMembership(c *core, announce, refresh func(), stalled func(peer.Name, bool)) *membership {
-	m := &membership{core: c, lost: map[peer.Name]bool{}, profile: c.cfg.profile()}
+func newMembership(c *core, channels *channelSet, announce, refresh func(), stalled func(peer.Name, bool)) *membership {
+	m := &membership{core: c, channels: channels, lost: map[peer.Name]bool{}, profile: c.cfg.profile()}
 	m.detector = detector.New(detector.Config{
 		Timeout:   m.profile.Timeout,
 		SendAlive: func(to peer.Name, more bool) { _ = c.neighbours[to].Out.Send(wire.AliveMessage(more)) },
@@ -83,6 +84,7 @@ func (m *membership) details() topology.Details {
 	m.profile.Suspects = m.detector.Suspects()
 	m.profile.Fallbacks = m.neighboursWith((*neighbour).listedAsFallback, topology.MaxFallbacks)
 	m.profile.Silent = m.neighboursWith((*neighbour).silent, topology.MaxSilent)
+	m.profile.Channels = m.channels.filter()
 	return m.profile.Encode()
 }
 

@@ -59,7 +59,7 @@ func (r *recentBroadcasts) expire(now time.Time) {
 }
 
 // repeatBroadcasts sends the recent broadcasts to this peer's children that lack them, because the trees
-// have changed or because the broadcasts were withheld.
+// or the subscribers have changed, or because the broadcasts were withheld.
 func (c *channel) repeatBroadcasts() {
 	v, r := c.view.Load(), &c.recent
 	r.mu.Lock()
@@ -67,7 +67,7 @@ func (c *channel) repeatBroadcasts() {
 	r.expire(time.Now())
 	for i := range r.list {
 		b := &r.list[i]
-		missed := without(v.graph.BroadcastHops(b.src), b.hops...)
+		missed := without(v.graph.ChannelHops(c.key, b.src), b.hops...)
 		c.push(v, missed, b.src, b.data)
 		b.hops = append(b.hops, missed...)
 	}

@@ -63,7 +63,10 @@ func New(c Config) (*Router, error) {
 			r.clones.record(m.Foreign, from, now)
 		}
 		routing.topologyChanged(now)
-		if slices.ContainsFunc(m.Accepted, func(e *topology.Entry) bool { return e.Details.Left() }) {
+
+		// A relay has to know a new subscriber before the peers behind it do, or it would drop their messages.
+		left := slices.ContainsFunc(m.Accepted, func(e *topology.Entry) bool { return e.Details.Left() })
+		if left || m.Resubscribed {
 			routing.refreshing.Schedule(now)
 		}
 	}

@@ -37,7 +37,7 @@ type routing struct {
 
 func newRouting(c *core, channels *channelSet) *routing {
 	r := &routing{core: c, channels: channels, dialing: map[peer.Name]bool{}}
-	r.members = newMembership(c, r.announceNow, r.refresh, r.setStalled)
+	r.members = newMembership(c, channels, r.announceNow, r.refresh, r.setStalled)
 	r.restarts = newRestarts(c, func() { r.updateDataPlane(false) })
 	r.advertising.Run, r.collecting.Run = r.advertise, r.collect
 	r.refreshing.Run = func(time.Time) { r.refresh() }
@@ -46,6 +46,7 @@ func newRouting(c *core, channels *channelSet) *routing {
 			c.repeatBroadcasts()
 		}
 	}
+	channels.changed = func() { r.advertising.Throttle(filterInterval(r.topo.Size())) }
 	r.updateDataPlane(true)
 	return r
 }
@@ -139,6 +140,9 @@ func (r *routing) refresh() {
 	r.avoidLossyLinks(start)
 	if r.topo.Graph() != prev {
 		r.planner.Replan()
+		for _, c := range r.channels.all() {
+			c.welcomeSubscribers(prev)
+		}
 	}
 	r.cost = time.Since(start)
 }

@@ -149,6 +149,7 @@ func (r *Router) tasks() []*loop.Task {
 	antiEntropy.Run = func(now time.Time) {
 		antiEntropy.Schedule(now.Add(r.cfg.GossipInterval))
 		r.channels.antiEntropy()
+		r.connector.dispatcher.surrogates.expire(now)
 		r.tree.AntiEntropy()
 	}
 	antiEntropy.Schedule(time.Now().Add(r.cfg.GossipInterval))

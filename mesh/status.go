@@ -190,7 +190,7 @@ type ChannelStatus struct {
 	ReceivedBytes uint64 `json:"received_bytes"`
 	Sent          uint64 `json:"sent"`
 	SentBytes     uint64 `json:"sent_bytes"`
-	Dropped       uint64 `json:"dropped"` // messages and membership changes dropped from a full queue
+	Dropped       uint64 `json:"dropped"` // messages and membership changes dropped from a full queue, or missed by a topic
 	Queue         int    `json:"queue"`   // messages waiting for the receiver
 	Faults        uint64 `json:"faults"`  // calls of the receiver that failed or panicked
 	LastFault     string `json:"last_fault,omitempty"`

@@ -6,22 +6,23 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 const (
-	maxSurrogates      = 1024               // channels that are relayed at a time
+	maxSurrogates      = 1 << 16            // channels whose gossip is relayed at a time, about 30 MB
 	maxRemembered      = 4096               // payloads remembered for each
 	maxRememberedTotal = 64 * maxRemembered // payloads remembered for all channels, about 10 MB
 
-	// pullWindow is the minimum pause between two relayed pulls of a channel, which ends the flood of pulls.
-	// It is also how long the responses are relayed to all neighbours.
+	// pullWindow is the minimum pause between two pulls of a channel that are relayed to one neighbour, which
+	// keeps pulls from circling. It is also how long the responses are expected.
 	pullWindow = time.Second
 )
 
-// surrogates decides which messages are relayed on channels that were not joined locally (section
-// 5.7 of docs/protocol/weavenet-mesh.md). Gossip is relayed unless it was seen recently. Payloads
-// are remembered by hash, and idle channels expire, so memory use is bounded. It is safe for
-// concurrent use.
+// surrogates keeps gossip from circling on channels that were not joined locally (section 5.7 of
+// docs/protocol/weavenet-mesh.md). Payloads are remembered by hash, and idle channels expire, so memory
+// use is bounded. It is safe for concurrent use.
 type surrogates struct {
 	interval time.Duration
 	seed     maphash.Seed
@@ -35,20 +36,15 @@ type surrogates struct {
 }
 
 type surrogate struct {
-	seen   map[uint64]time.Time // when a payload was received, by its hash
-	last   time.Time            // the last message
-	pulled time.Time            // when a pull was last relayed
+	seen map[uint64]time.Time // when a payload was received, by its hash
+
+	askers map[peer.Name]time.Time // when a neighbour last sent a pull
+	asked  map[peer.Name]time.Time // when a pull was last relayed to a neighbour
+	pulled time.Time               // the latest time in askers
 }
 
 func newSurrogates(interval time.Duration) *surrogates {
 	return &surrogates{interval: interval, seed: maphash.MakeSeed(), channels: map[string]*surrogate{}}
-}
-
-// admit reports whether a broadcast may be relayed, which requires room for its channel.
-func (s *surrogates) admit(channel []byte, now time.Time) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.channelLocked(channel, now) != nil
 }
 
 // fresh reports whether a gossip payload is new and should be relayed. It remembers the payload.
@@ -56,46 +52,85 @@ func (s *surrogates) fresh(channel, payload []byte, now time.Time) bool {
 	h := maphash.Bytes(s.seed, payload)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	c := s.channelLocked(channel, now)
+
+	c := s.channelLocked(channel)
 	if c == nil {
 		return false
 	}
 	if _, have := c.seen[h]; have {
 		return false
 	}
+
 	s.forgetLocked(c, now.Add(-s.interval))
-	if s.remembered >= maxRememberedTotal {
-		s.expireLocked(now)
-	}
 	if len(c.seen) >= maxRemembered || s.remembered >= maxRememberedTotal {
 		s.dropped.Add(1)
 		return false
 	}
+
 	c.seen[h] = now
 	s.remembered++
 	return true
 }
 
-// beginPull reports whether a pull may be relayed. If so, it forgets the channel's payloads, because the
-// responses may repeat them.
-func (s *surrogates) beginPull(channel []byte, now time.Time) bool {
+// beginPull records the pull of a neighbour, and returns the hops to which it may be relayed now.
+func (s *surrogates) beginPull(channel []byte, from peer.Name, hops []peer.Name, now time.Time) (due []peer.Name) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	c := s.channelLocked(channel, now)
-	if c == nil || now.Sub(c.pulled) < pullWindow {
-		return false
+
+	c := s.channelLocked(channel)
+	if c == nil {
+		return nil
 	}
+
+	if now.Sub(c.pulled) >= pullWindow {
+		c.askers = map[peer.Name]time.Time{}
+		c.asked = map[peer.Name]time.Time{}
+	}
+	c.askers[from] = now
 	c.pulled = now
-	s.forgetLocked(c, now)
-	return true
+
+	for _, hop := range hops {
+		if now.Sub(c.asked[hop]) >= pullWindow {
+			c.asked[hop] = now
+			due = append(due, hop)
+		}
+	}
+	if len(due) > 0 {
+		s.forgetLocked(c, now) // the responses may repeat earlier payloads
+	}
+	return due
 }
 
-// pulling reports whether responses to a relayed pull are expected.
-func (s *surrogates) pulling(channel []byte, now time.Time) bool {
+// askers returns the neighbours that expect a response to a pull.
+func (s *surrogates) askers(channel []byte, now time.Time) (names []peer.Name) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	c := s.channels[string(channel)]
-	return c != nil && now.Sub(c.pulled) < pullWindow
+	if c == nil {
+		return nil
+	}
+
+	for name, at := range c.askers {
+		if now.Sub(at) < pullWindow {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// expire forgets old payloads and idle channels. It must be called once per gossip interval. An unchanged
+// state is then relayed again, which repairs its loss if this peer is the only way to a subscriber.
+func (s *surrogates) expire(now time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	for name, c := range s.channels {
+		s.forgetLocked(c, now.Add(-s.interval))
+		if len(c.seen) == 0 && now.Sub(c.pulled) >= pullWindow {
+			delete(s.channels, name)
+		}
+	}
 }
 
 // forgetLocked drops the payloads of a channel that were received no later than limit.
@@ -106,28 +141,16 @@ func (s *surrogates) forgetLocked(c *surrogate, limit time.Time) {
 }
 
 // channelLocked returns the state of a channel, or nil if too many channels are active.
-func (s *surrogates) channelLocked(channel []byte, now time.Time) *surrogate {
-	c := s.channels[string(channel)]
-	if c == nil {
-		if len(s.channels) >= maxSurrogates {
-			s.expireLocked(now)
-		}
-		if len(s.channels) >= maxSurrogates {
-			s.dropped.Add(1)
-			return nil
-		}
-		c = &surrogate{seen: map[uint64]time.Time{}}
-		s.channels[string(channel)] = c
+func (s *surrogates) channelLocked(channel []byte) *surrogate {
+	if c := s.channels[string(channel)]; c != nil {
+		return c
 	}
-	c.last = now
-	return c
-}
+	if len(s.channels) >= maxSurrogates {
+		s.dropped.Add(1)
+		return nil
+	}
 
-func (s *surrogates) expireLocked(now time.Time) {
-	for name, c := range s.channels {
-		if now.Sub(c.last) > s.interval {
-			s.remembered -= len(c.seen)
-			delete(s.channels, name)
-		}
-	}
+	c := &surrogate{seen: map[uint64]time.Time{}}
+	s.channels[string(channel)] = c
+	return c
 }

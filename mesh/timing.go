@@ -18,6 +18,18 @@ func routesDelay(peers int, cost time.Duration) time.Duration {
 // Peers that start together dial each other within about that time.
 func advertiseDelay(peers int) time.Duration { return time.Duration(peers) * 6 * time.Millisecond }
 
+// filterInterval returns the minimum pause between two announcements that channels were joined or left. In a
+// large mesh it exceeds the rate limit of announcements, which leaves room for news of failed connections.
+func filterInterval(peers int) time.Duration {
+	return 20*time.Millisecond + time.Duration(peers)*3*time.Millisecond
+}
+
+// subscriptionDelay returns how long it may take until the routes of all peers include a new subscriber. It
+// covers filterInterval and the batching at each hop, and it exceeds pullWindow.
+func subscriptionDelay(peers int) time.Duration {
+	return 2*time.Second + time.Duration(peers)*6*time.Millisecond
+}
+
 // collectDelay returns how long after an update unreachable peers are removed. Entries arrive in any
 // order, so a new peer looks unreachable until its neighbour's entry has arrived too, which takes
 // longer in a large mesh.

@@ -108,7 +108,7 @@ type Sender interface {
 	// receiver has caught up.
 	Unicast(ctx context.Context, to peer.Name, msg []byte) error
 
-	// Broadcast sends data to the OnBroadcast method of all other reachable peers, which may
+	// Broadcast sends data to the OnBroadcast method of all other reachable peers on the channel, which may
 	// forward it along a spanning tree. It never blocks, and does nothing if data is nil.
 	Broadcast(data Data)
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/internal/engine/lifecycle"
+	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/gossip/internal/replica"
 )
 
@@ -50,12 +51,14 @@ type MapConfig struct {
 //
 // A Map is safe for concurrent use.
 type Map struct {
-	config MapConfig
-	sender Sender
-	first  *firstSync
-	run    lifecycle.Run
-	wake   chan struct{} // tells Run that the earliest expiry has changed
-	outbox chan unicast
+	config  MapConfig
+	topic   *Topic // the Topic whose messages the map holds, or nil
+	sender  Sender
+	channel optional.ChannelSender
+	first   *firstSync
+	run     lifecycle.Run
+	wake    chan struct{} // tells Run that the earliest expiry has changed
+	outbox  chan unicast
 
 	mu       sync.Mutex
 	replica  *replica.Replica
@@ -65,13 +68,13 @@ type Map struct {
 	leaving  bool          // OnLeave has been called
 	closed   bool          // Close has been called
 	stopped  chan struct{} // closed when Run returns or Close is called
-	// needsHandover reports whether a leaving peer has to flush the map. It is nil except in a Topic.
-	needsHandover func() bool
 }
 
 // NewMap joins a channel and returns an empty Map. Call [Map.Run] next. A mesh.Router may be running
 // already; see [Bus.Join] for other buses.
-func NewMap(c MapConfig) (*Map, error) {
+func NewMap(c MapConfig) (*Map, error) { return newMap(c, nil) }
+
+func newMap(c MapConfig, topic *Topic) (*Map, error) {
 	switch {
 	case c.Bus == nil:
 		return nil, errors.New("gossip: MapConfig.Bus is required")
@@ -85,23 +88,31 @@ func NewMap(c MapConfig) (*Map, error) {
 		c.Now = time.Now
 	}
 	m := &Map{
-		config: c, wake: make(chan struct{}, 1), outbox: make(chan unicast, maxOutbox),
+		config: c, topic: topic, wake: make(chan struct{}, 1), outbox: make(chan unicast, maxOutbox),
 		watchers: map[*watcher]struct{}{}, flushes: map[*flush]struct{}{},
 		first: newFirstSync(), stopped: make(chan struct{}),
 	}
 	self := c.Bus.Self()
-	m.replica = replica.New(replica.Config{
+	config := replica.Config{
 		Self:    replica.Writer{ID: rand.Uint64(), Owner: self.Name, UID: self.UID},
 		Present: m.present, Changed: m.notify,
 		Clock: func() uint64 { return uint64(max(c.Now().UnixMicro(), 0)) },
-	})
+	}
+	if topic != nil {
+		topic.messages = m
+		config.Changed = topic.onChange
+		config.Missed = topic.onMissed
+	}
+	m.replica = replica.New(config)
 	m.replica.Hold()
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var err error
 	if m.sender, err = c.Bus.Join(c.Channel, mapReceiver{m}); err != nil {
 		return nil, err
 	}
+	m.channel = channelOf(c.Bus, m.sender)
 	return m, nil
 }
 
@@ -135,7 +146,7 @@ func WhileMember() SetOption { return func(o *setOptions) { o.ephemeral = true }
 
 // Set stores a copy of value under key and broadcasts the change. It takes O(log n) amortized time
 // and does not wait for other peers. It fails if the key exceeds 4 KiB, if the value exceeds 1 MiB, if
-// the map has stopped, or if the local peer is leaving the mesh.
+// the map or its bus has stopped, or if the local peer is leaving the mesh.
 func (m *Map) Set(key string, value []byte, options ...SetOption) error {
 	var o setOptions
 	for _, option := range options {
@@ -153,7 +164,7 @@ func (m *Map) Set(key string, value []byte, options ...SetOption) error {
 }
 
 // Delete removes key on all peers. The key does not have to exist. Delete fails if the key exceeds
-// 4 KiB, if the map has stopped, or if the local peer is leaving the mesh.
+// 4 KiB, if the map or its bus has stopped, or if the local peer is leaving the mesh.
 func (m *Map) Delete(key string) error {
 	return m.write("delete", replica.Record{Kind: replica.Tombstone, Key: key, TTL: m.config.TombstoneTTL}, false)
 }
@@ -164,10 +175,13 @@ func (m *Map) write(op string, r replica.Record, ephemeral bool) error {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.leaving || chans.IsClosed(m.stopped) {
+	if m.leaving || chans.IsClosed(m.stopped) || chans.IsClosed(m.channel.Stopped()) {
 		return fmt.Errorf("gossip: %s %.64q: %w", op, r.Key, errStopped)
 	}
 	span := m.replica.Write(r, ephemeral, time.Now())
+	if m.topic != nil {
+		m.repair.headStart.published(len(r.Value), time.Now())
+	}
 	if r.TTL > 0 {
 		chans.Wake(m.wake)
 	}

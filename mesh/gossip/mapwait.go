@@ -19,21 +19,38 @@ import (
 // bus that implements neither [SizedBus] nor [SyncBus], that includes a peer that has not connected
 // yet, so call WaitSync only after joining the cluster.
 //
-// In all other cases it waits until ctx is done if no reachable peer has joined the channel.
-// WaitSync also fails if the bus cannot connect, for example because of a wrong password, or if the
-// bus or the map stops.
+// The first peer of a channel waits until the other members have said that they lack the channel. A
+// mesh.Router and package gossiptest can find that out. On other buses, and beside Weave Net, such a peer
+// waits until ctx is done. WaitSync also fails if the bus cannot connect, for example because of a wrong
+// password, or if the bus or the map stops.
 func (m *Map) WaitSync(ctx context.Context) error {
-	return m.first.wait(ctx, m.config.Bus, m.config.Channel, func() error {
+	return m.first.wait(ctx, m.config.Bus, m.config.Channel, func(ctx context.Context) error {
 		if chans.IsClosed(m.stopped) {
 			return errStopped
 		}
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		if m.repair.deadline.IsZero() && m.first.fresh(m.config.Bus.Self().Name, m.config.Bus.Members()) {
-			m.sender.Gossip(mapDigest{m})
+
+		if m.seekSource() && m.first.endIfNobodyElse(ctx, m.channel) {
+			m.mu.Lock()
+			defer m.mu.Unlock()
+			m.release()
 		}
 		return nil
 	})
+}
+
+// seekSource gossips the digest if the first synchronization lacks a peer to pull from. It reports whether
+// it did.
+func (m *Map) seekSource() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	pulling := !m.repair.deadline.IsZero()
+	if pulling || !m.first.fresh(m.config.Bus.Self().Name, m.config.Bus.Members()) {
+		return false
+	}
+
+	m.sender.Gossip(mapDigest{m})
+	return true
 }
 
 // A flush is a call of Flush that is waiting for confirmations.
@@ -104,9 +121,8 @@ func (r mapReceiver) OnLeave(ctx context.Context) error {
 	r.m.mu.Lock()
 	r.m.leaving = true
 	r.m.release()
-	needsHandover := r.m.needsHandover
 	r.m.mu.Unlock()
-	if needsHandover != nil && !needsHandover() {
+	if r.m.topic != nil && !r.m.topic.hasRetained() {
 		return nil
 	}
 	return r.m.Flush(ctx)

@@ -2,24 +2,9 @@ package gossip
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"io"
 
 	"github.com/overweave/overweave/mesh/peer"
 )
-
-// leaveChannel closes a channel's sender. The error wraps errors.ErrUnsupported if the bus cannot leave channels.
-func leaveChannel(sender Sender, channel string) error {
-	err := errors.ErrUnsupported
-	if closer, ok := sender.(io.Closer); ok {
-		err = closer.Close()
-	}
-	if err != nil {
-		return fmt.Errorf("gossip: leave channel %s: %w", channel, err)
-	}
-	return nil
-}
 
 // JoinReceiver is an optional interface that a [Receiver] implements to be notified of new members.
 // Every [Bus] must support it.

@@ -40,18 +40,18 @@ type stateWaiter[T any] struct {
 // bus that implements neither [SizedBus] nor [SyncBus], that includes a peer that has not connected
 // yet, so call WaitSync only after joining the cluster.
 //
-// In all other cases it waits until ctx is done if no reachable peer has joined the channel.
-// WaitSync also fails if the bus cannot connect or has stopped, and with [ErrTooLarge] if another
-// peer cannot send its value.
+// On the first peer of a channel, it behaves like [Map.WaitSync]. It fails if the bus cannot connect or has
+// stopped, and with [ErrTooLarge] if another peer cannot send its value.
 func (s *State[T]) WaitSync(ctx context.Context) error {
 	round := 0
-	return s.first.wait(ctx, s.large.bus, s.channel, func() error {
+	return s.first.wait(ctx, s.large.bus, s.channel, func(ctx context.Context) error {
 		if s.closed.Load() {
 			return errStateClosed
 		}
 		if s.first.fresh(s.large.bus.Self().Name, s.large.bus.Members()) {
 			s.request(ctx, round)
 			round++
+			s.first.endIfNobodyElse(ctx, channelOf(s.large.bus, s.sender))
 		}
 		return s.large.err()
 	})
@@ -120,14 +120,16 @@ func (s *State[T]) searchIfUnheard() {
 	}
 }
 
-// request asks random members for their values. Not every member has joined the channel, so each round
+// request asks random subscribers for their values. They may not really have joined the channel, so each round
 // asks more of them.
 func (s *State[T]) request(ctx context.Context, round int) {
 	ctx, cancel := context.WithTimeout(ctx, noticeTimeout)
 	defer cancel()
-	members, left := s.large.bus.Members(), min(1+round*round, maxRequests)
-	for _, i := range rand.Perm(len(members)) {
-		if left > 0 && s.sender.Unicast(ctx, members[i].Name, []byte{requestType}) == nil {
+
+	subscribers := channelOf(s.large.bus, s.sender).Subscribers()
+	left := min(1+round*round, maxRequests)
+	for _, i := range rand.Perm(len(subscribers)) {
+		if left > 0 && s.sender.Unicast(ctx, subscribers[i], []byte{requestType}) == nil {
 			left--
 		}
 	}

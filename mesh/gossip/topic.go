@@ -34,15 +34,17 @@ const (
 //   - A Topic receives each message at most once, and messages are never merged. It does not receive the
 //     messages of the local peer, nor messages that were published before it was opened, unless they were
 //     still in transit.
-//   - All peers keep a message for one minute, and repair losses during that time. A peer misses the
-//     message if it is cut off for most of that minute, or if its callback falls a minute behind.
+//   - The peers on the channel keep a message for one minute, and repair losses during that time. A peer
+//     misses the message if it is cut off for most of that minute, or if its callback falls behind by both
+//     a minute and 32 MiB. The status of a mesh.Router counts such messages in the channel's field Dropped.
 //   - The messages of one publisher usually arrive in order, but a repaired message may follow later messages.
 //   - A peer can publish 32 MiB per minute, where each message counts 256 bytes more than its length. That
 //     also limits the memory that one publisher takes on every other peer.
 //
 // A Topic is safe for concurrent use.
 type Topic struct {
-	messages *Map // section 8 of docs/protocol/gossip-map.md describes the entries
+	messages *Map        // section 8 of docs/protocol/gossip-map.md describes the entries
+	inbox    *topicInbox // nil if this peer only publishes
 	self     peer.Name
 	id       uint64
 	opened   time.Time
@@ -69,14 +71,15 @@ func OpenTopic(bus Bus, channel string, receive func(from peer.Name, msg []byte)
 	case channel == "":
 		return nil, errors.New("gossip: topic: channel is required")
 	}
+
 	t := &Topic{self: bus.Self().Name, id: rand.Uint64(), opened: time.Now()}
-	var err error
-	if t.messages, err = NewMap(MapConfig{Bus: bus, Channel: channel}); err != nil {
+	if receive != nil {
+		t.inbox = &topicInbox{wake: make(chan struct{}, 1)}
+	}
+	if _, err := newMap(MapConfig{Bus: bus, Channel: channel}, t); err != nil {
 		return nil, err
 	}
-	t.messages.mu.Lock()
-	t.messages.needsHandover = t.hasRetained
-	t.messages.mu.Unlock()
+
 	t.running.Go(func() { _ = t.messages.Run(context.Background()) }) // only a second call of Run fails
 	if receive != nil {
 		go t.deliver(receive)
@@ -84,36 +87,13 @@ func OpenTopic(bus Bus, channel string, receive func(from peer.Name, msg []byte)
 	return t, nil
 }
 
-// deliver calls receive until the map is closed.
-func (t *Topic) deliver(receive func(from peer.Name, msg []byte)) {
-	for e := range t.messages.Watch(context.Background()) {
-		if e.Deleted || len(e.Key) != topicKeySize {
-			continue
-		}
-		from, err := peer.FromBytes([]byte(e.Key[:peer.NameSize]))
-		if err == nil && from != t.self && t.wanted(e.Key) {
-			receive(from, e.Value)
-		}
-	}
-}
-
-// wanted reports whether the Topic is open, and a message is younger than the Topic. Without the second
-// condition, a restarted program would receive the messages of the last minute again. Time in transit is
-// missing from the age, so a new message is never taken for an old message.
-func (t *Topic) wanted(key string) bool {
-	m := t.messages
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	published := m.replica.Expiry(key).Add(-topicRetention)
-	return !m.closed && !published.Before(t.opened)
-}
-
 // Publish sends a copy of msg, which may have up to 1 MiB, and does not wait for its delivery. It may be
 // called before the peer has joined the mesh. A new Topic holds its messages until it has heard from another
 // Topic on the channel, or for three seconds after another peer has appeared.
 //
 // Publish blocks only while this peer has used up its 32 MiB per minute. If ctx is done first, the message
-// is not sent. Publish fails with [net.ErrClosed] after Close, or if the peer is leaving the mesh.
+// is not sent. Publish fails with [net.ErrClosed] after Close, if the peer is leaving the mesh, or if the
+// bus has stopped.
 func (t *Topic) Publish(ctx context.Context, msg []byte) error {
 	if err := t.publish(ctx, msg); err != nil {
 		return fmt.Errorf("gossip: publish to %s: %w", t.messages.config.Channel, err)
@@ -133,6 +113,8 @@ func (t *Topic) publish(ctx context.Context, msg []byte) error {
 		select {
 		case <-time.After(wait):
 		case <-t.messages.stopped:
+			return net.ErrClosed
+		case <-t.messages.channel.Stopped():
 			return net.ErrClosed
 		case <-ctx.Done():
 			return fmt.Errorf("rate limit of %d MiB per minute reached: %w", topicBudget>>20, ctx.Err())
@@ -169,6 +151,15 @@ func (t *Topic) expire(now time.Time) {
 	}
 }
 
+// mayHaveSubscribers reports whether another peer may have opened the topic.
+func (t *Topic) mayHaveSubscribers(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, topicLinger/4) // a frozen peer must leave time for the handover
+	defer cancel()
+
+	channel := t.messages.channel
+	return len(channel.Subscribers()) > 0 || !channel.NobodyJoined(ctx, nil)
+}
+
 // hasRetained reports whether this peer has published a message that has not expired yet.
 func (t *Topic) hasRetained() bool {
 	t.mu.Lock()
@@ -186,7 +177,10 @@ func (t *Topic) hasRetained() bool {
 func (t *Topic) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), topicLinger)
 	defer cancel()
-	_ = mapReceiver{t.messages}.OnLeave(ctx) // it is no error if the topic has no other subscribers
+	if t.hasRetained() && t.mayHaveSubscribers(ctx) {
+		_ = mapReceiver{t.messages}.OnLeave(ctx) // it is no error if the subscribers have left meanwhile
+	}
+
 	err := t.messages.Close()
 	t.running.Wait()
 	return err

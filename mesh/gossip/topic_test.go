@@ -91,6 +91,11 @@ func TestTopicRepairsShortPartitionsOnly(t *testing.T) {
 		c.Heal()
 		time.Sleep(time.Minute)
 		require.Equal(t, []string{"1:survives"}, b.take())
+		require.EqualValues(t, 1, c.Stats().Overflowed)
+
+		c.subscribe(c.node(3))
+		time.Sleep(2 * time.Minute)
+		require.EqualValues(t, 1, c.Stats().Overflowed, "a later subscriber has missed nothing")
 	})
 }
 
@@ -232,5 +237,19 @@ func TestTopicOnABusThatCannotLeaveChannels(t *testing.T) {
 		require.NoError(t, a.Publish(t.Context(), []byte("closed")))
 		time.Sleep(time.Second)
 		require.Equal(t, []string{"1:open"}, b.take())
+	})
+}
+
+func TestFirstPeerOfAChannelOnTheFakeBus(t *testing.T) {
+	simulate(t, gossiptest.Config{}, func(t *testing.T, c *cluster) {
+		c.node(1)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		require.NoError(t, c.start(2, 0).WaitSync(ctx))
+
+		// This bus cannot tell who has joined.
+		m, err := gossip.NewMap(gossip.MapConfig{Bus: fixedChannels{c.node(3)}, Channel: "other"})
+		require.NoError(t, err)
+		require.ErrorIs(t, m.WaitSync(ctx), context.DeadlineExceeded)
 	})
 }

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -105,9 +107,37 @@ func (f *firstSync) heard() bool {
 	return chans.IsClosed(f.done) || len(f.sources) > 0
 }
 
+// endIfNobodyElse ends the synchronization if all peers that have not been heard lack the channel. It reports
+// whether it did, and may block while the bus asks those peers.
+func (f *firstSync) endIfNobodyElse(ctx context.Context, channel optional.ChannelSender) bool {
+	f.mu.Lock()
+	heard := slices.Collect(maps.Keys(f.sources))
+	f.mu.Unlock()
+
+	if chans.IsClosed(f.done) || !channel.NobodyJoined(ctx, heard) {
+		return false
+	}
+
+	f.merged(0, false)
+	return true
+}
+
 // wait implements WaitSync. The first peer of a mesh has nothing to wait for.
-func (f *firstSync) wait(ctx context.Context, bus Bus, channel string, probe func() error) error {
-	err := await(ctx, bus, f.done, probe)
+func (f *firstSync) wait(ctx context.Context, bus Bus, channel string, probe func(context.Context) error) error {
+	// A probe that waits for a frozen peer must not outlast the synchronization.
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	probing, cancel := context.WithCancel(ctx)
+	defer cancel()
+	watching.Go(func() {
+		select {
+		case <-f.done:
+			cancel()
+		case <-probing.Done():
+		}
+	})
+
+	err := await(ctx, bus, f.done, func() error { return probe(probing) })
 	if err == nil || errors.Is(err, errAlone) {
 		return nil
 	}

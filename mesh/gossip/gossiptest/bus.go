@@ -200,7 +200,7 @@ type Stats struct {
 	Lost       uint64 // dropped at random, or because the destination was unreachable on arrival
 	Duplicated uint64 // sent twice; see Config.Duplicate
 	Delivered  uint64 // passed to a Receiver
-	Overflowed uint64 // dropped because the Receiver's queue was full
+	Overflowed uint64 // dropped because the Receiver's queue was full, or missed by a gossip.Topic
 	Oversized  uint64 // not sent because they exceeded gossip.MaxMessage
 	Errors     uint64 // errors returned by Receivers
 	Panics     uint64 // panics in methods of Receiver or Data

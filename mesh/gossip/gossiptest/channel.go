@@ -8,10 +8,12 @@ import (
 	"math/rand/v2"
 	"net"
 	"runtime/debug"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -30,7 +32,53 @@ type channel struct {
 	entries uint64
 }
 
-var _ gossip.Sender = (*channel)(nil)
+var (
+	_ gossip.Sender          = (*channel)(nil)
+	_ optional.ChannelSender = (*channel)(nil)
+)
+
+// Subscribers implements optional.ChannelSender.
+func (c *channel) Subscribers() []peer.Name {
+	c.node.bus.mu.Lock()
+	defer c.node.bus.mu.Unlock()
+	return c.neighbours()
+}
+
+// NobodyJoined implements optional.ChannelSender.
+func (c *channel) NobodyJoined(_ context.Context, except []peer.Name) bool {
+	c.node.bus.mu.Lock()
+	defer c.node.bus.mu.Unlock()
+
+	unheard := func(name peer.Name) bool { return !slices.Contains(except, name) }
+	return len(c.node.view) > 0 && !slices.ContainsFunc(c.neighbours(), unheard)
+}
+
+// CountDropped implements optional.ChannelSender.
+func (c *channel) CountDropped(n uint64) {
+	c.node.bus.mu.Lock()
+	defer c.node.bus.mu.Unlock()
+	c.node.bus.stats.Overflowed += n
+}
+
+// Drain implements optional.ChannelSender.
+func (c *channel) Drain() {
+	b, drained := c.node.bus, make(chan struct{})
+	b.mu.Lock()
+	if !c.active() {
+		b.mu.Unlock()
+		return
+	}
+	b.at(time.Now().Add(2), c, func() { close(drained) }) // after the work that encode has scheduled
+	b.mu.Unlock()
+
+	select {
+	case <-drained:
+	case <-c.node.down:
+	}
+}
+
+// Stopped implements optional.ChannelSender.
+func (c *channel) Stopped() <-chan struct{} { return c.node.down }
 
 // Close leaves the channel, as [gossip.Sender] describes.
 func (c *channel) Close() error {

@@ -39,6 +39,8 @@ type Profile struct {
 	Sparse bool
 	// Advertised is true if other peers should dial Addrs[0], wherever they see the peer's connections.
 	Advertised bool
+	// Channels are the gossip channels that the peer has joined.
+	Channels ChannelFilter
 }
 
 // Details is an encoded Profile. It is empty for peers that do not support membership. Every peer
@@ -53,6 +55,7 @@ const (
 	detailsDetours    = 1 << 4
 	detailsSparse     = 1 << 5
 	detailsAdvertised = 1 << 6
+	detailsChannels   = 1 << 7
 )
 
 // Encode returns the profile in the format of section 14.3 of docs/protocol/weavenet-mesh.md.
@@ -85,7 +88,20 @@ func (p Profile) Encode() Details {
 		b[0] |= detailsAdvertised
 	}
 	b = appendNames(b, detailsFallbacks, p.Fallbacks)
-	return Details(appendNames(b, detailsSilent, p.Silent))
+	b = appendNames(b, detailsSilent, p.Silent)
+	return Details(appendFilter(b, p.Channels))
+}
+
+// appendFilter appends a filter to encoded details and sets its flag. If hundreds of failed neighbours leave
+// no room for the filter, the peer gets the messages of all channels for a while.
+func appendFilter(b []byte, filter ChannelFilter) []byte {
+	if filter == "" || len(b)+2+len(filter) > maxDetails {
+		return b
+	}
+
+	b[0] |= detailsChannels
+	b = binary.BigEndian.AppendUint16(b, uint16(len(filter)))
+	return append(b, filter...)
 }
 
 // appendNames appends a list of names to encoded details and sets its flag, unless the list is empty.
@@ -126,21 +142,25 @@ func (d Details) HasSuspects() bool { return d.has(detailsSuspects) }
 
 // Profile decodes valid details. It returns the zero Profile if d is empty.
 func (d Details) Profile() (p Profile) {
-	d.decode(&p)
+	filter, _ := d.decode(&p)
+	p.Channels = filter
 	return p
 }
 
-// Valid reports whether d is well formed and within the limits. Unknown flags and trailing bytes
+// Valid reports whether d is well formed and within the limits. Trailing bytes
 // are reserved for extensions, and are relayed unchanged.
-func (d Details) Valid() bool { return len(d) <= maxDetails && d.decode(nil) }
+func (d Details) Valid() bool {
+	_, ok := d.decode(nil)
+	return ok && len(d) <= maxDetails
+}
 
-// decode validates d and, unless p is nil, stores the fields in p.
-func (d Details) decode(p *Profile) bool {
+// decode validates d and returns its filter. Unless p is nil, it stores the other fields in p.
+func (d Details) decode(p *Profile) (filter ChannelFilter, ok bool) {
 	r := fieldReader{rest: string(d)}
 	flags, timeout, meta := r.uint(1), time.Duration(r.uint(4))*time.Millisecond, r.text(r.uint(2))
 	addrs := r.uint(1)
 	if r.bad || len(meta) > MaxMeta || addrs > MaxAddrs || timeout != 0 && (timeout < MinTimeout || timeout > MaxTimeout) {
-		return false
+		return "", false
 	}
 	if p != nil {
 		p.Left, p.Detours, p.Sparse, p.Timeout, p.Meta = d.Left(), flags&detailsDetours != 0, d.Sparse(), timeout, meta
@@ -149,7 +169,7 @@ func (d Details) decode(p *Profile) bool {
 	for range addrs {
 		text, port := r.text(r.uint(1)), r.uint(2)
 		if len(text) != 4 && len(text) != 16 {
-			return false
+			return "", false
 		}
 		if p != nil {
 			ip, _ := netip.AddrFromSlice([]byte(text))
@@ -171,7 +191,10 @@ func (d Details) decode(p *Profile) bool {
 	if p != nil {
 		p.Fallbacks, p.Silent = fallbacks, silent
 	}
-	return !r.bad && suspects <= MaxSuspects
+	if flags&detailsChannels != 0 {
+		filter = ChannelFilter(r.text(r.uint(2)))
+	}
+	return filter, !r.bad && suspects <= MaxSuspects
 }
 
 // fieldReader reads fields from the front of a string. At the end it sets bad and returns zeros.

@@ -11,7 +11,8 @@ import (
 func FuzzDetails(f *testing.F) {
 	full := Profile{
 		Left: true, Timeout: time.Second, Meta: "a\x00\xff", Suspects: []Stamp{{1, 2, 3}},
-		Addrs: []netip.AddrPort{netip.MustParseAddrPort("10.0.0.1:1"), netip.MustParseAddrPort("[fd00::1]:0")},
+		Channels: NewChannelFilter([]ChannelKey{KeyOf([]byte("news"))}),
+		Addrs:    []netip.AddrPort{netip.MustParseAddrPort("10.0.0.1:1"), netip.MustParseAddrPort("[fd00::1]:0")},
 	}
 	encoded := full.Encode()
 	require.Equal(f, full, encoded.Profile())

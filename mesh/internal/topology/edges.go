@@ -136,6 +136,7 @@ func buildGraph(self peer.Name, names []peer.Name, entries []*Entry, prev *Graph
 	g.fallbacks = sync.OnceValue(g.fallbackEdges)
 	g.unicasts = sync.OnceValue(g.messageHops)
 	g.destinations = sync.OnceValue(g.countDestinations)
+	g.filters = sync.OnceValue(g.readFilters)
 	g.broadcasts = sync.OnceValue(g.broadcastRoutes)
 	g.frames = sync.OnceValue(g.frameRoutes)
 	return g

@@ -33,7 +33,8 @@ type Graph struct {
 	broadcasts func() *forest       // for gossip
 	frames     func() *forest
 
-	destinations func() map[number]int // caches countDestinations
+	destinations func() map[number]int  // caches countDestinations
+	filters      func() []ChannelFilter // caches readFilters
 }
 
 // number is the index of a peer in a Graph. It has 16 bits because a large mesh has millions of

@@ -10,6 +10,8 @@ type MergeResult struct {
 	Dropped  int      // entries that exceeded the limits
 	Foreign  *Entry   // an entry with our name and another UID, which our version had to overtake
 	Forged   *Entry   // an entry with our name and UID, and a version that we never used
+
+	Resubscribed bool // a peer has joined or left channels
 }
 
 // Merge applies an update from a neighbour, within the limits.
@@ -31,6 +33,7 @@ func (t *Topology) Merge(update []*Entry, from peer.Name) (m MergeResult) {
 			m.Stale = append(m.Stale, e)
 		case t.hasRoomFor(e, old):
 			e.inherit(old)
+			m.Resubscribed = m.Resubscribed || e.changesChannels(old)
 			t.Put(e)
 			m.Accepted, m.Changes = append(m.Accepted, e), append(m.Changes, Change{e.Name, old.Conns})
 		default:

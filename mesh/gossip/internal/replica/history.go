@@ -49,18 +49,22 @@ type history struct {
 	sum    uint64 // of the hashes of the live entries
 }
 
-// see marks a range as seen, and reports whether any part of it is new.
-func (h *history) see(first, last uint64) bool {
-	if h.seen.contains(first, last) {
-		return false
+// see marks a range as seen, and returns how many of its writes are new.
+func (h *history) see(first, last uint64) (unseen uint64) {
+	i, j := h.seen.touching(first, last)
+	if i == j && len(h.seen) >= maxIntervals && first > 1 {
+		return 0
 	}
-	if len(h.seen) >= maxIntervals && first > 1 {
-		if i, j := h.seen.touching(first, last); i == j {
-			return false
-		}
+
+	unseen = last - first + 1
+	for _, in := range h.seen[i:j] {
+		unseen -= min(in.last, last) + 1 - max(in.first, first)
 	}
-	h.seen.add(first, last)
-	return true
+
+	if unseen > 0 {
+		h.seen.add(first, last)
+	}
+	return unseen
 }
 
 // search returns the index of the first entry in the sorted part of the log that is not before seq.

@@ -30,7 +30,7 @@ type Span struct {
 	First, Last uint64
 }
 
-// Config configures a Replica. All fields are required.
+// Config configures a Replica. All fields but Missed are required.
 type Config struct {
 	// Self is the local ephemeral writer. The local durable writer has the same ID.
 	Self Writer
@@ -40,6 +40,8 @@ type Config struct {
 	Clock func() uint64
 	// Changed is called whenever the visible state of a key changes.
 	Changed func(key string, existed, exists bool)
+	// Missed is called with the number of writes that were already dead when the replica first heard of them.
+	Missed func(writes uint64)
 }
 
 // A Replica is one copy of a map. It is not safe for concurrent use.
@@ -232,11 +234,17 @@ func (r *Replica) Merge(sections []Section, now time.Time) (changed, skipped boo
 		}
 		h, dead := r.history(s.Writer), r.deadAtDeparture(s.Writer)
 		for i := range s.Records {
-			if rec := &s.Records[i]; h.see(rec.First, rec.Last) {
-				changed = true
-				if rec.Kind != Dead && !dead.contains(rec.First, rec.Last) {
-					r.insert(h, rec, now)
-				}
+			rec := &s.Records[i]
+			unseen := h.see(rec.First, rec.Last)
+			if unseen == 0 {
+				continue
+			}
+
+			changed = true
+			if rec.Kind != Dead && !dead.contains(rec.First, rec.Last) {
+				r.insert(h, rec, now)
+			} else if r.config.Missed != nil {
+				r.config.Missed(unseen)
 			}
 		}
 	}

@@ -1,0 +1,46 @@
+package optional
+
+import (
+	"context"
+	"errors"
+	"io"
+
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// ChannelSender is the gossip.Sender of a bus that knows which peers have joined each channel.
+type ChannelSender interface {
+	// Subscribers returns the other peers that have probably joined the channel. It does not block.
+	Subscribers() []peer.Name
+	// NobodyJoined reports whether the bus has other members, and all of them but except are known to lack
+	// the channel. It may block for a few seconds to ask them.
+	NobodyJoined(ctx context.Context, except []peer.Name) bool
+	// CountDropped adds messages that the application will never get to the status of the bus.
+	CountDropped(n uint64)
+	// Drain waits up to two seconds until the queued messages have been sent.
+	Drain()
+	// Stopped returns a channel that is closed when the bus has stopped.
+	Stopped() <-chan struct{}
+}
+
+// Sender stands for gossip.Sender, whose package imports this package.
+type Sender interface {
+	Unicast(ctx context.Context, to peer.Name, msg []byte) error
+}
+
+// LeaveChannel closes a sender. It returns errors.ErrUnsupported if the bus cannot leave channels.
+func LeaveChannel(sender Sender) error {
+	closer, ok := sender.(io.Closer)
+	if !ok {
+		return errors.ErrUnsupported
+	}
+	return closer.Close()
+}
+
+// DrainAndLeave is like LeaveChannel, but first sends the queued messages if the bus can wait for that.
+func DrainAndLeave(sender Sender) error {
+	if channel, ok := sender.(ChannelSender); ok {
+		channel.Drain()
+	}
+	return LeaveChannel(sender)
+}

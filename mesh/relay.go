@@ -1,0 +1,113 @@
+package mesh
+
+import (
+	"encoding/binary"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/overweave/overweave/mesh/internal/identity"
+	"github.com/overweave/overweave/mesh/internal/topology"
+	"github.com/overweave/overweave/mesh/internal/wire"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// This file relays the messages of channels that were not joined locally.
+
+// relayBroadcast forwards a broadcast along the tree of its source. It needs no state for the channel.
+func (d *dispatcher) relayBroadcast(from *neighbour, m wire.Message) {
+	v := d.view.Load()
+	hops, ok := d.surrogates.loops.hops(v.graph, topology.KeyOf(m.Channel), m.Src, from.name())
+	if !ok {
+		d.surrogates.dropped.Add(1)
+	}
+
+	v.relay(without(hops, from.name()), m)
+}
+
+// relayGossip forwards gossip that has not been seen recently.
+func (d *dispatcher) relayGossip(from *neighbour, m wire.Message) {
+	v, now := d.view.Load(), time.Now()
+	hops := v.gossipRelayHops(m.Channel, from.name())
+
+	if askers := d.surrogates.askers(m.Channel, now); len(askers) > 0 {
+		// The gossip may be the response to a pull, from a peer whose filter has not arrived yet.
+		hops = without(slices.Concat(hops, without(askers, hops...)), from.name())
+	} else {
+		targets := v.graph.GossipTargets(m.Src, rand.IntN)
+		useless := without(targets, hops...)
+		hops = topUp(without(targets, useless...), hops, len(targets))
+	}
+
+	if len(hops) > 0 && d.surrogates.fresh(m.Channel, m.Payload, now) {
+		m.Src = d.cfg.Name
+		v.relay(hops, m)
+	}
+}
+
+// gossipRelayHops returns the neighbours that gossip from another neighbour may be meant for.
+func (v *view) gossipRelayHops(channel []byte, from peer.Name) []peer.Name {
+	g, self := v.graph, v.graph.Own().Name
+	if string(channel) == identity.Channel { // every peer reads it without joining it
+		return without(g.BroadcastHops(self), from)
+	}
+
+	// A sender that reads filters has chosen this peer because of the subscribers behind it.
+	key := topology.KeyOf(channel)
+	if g.Entry(from).Channels() != "" {
+		if hops := g.ChannelHops(key, from); len(hops) > 0 {
+			return hops
+		}
+	}
+
+	// The sender is older and has chosen at random, or it sees another topology.
+	return without(g.ChannelHops(key, self), from)
+}
+
+// relay queues a message for some neighbours.
+func (v *view) relay(hops []peer.Name, m wire.Message) {
+	if len(hops) == 0 {
+		return
+	}
+
+	msg := wire.EncodeMessage(m.Tag, string(m.Channel), m.Src, 0, m.Payload)
+	for _, hop := range hops {
+		if n := v.neighbours[hop]; n != nil {
+			n.Out.Relay(msg)
+		}
+	}
+}
+
+// relayOffer requests a state that subscribers may depend on this peer to relay. Most neighbours offer the
+// same state, so it pulls each state only once per gossip interval.
+func (d *dispatcher) relayOffer(from *neighbour, channel, hash []byte) {
+	if len(d.view.Load().gossipRelayHops(channel, from.name())) == 0 {
+		return
+	}
+
+	now := time.Now()
+	round := binary.AppendVarint(nil, now.UnixNano()/int64(d.cfg.GossipInterval))
+	if d.surrogates.fresh(channel, append(round, hash...), now) {
+		from.pullAll(channel)
+	}
+}
+
+// relayPull passes the pull of a peer that has joined a channel late on to the subscribers behind this peer.
+func (d *dispatcher) relayPull(from *neighbour, channel []byte) {
+	v := d.view.Load()
+	hops := v.graph.ChannelHops(topology.KeyOf(channel), from.name())
+	if len(hops) == 0 {
+		return
+	}
+
+	for _, hop := range d.surrogates.beginPull(channel, from.name(), hops, time.Now()) {
+		if n := v.neighbours[hop]; n != nil && n.exchangesDigests() {
+			n.pullAll(channel)
+		}
+	}
+}
+
+// pullAll asks the neighbour for the complete state of a channel.
+func (n *neighbour) pullAll(channel []byte) {
+	_ = n.Out.Send(wire.ChannelMessage(wire.DeltaPull, string(channel), nil)) // Out counts drops
+}
