@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/lifecycle"
+	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -96,6 +97,7 @@ type Table struct {
 	state6 *state // gossip state of the IPv6 entries; its sender is nil unless Config.IPv6 is set
 
 	run     lifecycle.Run
+	stopper lifecycle.Stopper
 	joining sync.WaitGroup // done once New has stored the senders; a running bus may call the receivers earlier
 	counts  counts
 	changes atomic.Uint64 // incremented under mu whenever recs changes
@@ -161,19 +163,48 @@ func New(c Config) (*Table, error) {
 	t.state.sender = sender
 	if c.IPv6 {
 		if t.state6.sender, err = c.Bus.Join(channel6, receiver6{t}); err != nil {
+			_ = optional.LeaveChannel(sender) // so that the caller can try again
 			return nil, fmt.Errorf("dns: %w", err)
 		}
 	}
 	return t, nil
 }
 
-// Run performs periodic maintenance until ctx is canceled, and then returns nil. It removes expired
-// tombstones every 30 minutes, drops entries when their Config.Hold has elapsed, and maintains
+// Run performs periodic maintenance until ctx is canceled or the table is closed, and then returns nil. It
+// removes expired tombstones every 30 minutes, drops entries when their Config.Hold has elapsed, and maintains
 // Config.Memory. Lookups and gossip work without Run. It may be called only once.
 func (t *Table) Run(ctx context.Context) error {
 	if err := t.run.Begin(); err != nil {
 		return fmt.Errorf("dns: %w", err)
 	}
+
+	t.stopper.Run(ctx, t.maintain)
+	return nil
+}
+
+// Close stops the table and leaves its channels, so that a new Table can use the bus. It waits for
+// [Table.Run], so callbacks must not call it, and then up to two seconds per channel for the last changes
+// to be sent. Later changes stay local.
+//
+// The other peers keep this peer's entries while it is a member, so call [Table.Unregister] first. A new
+// Table treats the remaining entries like those of a previous run; see Config.Keep.
+//
+// Close is idempotent. If the bus cannot leave channels, the table keeps replicating, and the error wraps
+// [errors.ErrUnsupported].
+func (t *Table) Close() error {
+	t.stopper.Stop()
+
+	err := optional.DrainAndLeave(t.state.sender)
+	if t.cfg.IPv6 {
+		err = cmp.Or(err, optional.DrainAndLeave(t.state6.sender))
+	}
+	if err != nil {
+		return fmt.Errorf("dns: leave channel: %w", err)
+	}
+	return nil
+}
+
+func (t *Table) maintain(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	if t.file != nil {
@@ -192,7 +223,7 @@ func (t *Table) Run(ctx context.Context) error {
 			t.mergePending(t.cfg.Now())
 			t.expire(t.cfg.Now().Unix())
 		case <-ctx.Done():
-			return nil
+			return
 		}
 	}
 }

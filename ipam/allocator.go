@@ -37,6 +37,8 @@ type Allocator struct {
 	commitWake chan struct{}            // wakes commitLoop
 	sendWake   chan struct{}            // wakes sendLoop
 	run        lifecycle.Run
+	stopper    lifecycle.Stopper
+	ending     sync.Once
 	reportRun  func(error) // logs that Run was not called
 
 	mu          sync.Mutex // guards the fields below

@@ -85,6 +85,7 @@ func NewBlockAllocator(c BlockConfig) (*BlockAllocator, error) {
 		return nil, fmt.Errorf("ipam: %w", err)
 	}
 	if err := a.load(); err != nil {
+		_ = a.Close() // so that the caller can try again
 		return nil, err
 	}
 	return a, nil

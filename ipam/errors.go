@@ -47,7 +47,7 @@ var (
 	// returned to the bus for messages that arrive while Run is not running, although the first few
 	// states received before Run are still merged.
 	ErrNotRunning = errors.New("allocator is not running")
-	// ErrClosed is returned after Run has returned.
+	// ErrClosed is returned after Run or Close has returned.
 	ErrClosed = errors.New("allocator is closed")
 )
 

@@ -16,9 +16,9 @@ import (
 // maxGather is the number of changed addresses at which a commit starts without waiting for more.
 const maxGather = 4096
 
-// Run commits changes, sends messages and handles timeouts until ctx is done. It then commits any
-// remaining changes, fails pending calls with [ErrClosed] and returns nil. Run may be called only
-// once.
+// Run commits changes, sends messages and handles timeouts until ctx is done or the allocator is closed.
+// It then commits any remaining changes, fails pending calls with [ErrClosed] and returns nil. Run may be
+// called only once.
 //
 // A failing store does not stop Run. The affected calls return the error, and the commit is
 // retried.
@@ -26,6 +26,12 @@ func (a *Allocator) Run(ctx context.Context) error {
 	if err := a.run.Begin(); err != nil {
 		return fmt.Errorf("ipam: %w", err)
 	}
+
+	a.stopper.Run(ctx, a.serve)
+	return nil
+}
+
+func (a *Allocator) serve(ctx context.Context) {
 	a.mu.Lock()
 	a.running = true
 	a.core.start(a.now())
@@ -38,6 +44,11 @@ func (a *Allocator) Run(ctx context.Context) error {
 	a.commitLoop(ctx)
 	wg.Wait()
 
+	a.ending.Do(a.end)
+}
+
+// end commits the remaining changes, and fails the pending calls.
+func (a *Allocator) end() {
 	a.mu.Lock()
 	a.running, a.ended = false, true
 	a.mu.Unlock()
@@ -46,7 +57,6 @@ func (a *Allocator) Run(ctx context.Context) error {
 	a.core.end()
 	a.next.finish(ErrClosed) // either the batch is empty, or the last commit has failed
 	a.mu.Unlock()
-	return nil
 }
 
 func (a *Allocator) commitLoop(ctx context.Context) {
