@@ -34,7 +34,7 @@ type loopGuard struct {
 }
 
 // hops returns the next hops of a broadcast from src that arrived from the neighbour via. If ok is false, the
-// broadcast must be withheld. The caller must not modify hops.
+// broadcast must be withheld.
 func (g *loopGuard) hops(graph *topology.Graph, key topology.ChannelKey, src, via peer.Name) (hops []peer.Name, ok bool) {
 	hops = graph.ChannelHops(key, src)
 	if len(hops) == 0 || via == src || via == graph.BroadcastParent(src) {

@@ -45,7 +45,7 @@ func (c *channel) leadsToSubscribers(n *neighbour) bool {
 		return true // the neighbour has restarted, perhaps with other channels
 	}
 
-	return len(g.TowardsSubscribers(c.key, c.cfg.Name, []peer.Name{n.name()})) > 0
+	return g.LeadsToSubscribers(c.key, c.cfg.Name, n.name())
 }
 
 // gossipTargets returns some random neighbours that lead to subscribers, leaving out except.

@@ -2,6 +2,7 @@ package topology
 
 import (
 	"fmt"
+	"net/netip"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -50,4 +51,37 @@ func TestFilterYieldsToOtherDetails(t *testing.T) {
 
 	require.True(t, details.Valid())
 	require.Empty(t, details.Profile().Channels)
+}
+
+// BenchmarkChannelHops measures the choice of hops at the source of a broadcast, among 1,000 peers.
+func BenchmarkChannelHops(b *testing.B) {
+	const peers = 1000
+	common, rare := KeyOf([]byte("common")), KeyOf([]byte("rare"))
+
+	var names []peer.Name
+	var entries []*Entry
+	for i := range peers {
+		var conns []byte
+		for _, step := range []int{1, 4, 16, 64, 256} {
+			conns = AppendConn(conns, Conn{Remote: name((i + step) % peers), Address: AddressOf(netip.AddrPort{})})
+			conns = AppendConn(conns, Conn{Remote: name((i + peers - step) % peers), Address: AddressOf(netip.AddrPort{})})
+		}
+
+		keys := append(keysOf("other-", 10), common)
+		if i == peers/2 {
+			keys = append(keys, rare)
+		}
+		names = append(names, name(i))
+		entries = append(entries, &Entry{Name: name(i), Conns: ConnList(conns), Details: Profile{Channels: NewChannelFilter(keys)}.Encode()})
+	}
+
+	g := buildGraph(name(0), names, entries, nil)
+	require.Len(b, g.ChannelHops(rare, name(0)), 1)
+	for subscribers, key := range map[string]ChannelKey{"all": common, "one": rare} {
+		b.Run(subscribers, func(b *testing.B) {
+			for b.Loop() {
+				g.ChannelHops(key, name(0))
+			}
+		})
+	}
 }

@@ -2,6 +2,7 @@ package topology
 
 import (
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/overweave/overweave/mesh/peer"
@@ -110,8 +111,9 @@ func (t *tree) reached() []bool {
 type forest struct {
 	network
 	names    []peer.Name
-	trees    []atomic.Pointer[tree]   // by source
-	branches []atomic.Pointer[branch] // by source; kept without the tree, which is much larger
+	trees    []atomic.Pointer[tree]           // by source
+	branches []atomic.Pointer[branch]         // by source; kept without the tree, which is much larger
+	subtrees func() []atomic.Pointer[subtree] // likewise; most meshes never need them
 }
 
 // newForest returns the forest over the listed connections for which keep returns true. keep may be nil.
@@ -120,6 +122,7 @@ func (g *Graph) newForest(keep func(p, q number) bool, lastResort adjacency) *fo
 	return &forest{
 		network: network{g.self, g.edges().adjacency, lastResort, keep}, names: g.names,
 		trees: make([]atomic.Pointer[tree], n), branches: make([]atomic.Pointer[branch], n),
+		subtrees: sync.OnceValue(func() []atomic.Pointer[subtree] { return make([]atomic.Pointer[subtree], n) }),
 	}
 }
 
@@ -159,6 +162,33 @@ func (f *forest) branch(source peer.Name) branch {
 	}
 	f.branches[src].Store(b)
 	return *b
+}
+
+// A subtree holds the peers below the local peer in a tree, by the child that leads to them. Each list
+// includes the child.
+type subtree map[peer.Name][]number
+
+// subtree returns the local peer's subtree in the tree of a source.
+func (f *forest) subtree(source peer.Name) subtree {
+	src, known := find(f.names, source)
+	if !known {
+		return nil
+	}
+
+	cache := &f.subtrees()[src]
+	if cached := cache.Load(); cached != nil {
+		return *cached
+	}
+
+	below := subtree{}
+	for p, hop := range f.search(number(src)).hop {
+		if hop != nowhere {
+			child := f.names[hop]
+			below[child] = append(below[child], number(p))
+		}
+	}
+	cache.Store(&below)
+	return below
 }
 
 // filter returns the edges for which keep returns true.

@@ -55,62 +55,46 @@ func (g *Graph) Subscribers(key ChannelKey) (names []peer.Name) {
 	return names
 }
 
-// ChannelHops returns the neighbours to which a channel's broadcast from source is forwarded. The caller
-// must not modify the result.
+// ChannelHops returns the neighbours to which a channel's broadcast from source is forwarded.
 func (g *Graph) ChannelHops(key ChannelKey, source peer.Name) []peer.Name {
 	return g.TowardsSubscribers(key, source, g.BroadcastHops(source))
 }
 
-// TowardsSubscribers returns the neighbours among hops that subscribe to a channel, or that lead to a
-// subscriber in the broadcast tree of source. The result may be hops itself.
+// TowardsSubscribers returns the neighbours among hops for which LeadsToSubscribers is true.
 func (g *Graph) TowardsSubscribers(key ChannelKey, source peer.Name, hops []peer.Name) []peer.Name {
+	deadEnd := func(hop peer.Name) bool { return !g.LeadsToSubscribers(key, source, hop) }
+	return slices.DeleteFunc(slices.Clone(hops), deadEnd)
+}
+
+// LeadsToSubscribers reports whether a neighbour subscribes to a channel, or leads to a subscriber in the
+// broadcast tree of source.
+func (g *Graph) LeadsToSubscribers(key ChannelKey, source, hop peer.Name) bool {
 	// Most channels are joined by all peers, and then the cost must not grow with the mesh.
-	onlyRelays := func(hop peer.Name) bool { return !g.Subscribes(hop, key) }
-	src, known := g.number(source)
-	if !known || !slices.ContainsFunc(hops, onlyRelays) {
-		return hops
+	if g.Subscribes(hop, key) {
+		return true
 	}
 
 	filters := g.filters()
-	needed := make([]bool, len(g.names))
-	for p, hop := range g.broadcasts().tree(src).hop {
-		if hop != nowhere && !needed[hop] {
-			needed[hop] = filters[p].Matches(key)
-		}
-	}
-
-	var kept []peer.Name
-	for _, name := range hops {
-		if hop, known := g.number(name); !known || needed[hop] || filters[hop].Matches(key) {
-			kept = append(kept, name)
-		}
-	}
-	return kept
+	behind := g.broadcasts().subtree(source)[hop]
+	return slices.ContainsFunc(behind, func(p number) bool { return filters[p].Matches(key) })
 }
 
 // TowardsNewSubscribers returns the neighbours that lead to subscribers that prev lacks. It leaves out the
 // neighbours that are subscribers in prev, because they have received the channel's messages.
 func (g *Graph) TowardsNewSubscribers(key ChannelKey, prev *Graph) (hops []peer.Name) {
-	var relays []peer.Name
-	for c := range g.Own().Conns.All() {
-		if !prev.Subscribes(c.Remote, key) {
-			relays = append(relays, c.Remote)
+	isNew := func(p number) bool {
+		if !g.filters()[p].Matches(key) {
+			return false
 		}
-	}
-	if len(relays) == 0 {
-		return nil
+		return !prev.Reaches(g.names[p]) || !prev.Subscribes(g.names[p], key)
 	}
 
-	filters := g.filters()
-	for p, hop := range g.broadcasts().tree(g.self).hop {
-		if hop == nowhere || !filters[p].Matches(key) {
+	for c := range g.Own().Conns.All() {
+		if prev.Subscribes(c.Remote, key) {
 			continue
 		}
-		if prev.Reaches(g.names[p]) && prev.Subscribes(g.names[p], key) {
-			continue
-		}
-		if name := g.names[hop]; slices.Contains(relays, name) && !slices.Contains(hops, name) {
-			hops = append(hops, name)
+		if behind := g.broadcasts().subtree(g.Own().Name)[c.Remote]; slices.ContainsFunc(behind, isNew) {
+			hops = append(hops, c.Remote)
 		}
 	}
 	return hops
