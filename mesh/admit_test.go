@@ -2,7 +2,9 @@ package mesh
 
 import (
 	"errors"
+	"io"
 	"net/netip"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,6 +12,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/mesh/internal/wire"
 	"github.com/overweave/overweave/mesh/meshtest"
 )
 
@@ -58,6 +61,14 @@ func TestAdmitRefusesAPeer(t *testing.T) {
 					require.ErrorContains(t, err, "on purpose")
 				} else {
 					require.ErrorIs(t, err, errOtherCluster)
+				}
+
+				require.ErrorIs(t, g.Status().Ended[0].Err, ErrNotAdmitted)
+				if err := s.Status().Ended[0].Err; how == "Weave Net" {
+					require.ErrorContains(t, err, "closed by the other end")
+				} else {
+					require.ErrorIs(t, err, ErrNotAdmitted)
+					require.EqualError(t, err, "peer not admitted by the other end")
 				}
 			})
 		})
@@ -110,5 +121,51 @@ func TestJoinPeersReportsTheErrorOfAdmit(t *testing.T) {
 		c.Admit = admitBlue
 		_, err := start(t, c).JoinPeers(t.Context(), host(1).String())
 		require.ErrorIs(t, err, errOtherCluster)
+	})
+}
+
+func TestRefusedPeerJoinsOnceItIsAdmitted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t)
+		var open atomic.Bool
+		guard := s.config(1)
+		guard.Admit = func(Peer, netip.AddrPort) error {
+			if open.Load() {
+				return nil
+			}
+			return errOtherCluster
+		}
+		start(t, guard)
+		synctest.Wait()
+
+		two := start(t, s.config(2))
+		_, err := two.JoinPeers(t.Context(), host(1).String())
+		require.ErrorIs(t, err, ErrNotAdmitted)
+
+		time.Sleep(time.Hour)
+		open.Store(true)
+		time.Sleep(31 * time.Second)
+		require.Len(t, two.Peers(), 2)
+	})
+}
+
+// An older peer expects a verdict, and would report any other message as malformed.
+func TestRefusalIsNegotiated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t)
+		guard := s.config(1)
+		guard.Admit = admitBlue
+		start(t, guard)
+		synctest.Wait()
+
+		conn, err := s.Host(host(2)).Dial(t.Context(), host(2), netip.AddrPortFrom(host(1), DefaultPort))
+		require.NoError(t, err)
+		defer conn.Close()
+
+		older := wire.Handshake{Self: wire.Features{Name: name(2), UID: 2, Delta: true, Started: 1}, Outbound: true, MinVersion: 2}
+		session, err := older.Run(conn, conn)
+		require.NoError(t, err)
+		_, err = session.In.Next()
+		require.ErrorIs(t, err, io.EOF)
 	})
 }

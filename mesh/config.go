@@ -87,8 +87,8 @@ type Config struct {
 	// Admit decides whether a peer may connect to this peer, in either direction. It is called for each
 	// connection after the password has been checked, and before any gossip is exchanged. addr is the remote
 	// address of the connection, whereas p is the peer's own description. An error closes the connection,
-	// and is wrapped by the errors in [Status]. The other end does not learn the reason. If Admit is nil,
-	// all peers are admitted. It is called concurrently, and must return quickly.
+	// and is wrapped by the errors in [Status]. The other end gets [ErrNotAdmitted] without the reason.
+	// If Admit is nil, all peers are admitted. It is called concurrently, and must return quickly.
 	//
 	// Admit does not filter the membership. A peer that any other member has admitted is a member: it
 	// appears in [Router.Peers], and its messages and streams arrive via other peers. To keep a peer out of

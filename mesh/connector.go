@@ -194,6 +194,7 @@ func (c *connector) features(n *neighbour) wire.Features {
 	}
 	if f.Delta {
 		f.Streams, f.Patches, f.Digests, f.Replaces = true, true, true, n.replaces
+		f.Refusals = true
 		f.GCM = aeshw.Available()
 		f.Started, f.Joined = c.names.started, c.names.joined.Load()
 		f.Renumber = f.Joined == 0

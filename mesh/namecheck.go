@@ -94,6 +94,10 @@ func (g *nameGuard) exchangeVerdicts(n *neighbour, ours []byte) error {
 	if err != nil {
 		return err
 	}
+	if bytes.HasPrefix(msg, wire.GoodbyeMessage(wire.GoodbyeRefused)) {
+		return reason.ErrNotAdmittedThere
+	}
+
 	body, ok := bytes.CutPrefix(msg, []byte{wire.TagDelta, wire.DeltaVerdict})
 	if !ok {
 		return fmt.Errorf("%w: expected a verdict", reason.ErrMalformed)

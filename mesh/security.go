@@ -189,6 +189,10 @@ func (c *core) askApplication(n *neighbour) error {
 	profile := f.Details.Profile()
 	p := Peer{Member: gossip.Member{Name: f.Name, UID: f.UID, Nickname: f.Nickname}, Meta: profile.Meta, Addrs: profile.Addrs}
 	if err := sendq.Guard(func() error { return c.cfg.Admit(p, n.Remote) }); err != nil {
+		if n.Delta && f.Refusals {
+			// Closing a socket with an unread verdict would send a reset, which could discard the refusal.
+			_, _ = n.Exchange(wire.GoodbyeMessage(wire.GoodbyeRefused))
+		}
 		return fmt.Errorf("%w: %s: %w", reason.ErrNotAdmitted, f.Name, err)
 	}
 	return nil

@@ -241,6 +241,9 @@ var (
 	ErrLimit = reason.ErrLimit
 	// ErrRevoked means that this peer has refused the other end; see [Router.SetRevoked].
 	ErrRevoked = reason.ErrRevoked
+	// ErrNotAdmitted means that [Config.Admit] has refused the connection, at either end. Only the
+	// refusing peer's error also wraps the reason.
+	ErrNotAdmitted = reason.ErrNotAdmitted
 )
 
 var (

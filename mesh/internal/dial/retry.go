@@ -50,8 +50,11 @@ func (d *targetSet) ended(key string, err error, now time.Time) {
 
 // later schedules a retry with exponential backoff and jitter (section 7.3).
 func (d *targetSet) later(t *Target, now time.Time) {
+	// The application at the other end may change its decision at any time, and cannot tell us.
+	lasting := reason.Refused(t.err) && !errors.Is(t.err, reason.ErrNotAdmittedThere)
+
 	longest := RetryMax
-	if t.Direct && !reason.Refused(t.err) {
+	if t.Direct && !lasting {
 		longest = RetryDirectMax
 	}
 	t.interval = min(t.interval, longest)

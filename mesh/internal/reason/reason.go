@@ -30,6 +30,9 @@ var ErrNoPAKE = fmt.Errorf("%w: the minimum security is pake, and the other end 
 // ErrNotAdmitted accompanies the error with which the application has refused a peer.
 var ErrNotAdmitted = errors.New("peer not admitted")
 
+// ErrNotAdmittedThere is ErrNotAdmitted as the refused peer sees it.
+var ErrNotAdmittedThere = fmt.Errorf("%w by the other end", ErrNotAdmitted)
+
 // Reasons that programs see only as text.
 var (
 	ErrMalformed  = errors.New("malformed message")

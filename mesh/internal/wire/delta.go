@@ -46,6 +46,7 @@ const MaxPing = 16
 const (
 	GoodbyeLimit   = 1 // the sender has too many connections
 	GoodbyeSurplus = 2 // a sparse mesh does not need the connection
+	GoodbyeRefused = 3 // the sender's application does not admit the receiver; replaces DeltaVerdict
 )
 
 const (

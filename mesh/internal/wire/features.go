@@ -41,6 +41,10 @@ const (
 	// keyRenumber is an extension: the sender has not joined yet, and accepts another short ID in the verdict.
 	keyRenumber     = "OverweaveRenumber"
 	renumberVersion = "1"
+	// keyRefusal is an extension: the sender accepts GoodbyeRefused in place of the verdict, and
+	// does not report a probe as a refused connection.
+	keyRefusal     = "OverweaveRefusal"
+	refusalVersion = "1"
 	// keyStream is an extension: its value is the version of streams that the sender supports.
 	keyStream     = "OverweaveStream"
 	streamVersion = "1"
@@ -82,6 +86,7 @@ type Features struct {
 	Patches   bool
 	Digests   bool
 	Renumber  bool
+	Refusals  bool
 	Streams   bool
 	GCM       bool
 	Port      uint16
@@ -134,6 +139,9 @@ func (f *Features) encode(version int) map[string]string {
 	}
 	if f.Renumber {
 		m[keyRenumber] = renumberVersion
+	}
+	if f.Refusals {
+		m[keyRefusal] = refusalVersion
 	}
 	if f.Failover {
 		m[keyFailover] = failoverVersion
@@ -210,6 +218,7 @@ func (f *Features) parseOptional(m map[string]string) (err error) {
 	f.Patches = m[keyPatch] == patchVersion
 	f.Digests = m[keyDigest] == digestVersion
 	f.Renumber = m[keyRenumber] == renumberVersion
+	f.Refusals = m[keyRefusal] == refusalVersion
 	f.Failover = m[keyFailover] == failoverVersion
 	f.Restarts = m[keyRestart] == restartVersion
 	if uid, err := strconv.ParseUint(m[keyReplaces], 10, 64); err == nil {
