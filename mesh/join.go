@@ -5,10 +5,17 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/peer"
 )
+
+// joinPatience is how long JoinPeers waits for further addresses after it has found a peer. It allows
+// for one lost SYN, which the kernel repeats after a second.
+const joinPatience = 1500 * time.Millisecond
+
+var errSlowTarget = fmt.Errorf("no response yet: %w", context.DeadlineExceeded)
 
 // A JoinResult is the outcome of [Router.JoinPeers] for one target.
 type JoinResult struct {
@@ -18,9 +25,11 @@ type JoinResult struct {
 }
 
 // JoinPeers adds targets as [Router.Connect] does, and blocks until each of their addresses has led to a
-// peer or has failed once. A host that does not respond takes ten seconds to fail. [Router.Peers] then
-// lists the peers that were found, and all peers that they know. JoinPeers may be called before
-// [Router.Run].
+// peer or has failed once. [Router.Peers] then lists the peers that were found, and all peers that they
+// know. JoinPeers may be called before [Router.Run].
+//
+// A host that does not respond takes ten seconds to fail. Once JoinPeers has found another peer, it waits
+// only 1.5 seconds for each further peer. A target without a response then has [context.DeadlineExceeded].
 //
 // There is one result for each target, in the same order. The error is nil if any target has led to another
 // peer, even if ctx is done before all targets have a result. It is also nil if all targets lead to this
@@ -30,25 +39,44 @@ type JoinResult struct {
 // [Router.Forget] to stop that.
 func (r *Router) JoinPeers(ctx context.Context, targets ...string) ([]JoinResult, error) {
 	_ = r.Connect(false, targets...) // the results report invalid targets and a stopped router
+
+	var patience <-chan time.Time
+	found, impatient := 0, false
 	for {
 		changed := r.changed.Next()
 		ended := cmp.Or(ctx.Err(), r.gaveUp())
 		var results []JoinResult
 		var done bool
-		<-r.loop.Do(func() { results, done = r.joinResults(targets, ended) })
+		<-r.loop.Do(func() { results, done = r.joinResults(targets, ended, impatient) })
 		if done || ended != nil {
 			return results, r.joinError(results)
 		}
+
+		if n := countPeers(results); n > found && slices.ContainsFunc(results, r.foundOthers) {
+			found = n
+			patience = time.After(joinPatience)
+		}
+
 		select {
+		case <-patience:
+			impatient = true
 		case <-changed:
 		case <-ctx.Done():
 		}
 	}
 }
 
+func countPeers(results []JoinResult) (n int) {
+	for _, result := range results {
+		n += len(result.Peers)
+	}
+	return n
+}
+
 // joinResults returns the current results of the targets, and whether they are final. A target that has no
-// result yet gets the error ended. It must be called on the loop.
-func (r *Router) joinResults(targets []string, ended error) (results []JoinResult, done bool) {
+// result yet gets the error ended. If impatient is set, one target that has led to another peer makes the
+// results final. It must be called on the loop.
+func (r *Router) joinResults(targets []string, ended error, impatient bool) (results []JoinResult, done bool) {
 	done = true
 	for _, target := range targets {
 		result := JoinResult{Target: target, Err: CheckTarget(target)}
@@ -59,14 +87,14 @@ func (r *Router) joinResults(targets []string, ended error) (results []JoinResul
 			outcome := r.planner.Outcome(target)
 			result.Peers, result.Err = outcome.Peers, outcome.Err
 			if outcome.Pending && !r.foundOthers(result) {
-				result.Err = cmp.Or(result.Err, ended)
+				result.Err = cmp.Or(result.Err, ended, errSlowTarget)
 			}
 			done = done && !outcome.Pending
 		}
 		results = append(results, result)
 	}
 	if slices.ContainsFunc(results, r.foundOthers) {
-		done = done && r.routing.members.complete()
+		done = (done || impatient) && r.routing.members.complete()
 	}
 	return results, done
 }

@@ -132,3 +132,21 @@ func TestAdvertiseIsChecked(t *testing.T) {
 	_, err := New(Config{Name: 1, Advertise: netip.MustParseAddrPort("10.0.0.1:1")})
 	require.ErrorContains(t, err, "Config.Listen is not")
 }
+
+func TestJoinPeersDoesNotWaitForDeadEntries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t)
+		s.Cut(host(1), host(2))
+		s.SetName("all", hosts(2, 4)...)
+		s.SetName("dead", host(2))
+		s.replicas(3, 4)
+		synctest.Wait()
+
+		began := time.Now()
+		results, err := start(t, s.config(1)).JoinPeers(t.Context(), "all", "dead")
+		require.NoError(t, err)
+		require.Less(t, time.Since(began), 3*time.Second)
+		require.Equal(t, JoinResult{Target: "all", Peers: []peer.Name{name(3), name(4)}}, results[0])
+		require.ErrorIs(t, results[1].Err, context.DeadlineExceeded)
+	})
+}
