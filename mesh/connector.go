@@ -59,24 +59,22 @@ func (c *connector) dial(ctx context.Context, target dial.Target, replaces uint6
 		})
 		return
 	}
-	var n *neighbour
-	var err error
-	attempt := 0
-	for ; ; attempt++ {
-		var nc net.Conn
-		if nc, err = dialer.Dial(ctx, target); err != nil {
-			break
-		}
-		n = &neighbour{Conn: c.transport.Open(ctx, nc, true), target: target, replaces: replaces}
-		if err = c.serve(n, c.setUp(n, target.Password+attempt)); n.Session != nil || !c.keys.mayRetry(attempt, err) {
-			break
-		}
+
+	// A published address is probed first. A stranger that got an ordinary handshake would ask its
+	// application, look for a conflict of names, or replace a connection.
+	published := target.Publisher != 0
+	target.Probe = target.Probe || published
+	n, password, err := c.connect(ctx, &dialer, target, replaces)
+	if published && errors.Is(err, reason.ErrProbe) && n.Session != nil {
+		target.Probe, target.Password = false, password
+		n, password, err = c.connect(ctx, &dialer, target, replaces)
 	}
+
 	// A handshake may time out in the queue of a busy peer. Starting over with the refused passwords
 	// would then add to that queue, and keep a restarting cluster apart for minutes.
 	resume := 0
 	if (n == nil || n.Session == nil) && !errors.Is(err, ErrPassword) {
-		resume = target.Password + attempt
+		resume = password
 	}
 	<-c.loop.Do(func() {
 		c.planner.ResumeAt(target.Key, resume)
@@ -86,13 +84,34 @@ func (c *connector) dial(ctx context.Context, target dial.Target, replaces uint6
 	})
 }
 
+// connect dials a target with one password after another, and runs the connection. It returns the last
+// TCP connection if there was any, the index of the last password, and why the attempt has ended.
+func (c *connector) connect(ctx context.Context, dialer *dial.Dialer, target dial.Target, replaces uint64) (*neighbour, int, error) {
+	var n *neighbour
+	for attempt := 0; ; attempt++ {
+		password := target.Password + attempt
+		nc, err := dialer.Dial(ctx, target)
+		if err != nil {
+			return n, password, err
+		}
+
+		n = &neighbour{Conn: c.transport.Open(ctx, nc, true), target: target, replaces: replaces}
+		err = c.serve(n, c.setUp(n, password))
+		if n.Session != nil || !c.keys.mayRetry(attempt, err) {
+			return n, password, err
+		}
+	}
+}
+
 // reportAttempt tells the planner how an attempt has ended. n is nil if no TCP connection was established.
 func (c *connector) reportAttempt(target dial.Target, n *neighbour, err error) {
 	switch {
+	case target.IsSpeculative() && (n == nil || n.Session == nil || errors.Is(err, reason.ErrUnknown)):
+		c.planner.Ended(target.Key, netip.AddrPort{}, err)
 	case n == nil:
 		c.planner.Ended(target.Key, netip.AddrPort{}, err)
 		c.history.terminations++
-	case errors.Is(err, reason.ErrProbe):
+	case target.Probe && n.Session != nil && errors.Is(err, reason.ErrProbe):
 		c.planner.Probed(n.dialInfo())
 	case errors.Is(err, reason.ErrSelf):
 		c.planner.ReachedSelf(target.Key, n.Local.Addr())
@@ -114,9 +133,20 @@ func (c *connector) replace(ctx context.Context, n *neighbour) {
 func (c *connector) setUp(n *neighbour, attempt int) error {
 	n.trusted = c.cfg.trusts(n.Remote.Addr())
 	policy := c.keys.policy.Load()
-	err := n.Handshake(c.keys.handshake(policy, attempt, c.features(n)))
+	h := c.keys.handshake(policy, attempt, c.features(n))
+	publisher := n.target.Publisher
+	if publisher != 0 && len(h.Password) > 0 {
+		// The legacy handshake would let a stranger run an offline dictionary attack.
+		h.RequirePAKE, h.AllowUnencrypted = true, false
+		h.Identity = c.cfg.IdentityKey
+	}
+	err := n.Handshake(h)
 	if err != nil {
 		return err
+	}
+
+	if publisher != 0 && n.name() != publisher {
+		return reason.ErrUnknown
 	}
 	if n.target.Probe && n.Session.Remote.UID == c.cfg.UID && n.name() == c.cfg.Name {
 		return reason.ErrSelf

@@ -90,7 +90,8 @@ func (n *neighbour) listedAsFallback() bool {
 func (n *neighbour) dialInfo() dial.Conn {
 	return dial.Conn{
 		Name: n.name(), UID: n.Session.Remote.UID, Addr: n.Remote, Outbound: n.Outbound, Port: n.Session.Remote.Port,
-		Target: n.target.Key, Direct: n.target.Direct, Advertised: n.Session.Remote.Details.Advertised(),
+		Target: n.target.Key, Direct: n.target.Direct, Published: n.target.Publisher != 0,
+		Details: n.Session.Remote.Details, AcceptsProbes: n.Session.Remote.Refusals,
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
@@ -54,7 +55,8 @@ type Engines struct {
 	Names    *dns.Table
 
 	groups        membershipState
-	groupsChanged chan struct{} // wakes followGroups
+	groupsChanged chan struct{}        // wakes followGroups
+	routes        sleeve.RoutedUplinks // nil if the host routes nothing into the overlay
 }
 
 // Build creates the engines without starting them.
@@ -72,6 +74,7 @@ func (e *Engines) buildSwitch(c Config) (err error) {
 	if c.Sockets.host != nil {
 		c.Uplinks, c.PortMapping = nil, false
 	}
+	e.routes, _ = c.Uplinks.(sleeve.RoutedUplinks)
 	if e.Sleeve, err = sleeve.New(sleeve.Config{Self: c.Self, Socket: c.Sockets.UDP, Uplinks: c.Uplinks, Log: c.Log}); err != nil {
 		return err
 	}
@@ -147,11 +150,18 @@ func (e *Engines) buildRegistries(c Config) (err error) {
 	return err
 }
 
+func (e *Engines) runMesh(ctx context.Context) error {
+	if e.routes != nil {
+		ctx = optional.WithOverlayRoutes(ctx, e.routes.ViaOverlay)
+	}
+	return e.Router.Run(ctx)
+}
+
 // Start passes the Run method of each engine to start, which must call it in a new goroutine. It leaves out
 // the switch, because a station stops its switch before the other engines.
 func (e *Engines) Start(start func(name string, run func(context.Context) error)) {
 	start("frames", e.Sleeve.Run)
-	start("mesh", e.Router.Run)
+	start("mesh", e.runMesh)
 	start("multicast groups", e.followGroups)
 	start("names", e.Names.Run)
 	if e.Mapper != nil {

@@ -163,6 +163,20 @@ func (m *member) session(with *member) overlay.SessionStatus {
 	return overlay.SessionStatus{}
 }
 
+// directAddr returns the remote address of m's direct path to another peer, or the zero value. Peers on
+// one LAN connect at their published addresses, and the link of that connection replaces their session.
+func (m *member) directAddr(to *member) netip.Addr {
+	if s := m.session(to); s.Direct {
+		return s.Link.Remote.Addr()
+	}
+	for _, c := range m.router.Status().Connections {
+		if c.Name == to.name && c.State == "established" {
+			return c.Link.Remote.Addr()
+		}
+	}
+	return netip.Addr{}
+}
+
 // within waits for a condition, and returns how long that took.
 func within(t *testing.T, limit time.Duration, what string, condition func() bool) time.Duration {
 	t.Helper()

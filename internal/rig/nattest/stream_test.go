@@ -47,7 +47,7 @@ func TestStreamSurvives(t *testing.T) {
 		// echoUntil keeps the stream busy until both peers have the expected kind of path.
 		echoUntil := func(what string, limit time.Duration, direct bool) {
 			start, stall := time.Now(), time.Duration(0)
-			for done := false; !done; done = a.session(b).Direct == direct && b.session(a).Direct == direct {
+			for done := false; !done; done = a.directAddr(b).IsValid() == direct && b.directAddr(a).IsValid() == direct {
 				stall = max(stall, echo(t, conn))
 				require.Less(t, time.Since(start), limit, what)
 			}
@@ -65,7 +65,7 @@ func TestStreamSurvives(t *testing.T) {
 		require.Equal(t, cafe.Addr(), b.session(a).Link.Remote.Addr())
 		a.Roam(office.LAN)
 		echoUntil("roaming to the peer's LAN", patience, true)
-		require.Equal(t, a.Addrs()[0], b.session(a).Link.Remote.Addr())
+		require.Equal(t, a.Addrs()[0], b.directAddr(a))
 		require.Zero(t, c.plaintext.Load())
 	})
 }
@@ -122,7 +122,7 @@ func TestRoamingTimes(t *testing.T) {
 				answered := p.answered.Load()
 				resumed := within(t, resumeLimit, "answers", func() bool { return p.answered.Load() > answered })
 				direct := resumed + within(t, directLimit-resumed, "direct path", func() bool {
-					return p.direct() && b.session(a).Link.Remote.Addr() == seenAs
+					return p.direct() && b.directAddr(a) == seenAs
 				})
 				t.Logf("answers after %v, direct after %v", resumed, direct)
 			})

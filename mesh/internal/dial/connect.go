@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/internal/topology"
 )
 
@@ -19,7 +20,10 @@ const (
 	ConnectTimeout = 10 * time.Second
 )
 
-var errNoAddresses = errors.New("no addresses")
+var (
+	errNoAddresses = errors.New("no addresses")
+	errViaOverlay  = errors.New("the route leads through the overlay")
+)
 
 // Network is the part of mesh.Network that a Dialer needs.
 type Network interface {
@@ -36,9 +40,16 @@ type Dialer struct {
 
 // Dial connects to a target that is not a host name.
 func (d *Dialer) Dial(ctx context.Context, t Target) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, ConnectTimeout)
+	to, timeout := t.endpoint.addrPort(d.Port), ConnectTimeout
+	if t.Publisher != 0 {
+		if optional.ViaOverlay(ctx, to.Addr()) {
+			return nil, errViaOverlay
+		}
+		timeout = publishedTimeout
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	to := t.endpoint.addrPort(d.Port)
 	if t.restores != nil {
 		return d.redial(ctx, t)
 	}

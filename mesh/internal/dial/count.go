@@ -69,7 +69,7 @@ func (p *Planner) leadsOnlyToSelf(t *Target) bool {
 
 // hasName reports whether the peer at the address has the local peer's name, self.
 func (t *Target) hasName(self peer.Name) bool {
-	if t.address != nil && t.address.doubtful {
+	if t.isDoubtful() {
 		return false
 	}
 	return t.never || t.answered == self

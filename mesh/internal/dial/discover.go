@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"math/rand/v2"
 	"net/netip"
-	"slices"
 
 	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/peer"
@@ -38,10 +37,14 @@ func dialAddr(remote *topology.Entry, c topology.Conn, port uint16) netip.AddrPo
 	return ap
 }
 
-// learn returns the distinct addresses in the topology that may be dialled. In case a peer invents
+// learn returns the distinct observed addresses of each unconnected peer. In case a peer invents
 // addresses, it returns at most MaxPeers and starts at a random entry.
 func learn(t *topology.Topology, connected func(peer.Name) bool, port uint16) (found []candidate) {
-	seen := map[netip.AddrPort]bool{}
+	type sighting struct {
+		name peer.Name
+		addr netip.AddrPort
+	}
+	seen := map[sighting]bool{}
 	entries, self := t.Entries(), t.Own().Name
 	first := rand.IntN(len(entries))
 	for i := range entries {
@@ -53,8 +56,8 @@ func learn(t *topology.Topology, connected func(peer.Name) bool, port uint16) (f
 			if c.Remote == self || connected(c.Remote) {
 				continue
 			}
-			if ap := dialAddr(t.Entry(c.Remote), c, port); ap.IsValid() && !seen[ap] {
-				seen[ap] = true
+			if ap := dialAddr(t.Entry(c.Remote), c, port); ap.IsValid() && !seen[sighting{c.Remote, ap}] {
+				seen[sighting{c.Remote, ap}] = true
 				found = append(found, candidate{name: c.Remote, addr: ap})
 			}
 			if len(found) == topology.MaxPeers {
@@ -79,7 +82,7 @@ func locate(g *topology.Graph, name peer.Name, port uint16) (found []candidate) 
 			if c.Remote != name {
 				continue
 			}
-			if at := (candidate{name: name, addr: dialAddr(e, c, port)}); at.addr.IsValid() && !slices.Contains(found, at) {
+			if at := (candidate{name: name, addr: dialAddr(e, c, port)}); at.addr.IsValid() && !hasAddr(found, at.addr) {
 				found = append(found, at)
 			}
 		}

@@ -1,6 +1,7 @@
 package dial
 
 import (
+	"net/netip"
 	"slices"
 	"time"
 
@@ -36,9 +37,15 @@ func (l *lostPeers) add(c candidate, now time.Time) {
 	}
 }
 
-// displace forgets the peers whose address now belongs to c.
+// displace forgets the address of the peers whose address now belongs to c. All peers behind a proxy
+// share its address, so a peer stays listed if it has published other addresses.
 func (l *lostPeers) displace(c candidate) {
-	*l = slices.DeleteFunc(*l, func(old candidate) bool { return old.addr == c.addr && old.name != c.name })
+	for i := range *l {
+		if old := &(*l)[i]; old.addr == c.addr && old.name != c.name {
+			old.addr = netip.AddrPort{}
+		}
+	}
+	*l = slices.DeleteFunc(*l, func(old candidate) bool { return !old.addr.IsValid() && len(old.others) == 0 })
 }
 
 func (l *lostPeers) contains(name peer.Name) bool {
@@ -57,6 +64,25 @@ func (l *lostPeers) unreachable(g *topology.Graph, now time.Time) []candidate {
 	return list
 }
 
+// lostAddresses returns the addresses at which to dial the unreachable former neighbours.
+func (p *Planner) lostAddresses() (list []candidate) {
+	for _, c := range p.lost.unreachable(p.topo.Graph(), time.Now()) {
+		if c.addr.IsValid() {
+			list = append(list, c)
+			if len(c.others) == 0 || !p.misleads(c) {
+				continue
+			}
+		}
+
+		for _, addr := range c.others {
+			if !p.isOccupied(addr) {
+				list = append(list, candidate{name: c.name, addr: addr, published: true, rarely: c.rarely})
+			}
+		}
+	}
+	return list
+}
+
 // PeerRemoved records that the entry of a peer has been removed from the topology.
 func (p *Planner) PeerRemoved(e *topology.Entry) {
 	for i := range p.lost {
@@ -72,19 +98,19 @@ func (p *Planner) PeerRemoved(e *topology.Entry) {
 func (d *targetSet) redial(lost []candidate, known map[string]bool, urgent bool, now time.Time) (dial []*Target) {
 	free := maxLostAttempts
 	for _, c := range lost {
-		if t := d.targets[c.addr.String()]; t != nil && t.state == targetAttempting {
+		if t := d.targets[c.key()]; t != nil && t.state == targetAttempting {
 			free--
 		}
 	}
 	for _, c := range lost {
-		key := c.addr.String()
+		key := c.key()
 		if known[key] {
 			continue
 		}
 		known[key] = true
 		t := d.targets[key]
 		if t == nil {
-			t = newTarget(key, c.addr, now)
+			t = newTarget(key, c, now)
 			d.targets[key] = t
 		}
 		t.lost = true

@@ -66,9 +66,7 @@ func (p *namePass) survey(name *Target) {
 	l.balanced = false
 	for _, a := range l.recent {
 		t := a.target
-		t.answered = 0 // or else neighbourAt would find the previous owner
-		t.answered, a.guessed = p.owner(a)
-		a.doubtful = a.guessed || p.needsAnswers(l, a)
+		p.assess(l, a)
 		l.balanced = l.balanced || a.varied && p.members.published(t.endpoint.addrPort(p.port)) == 0
 		covered = covered || !p.needsConnection(t, p.situation)
 	}
@@ -76,6 +74,17 @@ func (p *namePass) survey(name *Target) {
 		name.next, name.interval = p.now, retryFirst
 	}
 	l.covered = covered
+}
+
+// assess finds the member that has an address, and decides whether the address needs more answers.
+func (p *namePass) assess(l *listing, a *address) {
+	if p.members.isMember(a.outsider) {
+		a.outsider = instance{}
+	}
+
+	a.target.answered = 0 // or else neighbourAt would find the previous owner
+	a.target.answered, a.guessed = p.owner(a)
+	a.doubtful = a.guessed || p.needsAnswers(l, a)
 }
 
 // owner returns the member that has an address, or 0. guessed reports that the member has merely dialled
@@ -100,6 +109,9 @@ func (p *namePass) needsAnswers(l *listing, a *address) bool {
 	addr := a.target.endpoint.addrPort(p.port)
 	if a.answers == 0 || len(l.answer) > maxBalancers || addr.Addr().IsLoopback() || p.members.published(addr) != 0 {
 		return false
+	}
+	if a.varied && a.outsider.name != 0 {
+		return a.answers < maxSearchAnswers
 	}
 	if a.varied || a.heard.name == p.members.self {
 		return a.answers < maxAnswers

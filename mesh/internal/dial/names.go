@@ -42,6 +42,9 @@ const (
 	// peer, it is asked maxAnswers times, which connects the peers behind a load balancer with high probability.
 	minAnswers = 2
 	maxAnswers = 8
+	// When a probe has found a peer outside the mesh, a balancer may send the connection that follows to a
+	// member. Until that peer has joined, the limit is therefore maxSearchAnswers.
+	maxSearchAnswers = 32
 	// maxBalancers is the largest number of addresses that a name of load balancers is expected to have.
 	maxBalancers = 8
 )
@@ -68,10 +71,14 @@ type address struct {
 	target   *Target // its field answered is the member that has the address, or 0
 	listedAt time.Time
 
-	heard   instance // the peer of the last handshake
-	answers int      // the number of handshakes
-	varied  bool     // the handshakes were not all with the same peer
-	probed  bool     // a probe has succeeded, and no connection has been attempted since
+	configured *Target // for an inquiry, the target that it is about
+	failures   int     // the number of failed attempts
+
+	heard    instance // the peer of the last handshake
+	outsider instance // a peer that a probe has found, and that has not joined since
+	answers  int      // the number of handshakes
+	varied   bool     // the handshakes were not all with the same peer
+	probed   bool     // a probe has succeeded, and no connection has been attempted since
 
 	// These fields hold as of the last pass.
 	guessed  bool // the owner is only known to dial from the IP address, which other peers may share
@@ -186,27 +193,48 @@ func (t *Target) answeredBy(name peer.Name, uid peer.UID) {
 // ReachedSelf records that an attempt has led back to the local peer. It replaces the call of Ended. from
 // is the source address of the connection.
 func (p *Planner) ReachedSelf(key string, from netip.Addr) {
-	if t := p.targets.targets[key]; t != nil && t.address != nil {
-		a := t.address
-		direct := from == t.endpoint.addr // which rules out a load balancer
-		ledToOthers := t.answered != 0 && t.answered != p.self && !a.guessed
-		if !direct && ledToOthers { // a load balancer
-			a.varied = true
-			a.answers++
-			t.state, t.next = targetWaiting, time.Now()
-			if a.answers >= maxAnswers { // only a name without a connection goes on asking
-				p.targets.later(t, time.Now())
-			}
-			p.Replan()
-			return
-		}
-		t.answeredBy(p.self, p.topo.Own().UID)
-		if direct {
-			a.answers = maxAnswers
-		}
+	defer p.targetsChanged()
+	t, now := p.targets.targets[key], time.Now()
+	if t == nil {
+		return
 	}
-	p.targets.ended(key, reason.ErrSelf, time.Now())
-	p.targetsChanged()
+
+	// A connection from an address to itself rules out a load balancer.
+	direct := from == t.endpoint.addr
+	balanceable := t.Direct && !direct && !t.endpoint.addr.IsLoopback()
+	a := t.address
+	if a == nil && balanceable {
+		a = p.targets.inquire(t, now)
+	}
+	if a == nil {
+		p.targets.ended(key, reason.ErrSelf, now)
+		return
+	}
+
+	ledToOthers := a.target.answered != 0 && a.target.answered != p.self && !a.guessed
+	if !direct && ledToOthers { // a load balancer
+		a.varied = true
+		a.answers++
+		t.state, t.next = targetWaiting, now
+		if a.answers >= maxAnswers { // only a target without a connection goes on asking
+			p.targets.later(t, now)
+		}
+		return
+	}
+
+	a.target.answeredBy(p.self, p.topo.Own().UID)
+	if direct {
+		a.answers = maxAnswers
+	}
+
+	interval := t.interval
+	p.targets.ended(key, reason.ErrSelf, now)
+	if balanceable {
+		// A balancer with two backends leads back maxAnswers times in one of 256 starts, and it may add
+		// backends late. The pause therefore reaches RetryMax only gradually.
+		t.next = now.Add(interval)
+		t.interval = min(interval*3/2, RetryMax)
+	}
 }
 
 // Probed records which peer has answered a probe. It replaces the call of Ended.
@@ -214,6 +242,12 @@ func (p *Planner) Probed(c Conn) {
 	t := p.targets.targets[c.Target]
 	t.answeredBy(c.Name, c.UID)
 	t.address.probed = true
+	if heard := t.address.heard; !p.directory().isMember(heard) {
+		t.address.outsider = heard
+	}
+	if configured := t.address.configured; configured != nil {
+		configured.foundOther(c.Name)
+	}
 	t.state, t.next = targetWaiting, time.Now()
 	t.never, t.tried = false, true
 	if !reason.Refused(t.err) { // only a connection can show whether the peer still refuses

@@ -104,6 +104,9 @@ func (p *Planner) Answered(c Conn) error {
 		}
 		if t := p.targets.targets[c.Target]; t != nil {
 			t.answeredBy(c.Name, c.UID)
+			if t.Direct && t.address == nil {
+				p.targets.noteAnswer(t, c, time.Now())
+			}
 		}
 	}
 	p.lost.displace(p.listener(c))
@@ -112,6 +115,7 @@ func (p *Planner) Answered(c Conn) error {
 
 // Connected records a new neighbour.
 func (p *Planner) Connected(c Conn) {
+	c.proxied = !c.Outbound && c.mayBeBalanced()
 	p.conns[c.Name] = c
 	maps.DeleteFunc(p.forgotten, func(name peer.Name, f forgottenPeer) bool { return name == c.Name || f.addr == c.Addr.Addr() })
 	if c.Outbound {
@@ -131,6 +135,13 @@ func (p *Planner) connList() []Conn { return slices.Collect(maps.Values(p.conns)
 func (p *Planner) Disconnected(name peer.Name, cutOff bool) {
 	c := p.listener(p.conns[name])
 	c.cutOff = cutOff
+
+	details := p.conns[name].Details
+	if e := p.topo.Entry(name); e != nil {
+		details = cmp.Or(e.Details, details)
+	}
+	c.others = p.dialable(details, c.addr)
+
 	if _, forgotten := p.forgotten[name]; !forgotten && p.wasMember(name) {
 		p.lost.add(c, time.Now())
 	}
@@ -149,10 +160,10 @@ func (p *Planner) wasMember(name peer.Name) bool {
 // listener returns the address at which the remote end of c can be dialled.
 func (p *Planner) listener(c Conn) candidate {
 	if c.Outbound {
-		return candidate{name: c.Name, addr: c.Addr}
+		return candidate{name: c.Name, addr: c.Addr, published: c.Published}
 	}
-	if c.Advertised.IsValid() {
-		return candidate{name: c.Name, addr: c.Advertised}
+	if advertised := c.Details.Advertised(); advertised.IsValid() {
+		return candidate{name: c.Name, addr: advertised}
 	}
 	return candidate{name: c.Name, addr: netip.AddrPortFrom(c.Addr.Addr(), cmp.Or(c.Port, p.cfg.Port))}
 }
@@ -162,7 +173,7 @@ func (p *Planner) listener(c Conn) candidate {
 func (p *Planner) Ended(key string, remote netip.AddrPort, err error) {
 	set, now := p.targets, time.Now()
 	t := set.targets[key]
-	if t != nil && !remote.IsValid() && t.Direct && t.err == nil && p.ctx.Err() == nil {
+	if t != nil && !remote.IsValid() && t.Direct && !t.IsSpeculative() && t.err == nil && p.ctx.Err() == nil {
 		p.cfg.Log.Info("peer unreachable", "addr", t.endpoint.addrPort(p.cfg.Port), "err", err) // only the first failure in a row
 	}
 	set.ended(key, err, now)
@@ -222,7 +233,7 @@ func (p *Planner) paused(now time.Time) bool {
 
 // discover adds the addresses of the peers to connect to, and closes surplus connections.
 func (p *Planner) discover(s *situation) {
-	s.lost = func() []candidate { return p.lost.unreachable(p.topo.Graph(), time.Now()) }
+	s.lost = p.lostAddresses
 	// A list of all hosts, as Kubernetes provides, must not make a full mesh out of a sparse mesh.
 	s.entryPoints = p.cfg.FullMesh > 0 && p.Live() > p.cfg.FullMesh
 	if s.entryPoints && p.Sparse() {
@@ -230,24 +241,31 @@ func (p *Planner) discover(s *situation) {
 	}
 	s.satisfied = p.overLimit() && len(p.conns) >= p.rings() || s.entryPoints && p.Sparse() && len(p.conns) >= MinConnLimit
 	s.sparse = p.Sparse() && len(p.conns) > 1 // closing a surplus connection leaves at least two
+
+	observed, published := p.targets.attempting()
+	s.wantPublished = maxPublishedAttempts - published
 	switch {
 	case s.paused:
 	case p.partial():
 		s.wanted, s.learned = p.chooseNeighbours()
-		s.want = topology.Rings - p.targets.attempting()
+		s.want = topology.Rings - observed
 		if p.Sparse() {
 			p.retireSurplus(s.wanted)
 		}
 	case len(p.conns) < p.topo.Size()-1:
-		s.learned, s.want = p.everybody(), maxAttempts-p.targets.attempting()
+		s.learned, s.want = p.everybody(), maxAttempts-observed
 	}
 }
 
 // everybody returns the addresses of all unconnected peers, in random order.
 func (p *Planner) everybody() []candidate {
-	list, self := learn(p.topo, p.connected, p.cfg.Port), p.topo.Own().Name
+	var list []candidate
+	for _, observed := range byPeer(learn(p.topo, p.connected, p.cfg.Port)) {
+		list = append(list, p.withPublished(observed)...)
+	}
+
 	for i := range list {
-		if list[i].name < self {
+		if list[i].name < p.self {
 			list[i].wait = yieldDelay(p.topo.Size())
 		}
 	}

@@ -25,9 +25,17 @@ func (d *targetSet) ended(key string, err error, now time.Time) {
 	}
 	lived := t.state == targetConnected && now.Sub(t.next) > longLived
 	first := t.Direct && t.err == nil
+
+	metMember := errors.Is(err, reason.ErrSelf) || errors.Is(err, reason.ErrDuplicate)
+	if t.address != nil && t.state == targetAttempting && !metMember {
+		t.address.failures++
+	}
+
 	t.state, t.err = targetWaiting, err
 	t.tried = true
 	switch {
+	case t.leadsToStranger():
+		t.next = now.Add(d.jitter(retryStranger))
 	case errors.Is(err, reason.ErrSelf), errors.Is(err, reason.ErrOurName):
 		t.never, t.interval, t.next = true, RetryMax, time.Time{}
 		if errors.Is(err, reason.ErrSelf) { // the address may pass to another host

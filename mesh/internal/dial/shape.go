@@ -50,6 +50,7 @@ func (p *Planner) Observe(now time.Time) {
 		for _, name := range p.successors(h.large) {
 			if _, forgotten := p.forgotten[name]; !forgotten && !p.connected(name) {
 				for _, c := range locate(h.large, name, p.cfg.Port) {
+					c.others = p.dialable(h.large.Entry(name).Details, c.addr)
 					p.lost.add(c, now)
 				}
 			}
@@ -136,9 +137,9 @@ func (p *Planner) chooseNeighbours() (wanted []peer.Name, missing []candidate) {
 		if !p.fits(i) && max(len(p.conns), g.Degree(name)) >= limit {
 			continue
 		}
-		addrs := locate(g, name, p.cfg.Port)
+		addrs := p.withPublished(locate(g, name, p.cfg.Port))
 		wanted, missing = append(wanted, name), append(missing, addrs...)
-		if slices.ContainsFunc(addrs, p.targets.promising) {
+		if slices.ContainsFunc(addrs, p.promising) {
 			found++
 		}
 	}
@@ -146,7 +147,7 @@ func (p *Planner) chooseNeighbours() (wanted []peer.Name, missing []candidate) {
 		for _, e := range g.Entries() {
 			// An older peer needs a connection for its direct path, and may be unable to dial this peer.
 			if e.Conns != "" && !e.Details.Sparse() && !p.connected(e.Name) {
-				for _, c := range locate(g, e.Name, p.cfg.Port) {
+				for _, c := range p.withPublished(locate(g, e.Name, p.cfg.Port)) {
 					c.wait = yieldDelay(p.topo.Size())
 					wanted, missing = append(wanted, e.Name), append(missing, c)
 				}
@@ -154,6 +155,17 @@ func (p *Planner) chooseNeighbours() (wanted []peer.Name, missing []candidate) {
 		}
 	}
 	return wanted, missing
+}
+
+// promising reports whether an address may still lead to its peer.
+func (p *Planner) promising(c candidate) bool {
+	if c.published && p.isOccupied(c.addr) {
+		return false
+	}
+	if t := p.targets.targets[c.addr.String()]; t != nil && t.Direct {
+		c.published = false // only the configured target is dialled
+	}
+	return p.targets.promising(c)
 }
 
 // retireSurplus closes the outbound connections that a sparse mesh does not need, such as connections

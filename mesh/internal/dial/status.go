@@ -34,7 +34,12 @@ func (p *Planner) Status() (list []Status) {
 		case t.IsName():
 			list = append(list, p.summarize(t).status(t.Key))
 			list = append(list, p.refusals(t.listing)...)
-		case t.address == nil:
+		case t.address != nil, t.Publisher != 0:
+		case t.inquiry == nil || t.state != targetSuspended:
+			list = append(list, t.status(t.Key))
+		case connectedTo(p.connList(), t.endpoint.addrPort(p.cfg.Port)): // by its inquiry
+			list = append(list, Status{Address: t.Key, Direct: t.Direct, State: targetConnected.String()})
+		case t.tried: // or else the target is in the set only for its inquiry
 			list = append(list, t.status(t.Key))
 		}
 	}
@@ -181,7 +186,7 @@ func (p *Planner) Outcome(text string) Outcome {
 			o.Pending = o.Pending || guessed && unfinished
 		case name == p.self, errors.Is(t.err, reason.ErrSelf):
 			name = p.self
-			o.Pending = o.Pending || t.address != nil && t.address.doubtful
+			o.Pending = o.Pending || t.isDoubtful()
 		case unfinished:
 			o.Pending = true
 		}

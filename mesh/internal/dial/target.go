@@ -18,6 +18,10 @@ type Target struct {
 	Probe    bool   // the current attempt only asks which peer has the address, and then hangs up
 	Password int    // index of the password to try first; see Planner.ResumeAt
 
+	// Publisher is set for an address that is dialled because this peer publishes it. No other peer may
+	// be accepted there.
+	Publisher peer.Name
+
 	endpoint endpoint
 	state    targetState
 	err      error
@@ -33,7 +37,13 @@ type Target struct {
 	repeated bool         // that attempt is not the first
 
 	listing *listing // set for a host name
-	address *address // set for an address of a host name
+	address *address // set for an address of a host name, or of an inquiry
+	inquiry *address // set for a configured address that may be a load balancer's; see balancer.go
+}
+
+// IsSpeculative reports whether attempts may well fail in a healthy mesh, and should not be reported.
+func (t *Target) IsSpeculative() bool {
+	return t.Publisher != 0 || (t.address != nil && t.address.configured != nil)
 }
 
 // IsName reports whether the target is a host name. An attempt is then a lookup, whose result must be
@@ -66,9 +76,13 @@ func (t *Target) restart(now time.Time) {
 func (t *Target) isFinal() bool { return t.never && t.next.IsZero() }
 
 // newTarget returns the target of a learned address.
-func newTarget(key string, addr netip.AddrPort, next time.Time) *Target {
-	e := endpoint{text: key, host: addr.Addr().String(), addr: addr.Addr(), port: addr.Port()}
-	return &Target{Key: key, endpoint: e, next: next, interval: retryFirst}
+func newTarget(key string, c candidate, next time.Time) *Target {
+	e := endpoint{text: key, host: c.addr.Addr().String(), addr: c.addr.Addr(), port: c.addr.Port()}
+	t := &Target{Key: key, endpoint: e, next: next, interval: retryFirst}
+	if c.published {
+		t.Publisher = c.name
+	}
+	return t
 }
 
 // targetState is the state of an address to dial (section 7.1 of docs/protocol/weavenet-mesh.md).

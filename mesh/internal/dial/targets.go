@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/mesh/internal/reason"
+	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -103,7 +104,10 @@ type candidate struct {
 	addr netip.AddrPort
 	wait time.Duration // before a first attempt
 
+	published bool // the address may be a stranger's; see published.go
+
 	// These fields describe a former neighbour.
+	others []netip.AddrPort // the further addresses that it published
 	lostAt time.Time
 	cutOff bool // its path had gone down
 	left   bool // it has called Leave
@@ -112,17 +116,18 @@ type candidate struct {
 
 // situation is the input of a pass.
 type situation struct {
-	conns       []Conn
-	learned     []candidate        // best first
-	want        int                // how many learned addresses to dial now
-	paused      bool               // learned is empty only because discovery is waiting
-	wanted      []peer.Name        // peers to dial even if there are enough connections
-	satisfied   bool               // there are enough connections
-	sparse      bool               // targets whose connections were closed as surplus are unnecessary
-	entryPoints bool               // there are too many configured targets to dial all of them at once
-	lost        func() []candidate // returns unreachable former neighbours; nil disables redialling them
-	reachable   func(peer.Name) bool
-	members     directory // needed only for host names
+	conns         []Conn
+	learned       []candidate        // best first
+	want          int                // how many learned addresses to dial now
+	wantPublished int                // the same for published addresses
+	paused        bool               // learned is empty only because discovery is waiting
+	wanted        []peer.Name        // peers to dial even if there are enough connections
+	satisfied     bool               // there are enough connections
+	sparse        bool               // targets whose connections were closed as surplus are unnecessary
+	entryPoints   bool               // there are too many configured targets to dial all of them at once
+	lost          func() []candidate // returns unreachable former neighbours; nil disables redialling them
+	reachable     func(peer.Name) bool
+	members       directory // needed only for host names
 }
 
 // Conn describes an open connection.
@@ -135,17 +140,27 @@ type Conn struct {
 	Target   string // for an outbound connection, the Key of its Target
 	Direct   bool   // for an outbound connection, whether its Target is configured
 
-	Advertised netip.AddrPort // the address at which the peer asks to be dialled, if any
+	Published     bool             // for an outbound connection, whether its Target has a Publisher
+	Details       topology.Details // from the handshake
+	AcceptsProbes bool             // the peer does not report a probe as a refused connection
+
+	proxied bool // the connection is inbound, and may come from a load balancer
 }
 
 // pass selects the targets to dial now, marks them as being attempted, and returns them (section
 // 7.2).
 func (d *targetSet) pass(s situation, now time.Time) (dial []*Target) {
 	configured := d.configuredKeys()
-	var valid, names []*Target
+	d.inquireAboutSources(s.conns, configured, now)
+
+	var valid, names, inquired []*Target
+	balancers := 0 // that need no connection
 	for _, e := range configured {
 		t := d.configured(e)
 		t.endpoint = e // the address may have been discovered first
+		if t.inquiry != nil {
+			inquired = append(inquired, t)
+		}
 		switch {
 		case t.IsName():
 			names = append(names, t)
@@ -158,12 +173,15 @@ func (d *targetSet) pass(s situation, now time.Time) (dial []*Target) {
 			valid = append(valid, t)
 		default:
 			t.suspend()
+			if t.isBalanced() {
+				balancers++
+			}
 		}
 	}
 	learned := map[string]bool{}
 	for _, c := range s.learned {
-		key := c.addr.String()
-		if _, direct := configured[key]; direct || learned[key] || connectedTo(s.conns, c.addr) {
+		key := c.key()
+		if _, direct := configured[c.addr.String()]; direct || learned[key] || connectedTo(s.conns, c.addr) {
 			continue
 		}
 		learned[key] = true
@@ -185,10 +203,11 @@ func (d *targetSet) pass(s situation, now time.Time) (dial []*Target) {
 	}
 	plan := namePass{targetSet: d, situation: s, now: now, starts: starts, keep: learned}
 	uncovered, unreliable := plan.run(names)
+	plan.runInquiries(inquired)
 	unconnected := len(valid) + uncovered
 	dial = append(dial, plan.dial...)
 	// A connected target leads back to the mesh after a partition. See healsPartitions for the exceptions.
-	if s.lost != nil && unconnected+unreliable == len(configured) {
+	if s.lost != nil && unconnected+unreliable+balancers == len(configured) {
 		dial = append(dial, d.redial(s.lost(), learned, unconnected > 0 || len(s.conns) == 0, now)...)
 	}
 	for key, t := range d.targets {
@@ -228,7 +247,7 @@ func (d *targetSet) neighbourAt(t *Target, conns []Conn) peer.Name {
 
 // promising reports whether an address has not failed since it was last connected.
 func (d *targetSet) promising(c candidate) bool {
-	t := d.targets[c.addr.String()]
+	t := d.targets[c.key()]
 	return t == nil || t.err == nil || errors.Is(t.err, reason.ErrSurplus)
 }
 
@@ -238,24 +257,29 @@ func connectedTo(links []Conn, addr netip.AddrPort) bool {
 
 // consider starts a learned target if there is room for it.
 func (d *targetSet) consider(key string, c candidate, s *situation, now time.Time) *Target {
+	want := &s.want
+	if c.published {
+		want = &s.wantPublished
+	}
+
 	t := d.targets[key]
 	if t == nil {
-		if s.want <= 0 {
+		if *want <= 0 {
 			return nil
 		}
-		t = newTarget(key, c.addr, now.Add(c.wait))
+		t = newTarget(key, c, now.Add(c.wait))
 		d.targets[key] = t
 	}
 	if t.lost { // the peer is back, so the failures during its absence say nothing
 		t.lost, t.next, t.interval = false, now.Add(c.wait), retryFirst
 	}
 	t.Direct = false
-	if s.want <= 0 && (t.state == targetWaiting || t.state == targetSuspended) {
+	if *want <= 0 && (t.state == targetWaiting || t.state == targetSuspended) {
 		t.state = targetSuspended
 		return nil
 	}
 	if d.start(t, now) {
-		s.want--
+		*want--
 		return t
 	}
 	return nil
@@ -270,7 +294,7 @@ func (d *targetSet) start(t *Target, now time.Time) bool {
 	if now.Before(d.reservedUntil(t)) {
 		return false
 	}
-	t.eager = d.eager > 0 && (t.err == nil || noResponse(t.err))
+	t.eager = d.eager > 0 && !t.IsSpeculative() && (t.err == nil || noResponse(t.err))
 	if t.isFinal() || !t.eager && t.next.After(now) {
 		return false
 	}
@@ -291,12 +315,16 @@ func (d *targetSet) due() (next time.Time) {
 	return next
 }
 
-// attempting returns how many discovered addresses are being dialled.
-func (d *targetSet) attempting() (n int) {
+// attempting returns how many observed and how many published addresses are being dialled.
+func (d *targetSet) attempting() (observed, published int) {
 	for _, t := range d.targets {
-		if t.state == targetAttempting && !t.Direct {
-			n++
+		switch {
+		case t.state != targetAttempting || t.Direct:
+		case t.Publisher != 0:
+			published++
+		default:
+			observed++
 		}
 	}
-	return n
+	return observed, published
 }
