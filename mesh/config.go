@@ -67,8 +67,8 @@ type Config struct {
 	Listener net.Listener
 	// Advertise is the address at which other peers should dial this peer, for example the published port
 	// of a container. It is also the only address in [Peer.Addrs]. Port 0 means the listening port. By
-	// default, peers dial the address from which this peer's connections come. Older peers always do, but
-	// use the advertised port.
+	// default, peers dial the address from which this peer's connections come, and fall back to its
+	// local addresses. Older peers always dial the source address, but use the advertised port.
 	Advertise netip.AddrPort
 	// Password is the shared secret of the mesh. Without any password, connections are neither
 	// encrypted nor authenticated.
@@ -95,8 +95,9 @@ type Config struct {
 	// the mesh, give all members the same function. Open connections are not checked again; to close them,
 	// call [Router.SetRevoked].
 	Admit func(p Peer, addr netip.AddrPort) error
-	// Targets lists the peers to dial, each as "host" or "host:port". A host name may list many peers, and
-	// all of them are brought into the mesh. See also [Router.Connect], [Router.JoinPeers] and [CheckTarget].
+	// Targets lists the peers to dial, each as "host", "host:port" or an SRV name such as
+	// "_mesh._tcp.example.com". A name or a load balancer may lead to many peers, and all of them are
+	// brought into the mesh. See also [Router.Connect], [Router.JoinPeers] and [CheckTarget].
 	Targets []string
 	// DefaultPort is used for targets without a port, and for discovered peers whose port is unknown.
 	// Zero means 6783.
@@ -273,7 +274,8 @@ func (c *Config) trusts(a netip.Addr) bool {
 
 // CheckTarget returns an error unless text is a valid target for [Config] or [Router.Connect]. A
 // target is "host" or "host:port", where host is a DNS name, an IPv4 address or an IPv6 address. An
-// IPv6 address needs brackets if a port follows. CheckTarget does not resolve names.
+// IPv6 address needs brackets if a port follows. A name of the form "_service._tcp.domain", without a
+// port, stands for the hosts and ports of its SRV records. CheckTarget does not resolve names.
 func CheckTarget(text string) error {
 	return dial.CheckTarget(text)
 }

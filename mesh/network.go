@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/sockerr"
+	"github.com/overweave/overweave/internal/engine/srvname"
 	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/internal/transport"
 )
@@ -15,6 +16,9 @@ import (
 // A Network opens and accepts a router's connections. The default is TCP, and package meshtest
 // provides a simulation. Implementations must be safe for concurrent use, and their connections and
 // listeners must have addresses of type [*net.TCPAddr].
+//
+// To support targets that are SRV names, a Network also needs the method of [net.Resolver.LookupSRV].
+// The router calls it with an empty service and protocol, and passes each record's target to Resolve.
 type Network interface {
 	// Listen opens a listener. If the port is in use, the error wraps [syscall.EADDRINUSE].
 	Listen(ctx context.Context, addr netip.AddrPort) (net.Listener, error)
@@ -37,6 +41,8 @@ func (c *core) simulatedDelay(channel string) time.Duration {
 // tcpNetwork is the default Network.
 type tcpNetwork struct{}
 
+var _ srvname.Resolver = tcpNetwork{}
+
 func (tcpNetwork) Listen(ctx context.Context, addr netip.AddrPort) (net.Listener, error) {
 	lc := net.ListenConfig{KeepAlive: -1} // heartbeats make TCP keep-alives redundant
 	lc.SetMultipathTCP(false)             // most kernels cannot limit the segment size of an MPTCP socket
@@ -57,4 +63,8 @@ func (tcpNetwork) Dial(ctx context.Context, from netip.Addr, to netip.AddrPort) 
 
 func (tcpNetwork) Resolve(ctx context.Context, host string) ([]netip.Addr, error) {
 	return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+}
+
+func (tcpNetwork) LookupSRV(ctx context.Context, service, proto, name string) (string, []*net.SRV, error) {
+	return net.DefaultResolver.LookupSRV(ctx, service, proto, name)
 }

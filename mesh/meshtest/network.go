@@ -23,6 +23,8 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -52,7 +54,8 @@ func NewNetwork(delay time.Duration) *Network {
 	}
 }
 
-// SetName makes a host name resolve to the given addresses.
+// SetName makes a host name resolve to the given addresses. A name of the form
+// "_service._tcp.domain:port" sets the hosts that an SRV name lists with that port.
 func (n *Network) SetName(name string, addrs ...netip.Addr) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -133,6 +136,30 @@ func (h *Host) Resolve(_ context.Context, host string) ([]netip.Addr, error) {
 		return slices.Clone(addrs), nil
 	}
 	return nil, &net.DNSError{Err: "no such host", Name: host, IsNotFound: true}
+}
+
+// LookupSRV is like [net.Resolver.LookupSRV]. It returns a record for each port that was registered
+// with [Network.SetName], in ascending order. [Host.Resolve] accepts the records' targets.
+func (h *Host) LookupSRV(_ context.Context, service, proto, name string) (string, []*net.SRV, error) {
+	if service != "" || proto != "" {
+		name = "_" + service + "._" + proto + "." + name
+	}
+
+	h.net.mu.Lock()
+	defer h.net.mu.Unlock()
+	var records []*net.SRV
+	for target, addrs := range h.net.names {
+		text, listed := strings.CutPrefix(target, name+":")
+		if port, err := strconv.ParseUint(text, 10, 16); listed && err == nil && len(addrs) > 0 {
+			records = append(records, &net.SRV{Target: target, Port: uint16(port)})
+		}
+	}
+	if len(records) == 0 {
+		return "", nil, &net.DNSError{Err: "no such host", Name: name, IsNotFound: true}
+	}
+
+	slices.SortFunc(records, func(a, b *net.SRV) int { return cmp.Compare(a.Port, b.Port) })
+	return name, records, nil
 }
 
 // Dial connects from the host's address to a listener. If the path is cut, it fails after ten

@@ -9,9 +9,11 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/overweave/overweave/internal/compose"
+	"github.com/overweave/overweave/internal/engine/srvname"
 	"github.com/overweave/overweave/internal/format/textfile"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/peer"
@@ -111,6 +113,13 @@ func (c *Config) underlayAddr(ctx context.Context) netip.Addr {
 	to := "192.0.2.1" // a documentation address (RFC 5737); only the route matters
 	if len(c.Peers) > 0 {
 		to = c.Peers[0]
+	}
+	if srvname.Is(to) {
+		addrs, err := srvname.Lookup(ctx, srvname.System("ip"), to)
+		if err != nil {
+			return netip.Addr{}
+		}
+		to = slices.MinFunc(addrs, netip.AddrPort.Compare).String() // the order of the records is random
 	}
 	if _, _, err := net.SplitHostPort(to); err != nil {
 		to = net.JoinHostPort(strings.Trim(to, "[]"), "9")

@@ -19,6 +19,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/probe"
 	"github.com/overweave/overweave/examples/weaver/internal/stall"
 	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/internal/engine/srvname"
 )
 
 const (
@@ -102,10 +103,36 @@ func query(ctx context.Context, server netip.AddrPort) error {
 
 // checkPeers connects to the given peers.
 func checkPeers(ctx context.Context, c *Config) []Result {
-	results := make([]Result, len(c.Peers))
+	results := make([][]Result, len(c.Peers))
 	var wg sync.WaitGroup
 	for i, p := range c.Peers {
-		wg.Go(func() { results[i] = checkPeer(ctx, c, p) })
+		wg.Go(func() { results[i] = checkTarget(ctx, c, p) })
+	}
+	wg.Wait()
+	return slices.Concat(results...)
+}
+
+// checkTarget checks a peer, or each host and port that an SRV name lists.
+func checkTarget(ctx context.Context, c *Config, target string) []Result {
+	if !srvname.Is(target) {
+		return []Result{checkPeer(ctx, c, target)}
+	}
+
+	resolving, cancel := stall.WithTimeout(ctx, connectTime, nil)
+	defer cancel()
+	records, err := srvname.Records(resolving, srvname.System("ip"), target)
+	switch {
+	case err == nil:
+	case resolving.Err() != nil && !stall.Expired(resolving):
+		return []Result{c.inconclusive("peer", "which hosts "+target+" lists")}
+	default:
+		return []Result{{Check: "peer", State: Failed, Text: fmt.Sprintf("cannot resolve %s: %v", target, err)}}
+	}
+
+	results := make([]Result, len(records))
+	var wg sync.WaitGroup
+	for i, r := range records {
+		wg.Go(func() { results[i] = checkPeer(ctx, c, net.JoinHostPort(r.Target, strconv.Itoa(int(r.Port)))) })
 	}
 	wg.Wait()
 	return results

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/overweave/overweave/internal/engine/srvname"
 	"github.com/overweave/overweave/internal/format/textfile"
 )
 
@@ -50,16 +51,26 @@ func DNSClients(overlay netip.Prefix) []netip.Prefix {
 	return list
 }
 
-// LookupTarget returns the IPv4 addresses of a target, which is a host with an optional port. If ipv6
-// is set, it returns the IPv6 addresses too. Otherwise it sends no AAAA query, which some name
+// LookupTarget returns the IPv4 addresses of a target, which is an SRV name or a host with an optional
+// port. If ipv6 is set, it returns the IPv6 addresses too. Otherwise it sends no AAAA query, which some name
 // servers leave unanswered.
 func LookupTarget(ctx context.Context, target string, ipv6 bool) []netip.Addr {
-	if host, _, err := net.SplitHostPort(target); err == nil {
-		target = host
-	}
 	network := "ip4"
 	if ipv6 {
 		network = "ip"
+	}
+
+	if srvname.Is(target) {
+		var addrs []netip.Addr
+		found, _ := srvname.Lookup(ctx, srvname.System(network), target)
+		for _, a := range found {
+			addrs = append(addrs, a.Addr())
+		}
+		return addrs
+	}
+
+	if host, _, err := net.SplitHostPort(target); err == nil {
+		target = host
 	}
 	addrs, _ := net.DefaultResolver.LookupNetIP(ctx, network, strings.Trim(target, "[]")) // the mesh reports targets that do not resolve
 	for i := range addrs {

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/overweave/overweave/internal/engine/srvname"
 	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/internal/topology"
 )
@@ -22,6 +23,7 @@ const (
 
 var (
 	errNoAddresses = errors.New("no addresses")
+	errNoSRV       = errors.New("Config.Network has no LookupSRV method")
 	errViaOverlay  = errors.New("the route leads through the overlay")
 )
 
@@ -66,18 +68,17 @@ func Replacement(addr netip.AddrPort) Target {
 }
 
 // Resolve looks up a target that is a host name, and returns its addresses in the order in which to
-// dial them.
-func (d *Dialer) Resolve(ctx context.Context, t Target) ([]netip.Addr, error) {
+// dial them. Their port is 0 unless the target or its SRV records have a port.
+func (d *Dialer) Resolve(ctx context.Context, t Target) ([]netip.AddrPort, error) {
 	ctx, cancel := context.WithTimeout(ctx, ResolveTimeout)
 	defer cancel()
-	found, err := d.Network.Resolve(ctx, t.endpoint.host)
+	found, err := d.lookup(ctx, t.endpoint)
 	if err != nil {
 		return nil, fmt.Errorf("resolve %s: %w", t.endpoint.host, err)
 	}
-	var addrs []netip.Addr
-	seen := map[netip.Addr]bool{}
+	var addrs []netip.AddrPort
+	seen := map[netip.AddrPort]bool{}
 	for _, a := range found {
-		a = a.Unmap() // the resolver maps IPv4 addresses from /etc/hosts to IPv6
 		if a.IsValid() && !seen[a] && len(addrs) < topology.MaxPeers {
 			seen[a] = true
 			addrs = append(addrs, a)
@@ -89,12 +90,29 @@ func (d *Dialer) Resolve(ctx context.Context, t Target) ([]netip.Addr, error) {
 	return interleave(addrs), nil
 }
 
+func (d *Dialer) lookup(ctx context.Context, e endpoint) (addrs []netip.AddrPort, err error) {
+	if srvname.Is(e.text) {
+		resolver, ok := d.Network.(srvname.Resolver)
+		if !ok {
+			return nil, errNoSRV
+		}
+		return srvname.Lookup(ctx, resolver, e.host)
+	}
+
+	found, err := d.Network.Resolve(ctx, e.host)
+	for _, a := range found {
+		// The resolver maps IPv4 addresses from /etc/hosts to IPv6.
+		addrs = append(addrs, netip.AddrPortFrom(a.Unmap(), e.port))
+	}
+	return addrs, err
+}
+
 // interleave alternates between the address families, starting with the family of the first
 // address (RFC 8305, section 4). Within a family it keeps the resolver's order (RFC 6724).
-func interleave(addrs []netip.Addr) []netip.Addr {
-	var first, second, out []netip.Addr
+func interleave(addrs []netip.AddrPort) []netip.AddrPort {
+	var first, second, out []netip.AddrPort
 	for _, a := range addrs {
-		if a.Is4() == addrs[0].Is4() {
+		if a.Addr().Is4() == addrs[0].Addr().Is4() {
 			first = append(first, a)
 		} else {
 			second = append(second, a)

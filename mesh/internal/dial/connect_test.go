@@ -32,7 +32,11 @@ func TestResolveOrdersAddresses(t *testing.T) {
 		d := Dialer{Network: records{addrs: answer}}
 		addrs, err := d.Resolve(t.Context(), Target{endpoint: endpoint{host: "peers.test"}})
 		require.NoError(t, err)
-		require.Equal(t, want, fmt.Sprint(addrs))
+		var ips []netip.Addr
+		for _, a := range addrs {
+			ips = append(ips, a.Addr())
+		}
+		require.Equal(t, want, fmt.Sprint(ips))
 	}
 }
 

@@ -51,12 +51,12 @@ const (
 
 // A listing is the state of a host name.
 type listing struct {
-	answer   []*address              // from the last lookup that got a response, in the order of dialling
-	recent   map[netip.Addr]*address // also from earlier lookups
-	resolved bool                    // a lookup has ended, with any result
-	covered  bool                    // as of the last pass
-	balanced bool                    // as of the last pass, an address belongs to a load balancer
-	retried  int                     // attempts to addresses that had failed, since the last lookup
+	answer   []*address                  // from the last lookup that got a response, in the order of dialling
+	recent   map[netip.AddrPort]*address // also from earlier lookups
+	resolved bool                        // a lookup has ended, with any result
+	covered  bool                        // as of the last pass
+	balanced bool                        // as of the last pass, an address belongs to a load balancer
+	retried  int                         // attempts to addresses that had failed, since the last lookup
 }
 
 // healsPartitions reports whether a covered name would bring the sides of a partition together again. A load
@@ -95,7 +95,7 @@ type instance struct {
 }
 
 // Resolved records the result of looking up a host name.
-func (p *Planner) Resolved(key string, addrs []netip.Addr, err error) {
+func (p *Planner) Resolved(key string, addrs []netip.AddrPort, err error) {
 	name := p.targets.targets[key]
 	if err != nil && name.err == nil && p.ctx.Err() == nil {
 		p.cfg.Log.Info("peer name not resolved", "addr", key, "err", err) // only the first failure in a row
@@ -107,7 +107,7 @@ func (p *Planner) Resolved(key string, addrs []netip.Addr, err error) {
 }
 
 // resolved stores the result of a lookup, and schedules the next lookup.
-func (d *targetSet) resolved(name *Target, addrs []netip.Addr, err error, now time.Time) {
+func (d *targetSet) resolved(name *Target, addrs []netip.AddrPort, err error, now time.Time) {
 	l := name.listing
 	l.resolved, l.retried = true, 0
 	name.state, name.err = targetWaiting, err
@@ -124,19 +124,19 @@ func (d *targetSet) resolved(name *Target, addrs []netip.Addr, err error, now ti
 		return // the last answer stays valid while DNS is down
 	}
 	l.answer = nil
-	for _, ip := range addrs {
-		a := l.recent[ip]
+	for _, addr := range addrs {
+		a := l.recent[addr]
 		if a == nil {
 			a = &address{}
-			d.renewTarget(a, endpoint{addr: ip, port: name.endpoint.port}, now)
-			l.recent[ip] = a
+			d.renewTarget(a, endpoint{addr: addr.Addr(), port: addr.Port()}, now)
+			l.recent[addr] = a
 		}
 		a.listedAt = now
 		l.answer = append(l.answer, a)
 	}
-	for ip, a := range l.recent {
+	for addr, a := range l.recent {
 		if now.Sub(a.listedAt) > addressMemory && a.target.answered == 0 && !a.target.busy() {
-			delete(l.recent, ip)
+			delete(l.recent, addr)
 		}
 	}
 }

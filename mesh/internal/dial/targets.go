@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/overweave/overweave/internal/engine/srvname"
 	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/peer"
@@ -31,11 +32,14 @@ func newTargetSet(port uint16, random func(n int64) int64) *targetSet {
 	return &targetSet{port: port, random: random, direct: map[string]endpoint{}, targets: map[string]*Target{}, expected: map[peer.Name]*expectation{}}
 }
 
-// key returns the "host:port" under which an endpoint's target is stored.
+// key returns the "host:port" under which an endpoint's target is stored. An SRV name has no port.
 func (d *targetSet) key(e endpoint) string {
 	port := cmp.Or(e.port, d.port)
 	if e.addr.IsValid() {
 		return netip.AddrPortFrom(e.addr, port).String()
+	}
+	if srvname.Is(e.text) {
+		return e.host
 	}
 	return net.JoinHostPort(e.host, strconv.Itoa(int(port)))
 }
@@ -74,7 +78,7 @@ func (d *targetSet) configured(e endpoint) *Target {
 	}
 	t := &Target{Key: key, Direct: true, endpoint: e, interval: retryFirst}
 	if !e.addr.IsValid() {
-		t.listing = &listing{recent: map[netip.Addr]*address{}}
+		t.listing = &listing{recent: map[netip.AddrPort]*address{}}
 		d.targets[key] = t
 	}
 	return t

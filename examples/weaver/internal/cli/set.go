@@ -18,6 +18,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/install"
 	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
+	"github.com/overweave/overweave/internal/engine/srvname"
 )
 
 func newSet() *cobra.Command {
@@ -223,9 +224,9 @@ func (e edit) editPeers(current, saved []string, port uint16) ([]string, error) 
 	return peers, nil
 }
 
-// addPort adds the default port to the address of a peer that has no port.
+// addPort adds the default port to the address of a peer that has no port, unless it is an SRV name.
 func addPort(address string, port uint16) string {
-	if _, _, err := net.SplitHostPort(address); err == nil {
+	if _, _, err := net.SplitHostPort(address); err == nil || srvname.Is(address) {
 		return address
 	}
 	return net.JoinHostPort(strings.Trim(address, "[]"), strconv.Itoa(int(port)))
