@@ -52,7 +52,9 @@ type Config struct {
 	Host netip.Addr
 	// Port is the TCP and UDP port for peers. The default is 6783.
 	Port uint16
-	// Peers lists the peers to connect to, each as host or host:port.
+	// Advertise is the address at which other peers should dial this host; see [mesh.Config.Advertise].
+	Advertise netip.AddrPort
+	// Peers lists the peers to connect to, each as host, host:port or an SRV name.
 	Peers []string
 	// Resume ignores Peers and uses the list of the previous run, including changes made by
 	// clients.
@@ -275,7 +277,7 @@ func (c Config) split() launch.Config {
 	return launch.Config{
 		Config: core.Config{
 			Version: c.Version, Handover: c.Handover, Name: c.Name, Identity: c.Identity, Nickname: c.Nickname,
-			Host: c.Host, Port: c.Port, Peers: c.Peers, Resume: c.Resume, LaunchID: c.LaunchID,
+			Host: c.Host, Port: c.Port, Advertise: c.Advertise, Peers: c.Peers, Resume: c.Resume, LaunchID: c.LaunchID,
 			Password: c.Password, MorePasswords: c.MorePasswords, MinSecurity: c.MinSecurity, TrustedSubnets: c.TrustedSubnets,
 			ConnLimit: c.ConnLimit, FullMesh: c.FullMesh, NoDiscovery: c.NoDiscovery, PortMapping: c.PortMapping, MinProtocol: c.MinProtocol,
 			Mode: c.Mode, Bridge: c.Bridge, MTU: c.MTU, Overlays: c.Overlays, NoTAP: c.NoTAP, Shortcut: c.Shortcut,

@@ -16,7 +16,7 @@ import (
 // first group with a matching pattern.
 var launchFlagGroups = []struct{ title, patterns string }{
 	{"General", "unset remove-peer force json config log-level db-prefix name nickname"},
-	{"Peer", "host port no-discovery port-mapping conn-limit full-mesh resume min-protocol-version"},
+	{"Peer", "host port advertise no-discovery port-mapping conn-limit full-mesh resume min-protocol-version"},
 	{"Encryption", "password* min-security operator-key trusted-subnets"},
 	{"Network", "mode shortcut overlays mtu no-tap weave-bridge expose no-masq* routes *-snooping max-port-macs *-guard no-backstop network-policies"},
 	{"Address allocation", "ipalloc-* ipv6"},

@@ -33,6 +33,7 @@ type Config struct {
 
 	Host           netip.Addr
 	Port           uint16
+	Advertise      netip.AddrPort
 	Peers          []string
 	Resume         bool
 	LaunchID       string

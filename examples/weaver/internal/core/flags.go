@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"os"
 	"strconv"
 	"strings"
@@ -51,6 +52,7 @@ func (c *Config) AddFlags(s *userinput.FlagSet) {
 	userinput.Var(s, &c.Name, "name", "", "name of this peer, in the form of a MAC address (default: kept from the previous run, or derived from Weave Net, the bridge or the hardware)", input.PeerName)
 	userinput.Var(s, &c.Nickname, "nickname", "", "nickname of this peer (default: the host name)", input.Text)
 	userinput.Var(s, &c.Host, "host", "", "address to listen on for peers (default: all)", input.Addr)
+	userinput.Var(s, &c.Advertise, "advertise", "", "IP address, or address:port, at which peers should dial this host (default: the address that they see, then this host's own addresses)", parseAdvertise)
 	password := s.String("password", "", "encrypt traffic with this password, which all peers must share (default: $"+PasswordVariable+")")
 	s.OnRead(func() error {
 		c.Password = []byte(cmp.Or(*password, s.Getenv(PasswordVariable)))
@@ -127,6 +129,23 @@ func (c *Config) AddFlags(s *userinput.FlagSet) {
 		}
 		return errors.Join(errs...)
 	})
+}
+
+// parseAdvertise parses an IP address with an optional port. Port 0 stands for the listening port.
+func parseAdvertise(s string) (netip.AddrPort, error) {
+	at, err := netip.ParseAddrPort(input.Trim(s))
+	addr := at.Addr().Unmap()
+	if err != nil {
+		addr, err = input.Addr(s)
+	}
+
+	switch {
+	case err != nil:
+		return netip.AddrPort{}, fmt.Errorf("invalid address %q: want an IP address or address:port", s)
+	case addr.IsUnspecified(), addr.IsMulticast(), addr.Zone() != "":
+		return netip.AddrPort{}, fmt.Errorf("invalid address %q: other hosts cannot dial it", s)
+	}
+	return netip.AddrPortFrom(addr, at.Port()), nil
 }
 
 func parseShortcut(s string) (string, error) {

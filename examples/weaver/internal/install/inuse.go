@@ -18,7 +18,7 @@ const (
 	neededByBoth      = "db-prefix name ipalloc-range ipalloc-default-subnet ipv6 mtu dns-domain expose host-dns flow-records ipfix-collector"
 	neededByWorkloads = neededByBoth + " *-guard network-policies no-masq* routes dns-listen-address dns-allow resolv-conf" +
 		" proxy listen tls* docker-api http-addr weave-addr no-multicast-snooping max-port-macs"
-	neededByPeers = neededByBoth + " operator-key ipalloc-reclaim-after port-mapping no-discovery"
+	neededByPeers = neededByBoth + " operator-key ipalloc-reclaim-after advertise port-mapping no-discovery"
 )
 
 // DroppedInUse returns a description of each flag that next omits although something depends on it.
