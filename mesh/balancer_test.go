@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"net/netip"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -72,5 +73,29 @@ func TestBalancerLeadsBackAtFirst(t *testing.T) {
 		time.Sleep(time.Minute)
 		require.Equal(t, 2, two.ExpectedPeers())
 		require.Equal(t, []TargetStatus{{Address: "10.0.0.100:6783", Direct: true, State: "connected"}}, two.Status().Targets)
+	})
+}
+
+// During a partition, the balancer leads each side only to itself, so only former neighbours lead back.
+func TestBalancerAddressHealsPartition(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t)
+		s.forward(host(100), hosts(1, 4)...)
+		rs := s.replicas(1, 4, host(100).String())
+		time.Sleep(time.Minute)
+
+		between := func(change func(a, b netip.Addr)) {
+			for _, a := range hosts(1, 2) {
+				change(a, host(3))
+				change(a, host(4))
+			}
+		}
+		between(s.Cut)
+		time.Sleep(20 * time.Minute)
+		require.True(t, knows(2, rs...)())
+
+		between(s.Heal)
+		time.Sleep(10 * time.Minute)
+		require.True(t, knows(4, rs...)())
 	})
 }
