@@ -53,6 +53,15 @@ func TestHandlerEndsWithCaller(t *testing.T) {
 			a.cfg.Timeout = time.Minute
 			require.ErrorIs(t, a.Call(t.Context(), 2, "poll", 0, nil), ErrNoAnswer)
 		}},
+		"a longer deadline": {time.Minute, func(t *testing.T, a, _ *Service) {
+			err := a.Call(within(t, time.Minute), 2, "poll", 0, nil)
+			require.ErrorIs(t, err, ErrNoAnswer)
+			require.ErrorIs(t, err, context.DeadlineExceeded)
+		}},
+		"a configured timeout limits a longer deadline": {7 * time.Second, func(t *testing.T, a, _ *Service) {
+			a.cfg.Timeout = 7 * time.Second
+			require.ErrorIs(t, a.Call(within(t, time.Minute), 2, "poll", 0, nil), ErrNoAnswer)
+		}},
 		"an old caller leaves": {time.Hour, func(t *testing.T, a, b *Service) {
 			callLikeOldRelease(t, a, 1)
 			time.Sleep(time.Hour)
@@ -91,18 +100,22 @@ func TestAbandonedCallsFreeTheirSlots(t *testing.T) {
 	})
 }
 
+// TestOldCallersGiveWay makes a call before and after the handlers of old callers have become overdue.
 func TestOldCallersGiveWay(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		a, b, ended := startPolling(t)
-		for id := range b.cfg.MaxHandlers {
-			callLikeOldRelease(t, a, uint64(id))
-		}
-		time.Sleep(time.Second)
-		require.ErrorContains(t, a.Call(t.Context(), 2, "ping", 0, nil), "too many requests")
-		time.Sleep(time.Minute)
-		require.Empty(t, ended, "the callers may have a longer timeout")
-		require.NoError(t, a.Call(t.Context(), 2, "ping", 0, nil))
-	})
+	for _, pause := range []time.Duration{time.Second, time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			a, b, ended := startPolling(t)
+			began := time.Now()
+			for id := range b.cfg.MaxHandlers {
+				callLikeOldRelease(t, a, uint64(id))
+			}
+
+			time.Sleep(pause)
+			require.Empty(t, ended, "the callers may have a longer timeout")
+			require.NoError(t, a.Call(t.Context(), 2, "ping", 0, nil))
+			require.WithinDuration(t, began.Add(max(pause, defaultTimeout)), <-ended, 100*time.Millisecond)
+		})
+	}
 }
 
 // TestStubbornHandlers checks that MaxHandlers also holds for handlers that ignore their context.

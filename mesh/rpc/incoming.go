@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -8,6 +9,9 @@ import (
 
 	"github.com/overweave/overweave/mesh/peer"
 )
+
+// maxUnmatched limits the notices that wait for their requests.
+const maxUnmatched = 256
 
 var (
 	errAbandoned = errors.New("the caller has given up or left")
@@ -17,11 +21,17 @@ var (
 // An incoming is a request from another peer, from its arrival until its handler has returned.
 type incoming struct {
 	message
-	from    peer.Name
-	arrived time.Time
-	wanted  context.Context // done when the handler should stop
-	cancel  context.CancelCauseFunc
-	expiry  *time.Timer // nil until the caller sends a notice; guarded by incomingSet.mu
+	from     peer.Name
+	refused  bool            // the queue was full when the request arrived
+	patience *time.Timer     // fires when the request should stop waiting for a handler
+	wanted   context.Context // done when the handler should stop
+	cancel   context.CancelCauseFunc
+
+	// incomingSet.mu guards the remaining fields.
+	queued   bool        // the request counts towards the limits of the queue
+	deadline time.Time   // from the caller's notice
+	expiry   *time.Timer // nil until the caller sends a notice
+	overdue  *time.Timer // runs from the start of the handler, if there has been no notice
 }
 
 type incomingKey struct {
@@ -29,12 +39,21 @@ type incomingKey struct {
 	id   uint64
 }
 
-// An incomingSet cancels the requests whose callers no longer wait. It is safe for concurrent use.
+// An incomingSet limits the requests that wait for a handler, and cancels the requests whose callers no
+// longer wait. It is safe for concurrent use.
 type incomingSet struct {
-	mu       sync.Mutex
-	requests map[incomingKey]*incoming
+	timeout     time.Duration // how long a caller is assumed to wait if it sends no notice
+	maxHandlers int
+	arrived     chan struct{} // signals that takeNew has a result
+
+	mu          sync.Mutex
+	requests    map[incomingKey]*incoming
+	fresh       []*incoming        // not yet returned by takeNew
+	overdue     map[*incoming]bool // handled for longer than timeout, without a notice
+	admitted    int                // requests that are queued or being handled
+	queuedBytes int
 	// unmatched holds the latest notices that found no request, because a bus may reorder messages.
-	unmatched [maxRefusals]deadline
+	unmatched [maxUnmatched]deadline
 	next      int // index in unmatched
 }
 
@@ -43,32 +62,103 @@ type deadline struct {
 	at  time.Time
 }
 
-// add registers a request. It returns nil for a duplicate of a request that is still in the set.
-func (s *incomingSet) add(from peer.Name, m message) *incoming {
+func newIncomingSet(c Config) *incomingSet {
+	return &incomingSet{
+		timeout:     cmp.Or(c.Timeout, defaultTimeout),
+		maxHandlers: c.MaxHandlers,
+		arrived:     make(chan struct{}, 1),
+		requests:    map[incomingKey]*incoming{},
+		overdue:     map[*incoming]bool{},
+	}
+}
+
+// add registers a request, unless it is a duplicate of a request that is still in the set. It returns an
+// error if there is not even room to refuse the request.
+func (s *incomingSet) add(from peer.Name, m message) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	key := incomingKey{from, m.id}
 	if s.requests[key] != nil {
 		return nil
 	}
-	r := &incoming{message: m, from: from, arrived: time.Now()}
+
+	r := &incoming{message: m, from: from}
+	switch {
+	case s.admitted-s.maxHandlers < maxWaiting && s.queuedBytes+len(m.body) <= maxWaitingBytes:
+		r.queued = true
+		s.admitted++
+		s.queuedBytes += len(m.body)
+	case len(s.requests)-s.admitted < maxRefusals:
+		r.refused = true
+		r.body = nil
+	default:
+		return errBusy
+	}
+
+	r.patience = time.NewTimer(patience(s.timeout))
 	r.wanted, r.cancel = context.WithCancelCause(context.Background())
-	s.requests[key] = r
 	for _, d := range s.unmatched[:] {
 		if d.key == key {
 			r.expire(time.Until(d.at))
 		}
 	}
-	return r
+
+	s.requests[key] = r
+	s.fresh = append(s.fresh, r)
+	s.makeRoom()
+	select {
+	case s.arrived <- struct{}{}:
+	default:
+	}
+	return nil
+}
+
+// takeNew returns the requests that were added since the last call.
+func (s *incomingSet) takeNew() (list []*incoming) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	list, s.fresh = s.fresh, nil
+	return list
+}
+
+// start records that the handler of a request is about to run.
+func (s *incomingSet) start(r *incoming) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	r.queued = false
+	s.queuedBytes -= len(r.body)
+	if r.expiry == nil {
+		r.overdue = time.AfterFunc(s.timeout, func() { s.markOverdue(r) })
+	}
 }
 
 func (s *incomingSet) remove(r *incoming) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	delete(s.requests, incomingKey{r.from, r.id})
-	if r.expiry != nil {
-		r.expiry.Stop()
+	delete(s.overdue, r)
+	if !r.refused {
+		s.admitted--
 	}
+	if r.queued {
+		s.queuedBytes -= len(r.body)
+	}
+
+	for _, timer := range []*time.Timer{r.patience, r.expiry, r.overdue} {
+		if timer != nil {
+			timer.Stop()
+		}
+	}
+}
+
+// timeLeft returns how long the caller of a request will still wait. It is negative without a notice.
+func (s *incomingSet) timeLeft(r *incoming) time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return time.Until(r.deadline)
 }
 
 // expire cancels a request after the given time.
@@ -88,6 +178,8 @@ func (r *incoming) expire(wait time.Duration) {
 	case wait <= 0:
 		r.cancel(errAbandoned)
 	case r.expiry == nil:
+		r.deadline = time.Now().Add(wait)
+		r.patience.Reset(patience(wait))
 		r.expiry = time.AfterFunc(wait, func() { r.cancel(errAbandoned) })
 	}
 }
@@ -103,16 +195,27 @@ func (s *incomingSet) peerGone(name peer.Name) {
 	}
 }
 
-// makeRoom cancels the requests that have run for longer than timeout without a notice. Their callers run
-// an older release, and have probably given up. It reports whether any request has been cancelled.
-func (s *incomingSet) makeRoom(timeout time.Duration) (soon bool) {
+// markOverdue records that a handler has run for the timeout.
+func (s *incomingSet) markOverdue(r *incoming) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, r := range s.requests {
-		if r.expiry == nil && time.Since(r.arrived) >= timeout {
+	if s.requests[incomingKey{r.from, r.id}] == r {
+		s.overdue[r] = true
+		s.makeRoom()
+	}
+}
+
+// makeRoom cancels the overdue requests without a notice if other requests need their slots. Their
+// callers run an older release, and have probably given up. The caller of makeRoom holds s.mu.
+func (s *incomingSet) makeRoom() {
+	if s.admitted <= s.maxHandlers {
+		return
+	}
+
+	for r := range s.overdue {
+		if r.expiry == nil {
 			r.cancel(errOverdue)
 		}
-		soon = soon || r.wanted.Err() != nil
 	}
-	return soon
+	clear(s.overdue)
 }

@@ -52,6 +52,27 @@ func (m message) wait() (time.Duration, bool) {
 	return time.Duration(binary.BigEndian.Uint64(m.body)), true
 }
 
+// handlerMethod marks a handler's failure that has the same text as a refusal. Older releases ignore the mark.
+const handlerMethod = "handler"
+
+// fail returns the response to a request whose handler has failed.
+func (m message) fail(err error) message {
+	response := message{kind: failure, id: m.id, body: []byte(err.Error())}
+	if response.isRefusal() {
+		response.method = handlerMethod
+	}
+	return response
+}
+
+// refusal returns the response to a request for which no handler became free.
+func refusal(id uint64) message {
+	return message{kind: failure, id: id, body: []byte(errBusy.Error())}
+}
+
+func (m message) isRefusal() bool {
+	return m.kind == failure && m.method == "" && string(m.body) == errBusy.Error()
+}
+
 var errMalformed = errors.New("malformed message")
 
 func decode(b []byte) (m message, err error) {

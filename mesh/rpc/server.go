@@ -3,7 +3,6 @@ package rpc
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -13,16 +12,16 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-const (
-	// maxRefusals limits the requests that wait for a slot or are being refused. Further requests are dropped.
-	maxRefusals = 256
-	// slotTimeout is how long a request waits for a cancelled handler to return.
-	slotTimeout = time.Second
-	// sendTimeout limits how long a response waits for a congested path.
-	sendTimeout = 10 * time.Second
-)
+// sendTimeout limits how long a response waits for a congested path, unless the caller waits longer.
+const sendTimeout = 10 * time.Second
 
-var errBusy = errors.New("too many requests")
+var errBusy error = busyError{}
+
+// A busyError reports a refused request. Its text is part of the protocol.
+type busyError struct{}
+
+func (busyError) Error() string { return "too many requests" }
+func (busyError) Unwrap() error { return gossip.ErrOverloaded }
 
 type handler func(ctx context.Context, from peer.Name, body []byte) (any, error)
 
@@ -60,17 +59,12 @@ func (s *Service) Run(ctx context.Context) error {
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	handling, waiting := make(semaphore, s.cfg.MaxHandlers), make(semaphore, maxRefusals)
+
 	for {
 		select {
-		case r := <-s.requests:
-			switch {
-			case handling.acquire(ctx, 0):
-				wg.Go(func() { s.handle(ctx, r, handling) })
-			case waiting.acquire(ctx, 0):
-				wg.Go(func() { s.handleOrRefuse(ctx, r, handling, waiting) })
-			default:
-				s.incoming.remove(r)
+		case <-s.incoming.arrived:
+			for _, r := range s.incoming.takeNew() {
+				wg.Go(func() { s.handle(ctx, r) })
 			}
 		case <-s.open.Done():
 			return nil
@@ -80,56 +74,21 @@ func (s *Service) Run(ctx context.Context) error {
 	}
 }
 
-// handleOrRefuse deals with a request that found all handler slots taken, and that holds a slot in waiting.
-func (s *Service) handleOrRefuse(ctx context.Context, r *incoming, handling, waiting semaphore) {
-	var patience time.Duration
-	if s.incoming.makeRoom(s.cfg.Timeout) {
-		patience = slotTimeout
-	}
-	if handling.acquire(ctx, patience) {
-		waiting.release()
-		s.handle(ctx, r, handling)
+// handle serves a request once a slot is free, or refuses it.
+func (s *Service) handle(ctx context.Context, r *incoming) {
+	defer s.incoming.remove(r)
+	if !s.awaitSlot(ctx, r) {
+		s.respond(ctx, r, refusal(r.id))
 		return
 	}
-	defer waiting.release()
-	s.incoming.remove(r)
-	s.respond(ctx, r, r.fail(errBusy))
-}
+	defer func() { <-s.slots }()
+	s.incoming.start(r)
 
-// handle serves a request that holds a slot in handling.
-func (s *Service) handle(ctx context.Context, r *incoming, handling semaphore) {
-	defer s.incoming.remove(r)
-	defer handling.release()
 	call, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(r.wanted, func() { cancel(context.Cause(r.wanted)) })()
 	s.respond(ctx, r, s.serve(call, r.from, r.message))
 }
-
-// A semaphore has a slot for each element of its capacity.
-type semaphore chan struct{}
-
-// acquire takes a slot, waiting up to patience or until ctx is done. It reports whether it
-// succeeded.
-func (s semaphore) acquire(ctx context.Context, patience time.Duration) bool {
-	select {
-	case s <- struct{}{}:
-		return true
-	default:
-		if patience == 0 {
-			return false
-		}
-	}
-	select {
-	case s <- struct{}{}:
-		return true
-	case <-time.After(patience):
-	case <-ctx.Done():
-	}
-	return false
-}
-
-func (s semaphore) release() { <-s }
 
 // serve calls the handler of a request and returns the response.
 func (s *Service) serve(ctx context.Context, from peer.Name, r message) message {
@@ -153,15 +112,12 @@ func (s *Service) serve(ctx context.Context, from peer.Name, r message) message 
 	return message{kind: answer, id: r.id, body: body}
 }
 
-func (r message) fail(err error) message {
-	return message{kind: failure, id: r.id, body: []byte(err.Error())}
-}
-
 func (s *Service) respond(ctx context.Context, r *incoming, m message) {
 	if context.Cause(r.wanted) == errAbandoned {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
+
+	ctx, cancel := context.WithTimeout(ctx, max(sendTimeout, s.incoming.timeLeft(r)))
 	defer cancel()
 	_ = s.sender.Unicast(ctx, r.from, m.encode()) // the caller times out
 }
@@ -183,17 +139,7 @@ func (r receiver) OnUnicast(from peer.Name, msg []byte) error {
 	case len(m.body) > maxRequest:
 		return fmt.Errorf("request too large: %d bytes", len(m.body))
 	}
-	in := r.s.incoming.add(from, m)
-	if in == nil {
-		return nil
-	}
-	select {
-	case r.s.requests <- in:
-		return nil
-	default:
-		r.s.incoming.remove(in)
-		return errBusy
-	}
+	return r.s.incoming.add(from, m)
 }
 
 func (receiver) OnBroadcast(peer.Name, []byte) (gossip.Data, error) { return nil, nil }

@@ -43,7 +43,7 @@ const (
 )
 
 var (
-	// ErrNoAnswer means that a peer did not respond within Config.Timeout. The peer may be overloaded or
+	// ErrNoAnswer means that a peer did not respond in time; see Config.Timeout. The peer may be slow or
 	// cut off, or it may not run a Service on the same channel.
 	ErrNoAnswer = errors.New("no answer")
 	// ErrUnknownMethod means that the peer has no handler for the method.
@@ -56,10 +56,11 @@ type Config struct {
 	Bus gossip.Bus
 	// Channel is the gossip channel, which must be the same on all peers. Empty means "overweave-rpc".
 	Channel string
-	// Timeout limits how long a call waits for another peer. Zero means 5 seconds.
+	// Timeout limits how long a call waits for another peer, even if its context has a later deadline.
+	// If it is zero, a call waits until the deadline of its context, or for 5 seconds if there is no deadline.
 	Timeout time.Duration
-	// MaxHandlers limits how many requests from other peers are handled at a time. Further requests fail
-	// with "too many requests". Zero means 16.
+	// MaxHandlers limits how many requests from other peers are handled at a time. Zero means 16. Up to
+	// 10,000 further requests, or 32 MiB, wait for a handler; see [Service.Call].
 	MaxHandlers int
 }
 
@@ -67,8 +68,8 @@ type Config struct {
 type Service struct {
 	cfg      Config
 	sender   gossip.Sender
-	requests chan *incoming // waiting for Run
-	incoming incomingSet
+	slots    chan struct{} // holds one element for each request that is being handled
+	incoming *incomingSet
 	started  atomic.Bool
 	open     context.Context // cancelled by Close
 	close    context.CancelFunc
@@ -93,12 +94,17 @@ func New(c Config) (*Service, error) {
 	if c.Timeout < 0 || c.MaxHandlers < 0 {
 		return nil, errors.New("rpc: Config.Timeout and Config.MaxHandlers must not be negative")
 	}
-	c.Channel, c.Timeout, c.MaxHandlers = cmp.Or(c.Channel, "overweave-rpc"), cmp.Or(c.Timeout, 5*time.Second), cmp.Or(c.MaxHandlers, 16)
+	c.Channel = cmp.Or(c.Channel, "overweave-rpc")
+	c.MaxHandlers = cmp.Or(c.MaxHandlers, 16)
+
 	s := &Service{
-		cfg: c, requests: make(chan *incoming, c.MaxHandlers+maxRefusals), handlers: map[string]handler{}, waiting: map[uint64]call{},
-		lastID: rand.Uint64(), // a late response to the previous process must not match a new call
+		cfg:      c,
+		slots:    make(chan struct{}, c.MaxHandlers),
+		incoming: newIncomingSet(c),
+		handlers: map[string]handler{},
+		waiting:  map[uint64]call{},
+		lastID:   rand.Uint64(), // a late response to the previous process must not match a new call
 	}
-	s.incoming.requests = map[incomingKey]*incoming{}
 	s.open, s.close = context.WithCancel(context.Background())
 	var err error
 	if s.sender, err = c.Bus.Join(c.Channel, receiver{s}); err != nil {
@@ -130,11 +136,18 @@ func (s *Service) Close() error {
 // If the handler fails, the error has the handler's text but does not wrap the handler's error. If there
 // is no route, the error wraps [gossip.ErrUnreachable]. If ctx ends first, the error wraps its cause, and the
 // handler is cancelled.
+//
+// If all of the peer's handlers are busy, the request waits in the peer's queue. If that queue is full, or
+// the call is about to time out there, the error wraps [gossip.ErrOverloaded], and the handler has not run.
+// A peer with an older release has no queue, and reports overload at once. With such a peer, a handler's
+// own error "too many requests" also counts as overload.
 func (s *Service) Call(ctx context.Context, to peer.Name, method string, in, out any) error {
 	m, err := s.exchange(ctx, to, method, in)
 	switch {
 	case err != nil:
 		return fmt.Errorf("request to %s: %w", s.name(to), err)
+	case m.isRefusal():
+		return fmt.Errorf("%s: %w", s.name(to), errBusy)
 	case m.kind == failure:
 		return fmt.Errorf("%s: %.4096s", s.name(to), m.body)
 	case m.kind == unknown:
@@ -167,8 +180,11 @@ func (s *Service) exchange(ctx context.Context, to peer.Name, method string, in 
 		defer cancel()
 		return s.serve(ctx, to, m), nil
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, s.cfg.Timeout, ErrNoAnswer)
-	defer cancel()
+	return s.callWithTimeout(ctx, to, m)
+}
+
+// roundTrip sends a request to another peer and waits for its response. ctx must have a deadline.
+func (s *Service) roundTrip(ctx context.Context, to peer.Name, m message) (message, error) {
 	c := call{to, make(chan message, 1)}
 	s.mu.Lock()
 	s.lastID++

@@ -73,39 +73,12 @@ func TestCall(t *testing.T) {
 	})
 }
 
-// TestTooManyRequests checks that a peer refuses requests while it serves as many as it may.
-func TestTooManyRequests(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		free := make(chan struct{})
-		a, b := start(t, gossiptest.Config{}, func(_, b *Service) {
-			Handle(b, "wait", func(ctx context.Context, _ peer.Name, _ string) (any, error) {
-				select {
-				case <-free:
-				case <-ctx.Done():
-				}
-				return nil, nil
-			})
-		})
-		errs := make(chan error, b.cfg.MaxHandlers)
-		for range b.cfg.MaxHandlers {
-			go func() { errs <- a.Call(t.Context(), 2, "wait", "", nil) }()
-		}
-		time.Sleep(time.Second)
-		require.ErrorContains(t, a.Call(t.Context(), 2, "wait", "", nil), errBusy.Error())
-		close(free)
-		for range b.cfg.MaxHandlers {
-			require.NoError(t, <-errs)
-		}
-		synctest.Wait()
-		require.NoError(t, a.Call(t.Context(), 2, "wait", "", nil))
-	})
-}
-
 // TestWireFormat pins the format that released versions of weaver use.
 func TestWireFormat(t *testing.T) {
 	require.Equal(t, "\x01\x00\x00\x00\x00\x00\x00\x00\x07\x04host{}",
 		string(message{kind: request, id: 7, method: "host", body: []byte("{}")}.encode()))
 	require.Equal(t, "\x03\x00\x00\x00\x00\x00\x00\x00\x07\x04wait\x00\x00\x00\x00\x00\x00\x01\x00", string(notice(7, 256).encode()))
+	require.Equal(t, "\x03\x00\x00\x00\x00\x00\x00\x00\x07\x00too many requests", string(refusal(7).encode()))
 	require.Equal(t, []kind{2, 3, 4}, []kind{answer, failure, unknown})
 }
 

@@ -28,6 +28,9 @@ const (
 	rpcMethod  = "query"
 )
 
+// rpcTimeout keeps one silent host from delaying a query until the query's own deadline.
+const rpcTimeout = 5 * time.Second
+
 // Sources provide what other features know about containers.
 type Sources struct {
 	// Policies is called in Init, and returns the enforcer of network policies or nil.
@@ -78,7 +81,7 @@ func (f *Feature) Init(s Daemon) (err error) {
 		return err
 	}
 	f.publisher = newPublisher(s, f.directory, f.sources.Container, f.cfg.Collector != "")
-	if f.rpc, err = rpc.New(rpc.Config{Bus: s.Router(), Channel: rpcChannel}); err != nil {
+	if f.rpc, err = rpc.New(rpc.Config{Bus: s.Router(), Channel: rpcChannel, Timeout: rpcTimeout}); err != nil {
 		return err
 	}
 	rpc.Handle(f.rpc, rpcMethod, func(_ context.Context, _ peer.Name, r flows.Request) (flows.Response, error) {

@@ -1,0 +1,52 @@
+package rpc
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// defaultTimeout applies if neither Config.Timeout nor the caller's context sets a limit.
+const defaultTimeout = 5 * time.Second
+
+// callWithTimeout is roundTrip with the time limit that Config.Timeout describes.
+func (s *Service) callWithTimeout(ctx context.Context, to peer.Name, m message) (message, error) {
+	deadline, ok := ctx.Deadline()
+	outlastsDefault := ok && time.Until(deadline) > defaultTimeout
+	if s.cfg.Timeout != 0 || !outlastsDefault {
+		ctx, cancel := context.WithTimeoutCause(ctx, cmp.Or(s.cfg.Timeout, defaultTimeout), ErrNoAnswer)
+		defer cancel()
+		return s.roundTrip(ctx, to, m)
+	}
+
+	// The deadline may be hours away, and a peer that has left or restarted will never respond.
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	called, _ := s.cfg.Bus.Member(to)
+	go func() { cancel(s.awaitDeparture(ctx, to, called.UID)) }()
+
+	response, err := s.roundTrip(ctx, to, m)
+	if err != nil && ctx.Err() == context.DeadlineExceeded {
+		err = fmt.Errorf("%w: %w", ErrNoAnswer, err)
+	}
+	return response, err
+}
+
+// awaitDeparture returns an error once a peer has left or restarted, or nil when ctx is done. Its first
+// check comes after defaultTimeout, so a longer deadline never makes a call fail sooner.
+func (s *Service) awaitDeparture(ctx context.Context, name peer.Name, uid peer.UID) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(defaultTimeout):
+		}
+
+		if current, ok := s.cfg.Bus.Member(name); !ok || current.UID != uid {
+			return fmt.Errorf("%w: the peer has left or restarted", ErrNoAnswer)
+		}
+	}
+}
