@@ -18,19 +18,6 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// A StreamAddr is the address of a listener or of one end of a stream. Both ends of a stream report the
-// service that was dialed.
-type StreamAddr struct {
-	Peer    peer.Name
-	Service string
-}
-
-// Network returns "mesh".
-func (StreamAddr) Network() string { return "mesh" }
-
-// String returns "[peer]:service", which [net.SplitHostPort] accepts unless the service has a colon.
-func (a StreamAddr) String() string { return net.JoinHostPort(a.Peer.String(), a.Service) }
-
 // Listen accepts the streams that peers open to the named service with [Router.Dial]. The name must
 // be 1 to 255 bytes long and must not contain NUL. If the service already has a listener, the error
 // wraps [syscall.EADDRINUSE].
@@ -62,25 +49,52 @@ func (r *Router) Listen(service string) (net.Listener, error) {
 //
 //   - [gossip.ErrUnreachable] and [syscall.EHOSTUNREACH] if there is no route
 //   - [gossip.ErrUnreachable] and [syscall.ETIMEDOUT] if the peer has been silent for 30 seconds
-//   - [syscall.ECONNREFUSED] if the peer does not listen for the service, or has too many streams
+//   - [syscall.ECONNREFUSED] if the peer does not listen for the service
+//   - [gossip.ErrOverloaded] and [syscall.ECONNREFUSED] if Dial has given up waiting for a full service
 //   - [errors.ErrUnsupported] if the peer runs Weave Net or a version without streams; unless the peer
 //     is a neighbour, this takes three seconds, and a frozen peer behind an older relay looks the same
 //   - [syscall.ECONNRESET] if the peer has restarted, or has closed the stream that is being written to;
 //     the error of Write also wraps [syscall.EPIPE]
 //   - [ErrClosed] and [net.ErrClosed] if this router has stopped
 //
-// A service accepts 256 streams from each peer, and 4,096 in total. Relays may run any version. They can read the
-// data, because the mesh encrypts each hop separately; use TLS if that matters.
+// A service accepts 256 streams from each peer, and 4,096 in total, including the streams that wait for
+// Accept. Up to 10,000 further dials wait for room until ctx is done. If ctx has no deadline, a dial also
+// gives up once the service has accepted no stream from this peer for 30 seconds.
+//
+// Relays may run any version. They can read the data, because the mesh encrypts each hop separately; use
+// TLS if that matters.
 func (r *Router) Dial(ctx context.Context, to peer.Name, service string) (net.Conn, error) {
 	var c net.Conn
 	err := checkService(service)
 	if err == nil {
-		c, err = r.streams.Dial(ctx, to, service)
+		c, err = r.streams.DialWait(ctx, to, service)
 	}
 	if err != nil {
 		return nil, streamError("dial", StreamAddr{to, service}, err)
 	}
 	return c, nil
+}
+
+// DialContext is [Router.Dial] with the signature of [net.Dialer.DialContext], for libraries that accept a
+// dial function:
+//
+//	client := &http.Client{Transport: &http.Transport{DialContext: router.DialContext}}
+//	addr := mesh.StreamAddr{Peer: server, Service: "web"}
+//	response, err := client.Get("http://" + addr.Host() + "/")
+//
+// The network must be "mesh", "tcp", "tcp4" or "tcp6", which all mean the same. The address is a result of
+// [StreamAddr.String], or a result of [StreamAddr.Host] with an optional port, which is ignored. For any
+// other address the error wraps a [*net.AddrError]; DialContext never connects outside the mesh.
+func (r *Router) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
+	if !slices.Contains([]string{"mesh", "tcp", "tcp4", "tcp6"}, network) {
+		return nil, &net.OpError{Op: "dial", Net: network, Err: net.UnknownNetworkError(network)}
+	}
+
+	addr, err := parseStreamAddr(address)
+	if err != nil {
+		return nil, &net.OpError{Op: "dial", Net: addr.Network(), Err: err}
+	}
+	return r.Dial(ctx, addr.Peer, addr.Service)
 }
 
 func checkService(name string) error {

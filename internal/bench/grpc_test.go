@@ -22,8 +22,20 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
+// newGRPCClient is shown in docs/guides/libraries.md.
+func newGRPCClient(router *mesh.Router, server peer.Name) (*grpc.ClientConn, error) {
+	dial := func(ctx context.Context, address string) (net.Conn, error) {
+		return router.DialContext(ctx, "mesh", address)
+	}
+	addr := mesh.StreamAddr{Peer: server, Service: "grpc"}
+	return grpc.NewClient("passthrough:///"+addr.Host(),
+		grpc.WithContextDialer(dial),
+		grpc.WithTransportCredentials(insecure.NewCredentials()))
+}
+
 // TestGRPCOverMesh runs gRPC via a relay. It is in this module to keep gRPC out of the SDK's go.mod.
 func TestGRPCOverMesh(t *testing.T) {
+	t.Setenv("HTTPS_PROXY", "http://127.0.0.1:1") // gRPC must not pass this address to the dial function
 	synctest.Test(t, func(t *testing.T) {
 		network := meshtest.NewNetwork(time.Millisecond)
 		run := func(ctx context.Context, i byte) *mesh.Router {
@@ -50,10 +62,7 @@ func TestGRPCOverMesh(t *testing.T) {
 		go func() { _ = server.Serve(listener) }()
 		defer server.Stop()
 
-		conn, err := grpc.NewClient("passthrough:///server", grpc.WithTransportCredentials(insecure.NewCredentials()),
-			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
-				return from.Dial(ctx, to.Self().Name, "grpc")
-			}))
+		conn, err := newGRPCClient(from, to.Self().Name)
 		require.NoError(t, err)
 		defer conn.Close()
 		client := healthpb.NewHealthClient(conn)

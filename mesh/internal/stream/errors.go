@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -19,7 +20,9 @@ type socketError struct {
 func (e socketError) Unwrap() []error { return []error{e.error, e.like} }
 
 // Timeout is called by net.OpError, which does not unwrap errors.
-func (e socketError) Timeout() bool { return e.like == syscall.ETIMEDOUT }
+func (e socketError) Timeout() bool {
+	return e.like == syscall.ETIMEDOUT || e.like == context.DeadlineExceeded
+}
 
 var (
 	errUnsupported = fmt.Errorf("%w: the peer runs a version without streams", errors.ErrUnsupported)
@@ -28,7 +31,16 @@ var (
 	errNoRoute   = socketError{gossip.ErrUnreachable, syscall.EHOSTUNREACH}
 	errRouteLost = fmt.Errorf("%w: the route was lost", errNoRoute)
 	errFinished  = errors.New("both ends have closed the stream")
+
+	errBusy         = fmt.Errorf("%w: the peer has too many streams", errOverloaded)
+	errTooManyDials = fmt.Errorf("%w: %d dials are already waiting for this service", errOverloaded, maxDials)
+	errOverloaded   = socketError{syscall.ECONNREFUSED, gossip.ErrOverloaded}
 )
+
+// errBusyUntil returns the error of a dial whose context ended while the service was full.
+func errBusyUntil(ctxErr error) error {
+	return socketError{fmt.Errorf("%w: %w", errBusy, ctxErr), ctxErr}
+}
 
 func errSilence(d time.Duration) error {
 	return socketError{fmt.Errorf("%w: no response in %v", gossip.ErrUnreachable, d), syscall.ETIMEDOUT}
@@ -47,7 +59,7 @@ func (c resetCode) err() error {
 	case resetNoListener:
 		return ErrNoListener
 	case resetBusy:
-		return fmt.Errorf("%w: the peer has too many streams", syscall.ECONNREFUSED)
+		return errBusy
 	case resetClosed:
 		return fmt.Errorf("%w: the peer has closed the stream", syscall.ECONNRESET)
 	}

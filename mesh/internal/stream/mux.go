@@ -67,26 +67,38 @@ type Config struct {
 type Mux struct {
 	cfg Config
 
-	mu        sync.Mutex
-	paths     map[peer.Name]*path
-	listeners map[string]*Listener
-	inbound   map[string]int // by service, the streams that were opened by the other end
-	stats     Stats
-	scratch   []byte   // the frame that is being sent
-	looped    [][]byte // frames to Self; not empty while loopBack runs
-	looping   sync.WaitGroup
-	err       error // not nil once the Mux is closed
+	mu         sync.Mutex
+	paths      map[peer.Name]*path
+	listeners  map[string]*Listener
+	inbound    map[string]int // by service, the streams that were opened by the other end
+	dialQueues map[destination]*dialQueue
+	stats      Stats
+	scratch    []byte   // the frame that is being sent
+	looped     [][]byte // frames to Self; not empty while loopBack runs
+	looping    sync.WaitGroup
+	err        error // not nil once the Mux is closed
 }
 
 // New returns a Mux without streams.
 func New(c Config) *Mux {
-	return &Mux{cfg: c, paths: map[peer.Name]*path{}, listeners: map[string]*Listener{}, inbound: map[string]int{}}
+	return &Mux{
+		cfg:        c,
+		paths:      map[peer.Name]*path{},
+		listeners:  map[string]*Listener{},
+		inbound:    map[string]int{},
+		dialQueues: map[destination]*dialQueue{},
+	}
 }
 
-// Dial opens a stream to a service, whose name has 1 to MaxService bytes.
+// Dial opens a stream to a service, whose name has 1 to MaxService bytes. It fails if the service has
+// too many streams; see also DialWait.
 func (m *Mux) Dial(ctx context.Context, to peer.Name, service string) (*Conn, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	return m.dial(ctx, to, service)
+}
+
+func (m *Mux) dial(ctx context.Context, to peer.Name, service string) (*Conn, error) {
 	info := m.cfg.Lookup(to)
 	switch {
 	case m.err != nil:
@@ -319,6 +331,11 @@ func (m *Mux) Close(err error) {
 	m.err = err
 	for _, l := range m.listeners {
 		l.shut(err)
+	}
+	for _, q := range m.dialQueues {
+		for _, d := range q.dials {
+			d.fail(err)
+		}
 	}
 	for _, p := range m.paths {
 		for _, c := range p.conns {
