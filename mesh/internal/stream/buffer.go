@@ -136,7 +136,7 @@ func (b *sendBuffer) acknowledge(f *frame, cc *congestion, now time.Time) (progr
 		b.size -= len(data)
 		b.ackedOffset += uint64(len(data))
 		block.Put(data)
-		b.segments[0], b.segments = segment{}, b.segments[1:]
+		b.segments = dropFirst(b.segments)
 		b.first++
 		b.sent--
 	}
@@ -281,6 +281,17 @@ func (b *recvBuffer) consume(n int) {
 	b.consumed += uint64(n)
 	if b.start += n; b.start == len(b.chunks[0]) {
 		block.Put(b.chunks[0])
-		b.chunks[0], b.chunks, b.start = nil, b.chunks[1:], 0
+		b.chunks = dropFirst(b.chunks)
+		b.start = 0
 	}
+}
+
+// dropFirst removes the first element of a queue. An emptied queue keeps its capacity, so that an
+// exchange of requests and responses does not allocate a queue for every message.
+func dropFirst[T any](queue []T) []T {
+	clear(queue[:1])
+	if len(queue) == 1 {
+		return queue[:0]
+	}
+	return queue[1:]
 }

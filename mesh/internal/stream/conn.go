@@ -224,8 +224,10 @@ func (c *Conn) setDeadlines(t time.Time, list ...*deadline) error {
 	}
 	for _, d := range list {
 		d.set(t, c.wake)
+		if d.passed() {
+			c.changed.Broadcast()
+		}
 	}
-	c.changed.Broadcast()
 	return nil
 }
 
@@ -246,16 +248,26 @@ type deadline struct {
 	timer *time.Timer
 }
 
+// set changes the deadline. Many protocols do that for every message, so the timer is reused, and wake
+// must have the same effect in all calls with a time.
 func (d *deadline) set(t time.Time, wake func()) {
-	if d.timer != nil {
-		d.timer.Stop()
+	if t.IsZero() {
+		d.at = t
+		if d.timer != nil {
+			d.timer.Stop()
+		}
+		return
 	}
-	if d.at = t; !t.IsZero() {
-		// A monotonic reading keeps passed and the timer in agreement if the wall clock is stepped.
-		wait := time.Until(t)
-		d.at = time.Now().Add(wait)
+
+	// A monotonic reading keeps passed and the timer in agreement if the wall clock is stepped.
+	now := time.Now()
+	wait := t.Sub(now)
+	d.at = now.Add(wait)
+	if d.timer == nil {
 		d.timer = time.AfterFunc(wait, wake)
+	} else {
+		d.timer.Reset(wait)
 	}
 }
 
-func (d *deadline) passed() bool { return !d.at.IsZero() && !time.Now().Before(d.at) }
+func (d *deadline) passed() bool { return !d.at.IsZero() && time.Until(d.at) <= 0 }

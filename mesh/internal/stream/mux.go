@@ -288,7 +288,16 @@ func (m *Mux) Flush(ctx context.Context) (err error) {
 	for _, p := range m.paths {
 		conns = slices.AppendSeq(conns, maps.Values(p.conns))
 	}
-	for _, c := range slices.DeleteFunc(conns, func(c *Conn) bool { return c.err != nil }) {
+	conns = slices.DeleteFunc(conns, func(c *Conn) bool { return c.err != nil })
+
+	// The router is about to stop, and the other ends may be flushing too.
+	for _, c := range conns {
+		if c.unacked > 0 {
+			c.send(kindAck, 0, nil)
+		}
+	}
+
+	for _, c := range conns {
 		stop := context.AfterFunc(ctx, c.wake)
 		for len(c.out.segments) > 0 && ctx.Err() == nil { // a stream that ends discards its segments
 			c.changed.Wait()

@@ -49,7 +49,7 @@ func (p *path) schedule(c *Conn, now time.Time) {
 	p.enqueue(c)
 	for len(p.ready) > 0 && p.inFlight < p.window {
 		next := p.ready[0]
-		p.ready[0], p.ready = nil, p.ready[1:]
+		p.ready = dropFirst(p.ready)
 		next.queued = false
 		if next.sendSegment(now) {
 			p.enqueue(next)

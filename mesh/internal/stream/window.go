@@ -15,6 +15,9 @@ const (
 	// as a segment.
 	ackEvery = 8
 	ackDelay = 2 * time.Millisecond
+	// ackEverySmall replaces ackEvery for shorter segments. It keeps the sender below maxSmall, where the
+	// sender would wait for an acknowledgement.
+	ackEverySmall = maxSmall / 2
 	// idleAfter is how long a stream may take for bufferSize bytes before it counts as idle. It is shorter
 	// than keepalive, so that a silent stream releases its window at the first keepalive.
 	idleAfter = keepalive / 2
@@ -80,12 +83,25 @@ func (c *Conn) fitSendBuffer() {
 // delayAck reports whether the acknowledgement of a frame can wait. inOrder says whether the frame
 // carried the next segment, and no later segment had arrived.
 func (c *Conn) delayAck(f *frame, inOrder bool, now time.Time) bool {
-	if !inOrder || len(f.payload) < maxSegment || c.in.window == bufferSize {
+	if !inOrder || f.kind != kindData {
 		return false
 	}
-	if c.unacked++; c.unacked == 1 {
+
+	var limit int
+	switch full := len(f.payload) == maxSegment; {
+	case full && c.in.window > bufferSize:
+		limit = ackEvery
+	case !full && c.out.offset > 0:
+		// Data flows both ways, so the next request or response will probably carry the acknowledgement.
+		limit = ackEverySmall
+	default:
+		return false
+	}
+
+	c.unacked++
+	if c.unacked == 1 {
 		c.ackBy = now.Add(ackDelay)
 		c.armTimer(now)
 	}
-	return c.unacked < ackEvery
+	return c.unacked < limit
 }
