@@ -17,6 +17,8 @@ lint: ## check the format, run vet and staticcheck, and check that the go.mod fi
 	@test -z "$$(gofmt -l .)" || { echo "not formatted:"; gofmt -l .; exit 1; }
 	go vet -tags $(TAGS) work
 	go tool staticcheck -tags $(TAGS) work
+	go -C $(RAFT) vet .
+	staticcheck=$$(go tool -n staticcheck) && cd $(RAFT) && "$$staticcheck" .
 	@$(WORKSPACE) check
 
 # Settings that all targets share.
@@ -26,6 +28,8 @@ export CGO_ENABLED = 0
 # "./..." stops at module boundaries, so each module with quick tests is listed.
 PACKAGES := ./... ./examples/weaver/... ./internal/bench/... ./internal/tools/...
 E2E      := ./examples/weaver/internal/e2e
+# This module is outside the workspace; its go.work says why.
+RAFT     := examples/raft
 # Packages whose tests take long or mostly wait. They start first, so that no processor is idle at the end.
 SLOW     := $(E2E) ./fastdp ./examples/weaver/policy/nft ./mesh/overlay ./sleeve ./sleeve/station ./fastdp/ipsec \
             ./internal/bench ./internal/lab/... ./mesh ./ipam
@@ -76,6 +80,9 @@ test-pin: ## check that "go install" gets the SDK of the committed HEAD; the gat
 
 test-large: ## run the quick tests that "make test" omits, because they import Kubernetes, Docker or a browser
 	@$(QUICK) -only=large $(SLOW) $(PACKAGES)
+
+test-raft: ## run three replicas of the Raft example, cut their links and restart them
+	go -C $(RAFT) test -count=1 -timeout=5m -parallel=8 .
 
 # The engines, and the node that runs them side by side. The slowest come first. Most other packages start no goroutine.
 RACE_CORE := ./fastdp/node/nodetest ./ipam ./mesh ./ipam/network ./dns/... ./sleeve ./mesh/gossip ./mesh/overlay/... ./mesh/rpc \
@@ -251,6 +258,7 @@ MEASURE ?= sleeve kernel failover scale dense streams memberlist
 
 bench: ## run the Go benchmarks, and then the measurements that MEASURE names; needs an idle machine
 	go test -run '^$$' -bench '$(BENCH)' -benchmem $(PACKAGES)
+	go -C $(RAFT) test -run '^$$' -bench '$(BENCH)' -benchtime=1x .
 	@set -e; for what in $(MEASURE); do echo "== $$what"; go run ./internal/bench $$what; done
 
 ##@ Maintenance

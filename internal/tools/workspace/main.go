@@ -14,6 +14,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -55,7 +56,7 @@ func main() {
 // A workspace is a checkout of this repository.
 type workspace struct {
 	root    string   // absolute path of the directory that contains go.work
-	modules []string // module paths, in the order of go.work
+	modules []string // module paths, in the order of go.work, followed by the examples outside it
 }
 
 // openWorkspace reads the go.work file of the checkout that contains dir.
@@ -71,6 +72,15 @@ func openWorkspace(dir string) (*workspace, error) {
 	}
 	for _, use := range work.Use {
 		w.modules = append(w.modules, filepath.ToSlash(filepath.Join(sdk, use.Path)))
+	}
+
+	// An example whose dependencies conflict with the other modules has a go.work file of its own.
+	separate, err := fs.Glob(os.DirFS(root), "examples/*/go.work")
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range separate {
+		w.modules = append(w.modules, sdk+"/"+strings.TrimSuffix(name, "/go.work"))
 	}
 	return w, nil
 }

@@ -52,6 +52,9 @@ func TestPinAfterNewPackage(t *testing.T) {
 		"fresh/a.go":              "package fresh",
 		"examples/weaver/go.mod":  goMod(daemon) + "\nrequire " + sdk + " " + stale + "\n",
 		"examples/weaver/main.go": "package main\nimport _ \"" + sdk + "/fresh\"\nfunc main() {}",
+		"examples/apart/go.work":  "go 1.26.0\nuse .\nreplace " + sdk + " => ../..\n",
+		"examples/apart/go.mod":   goMod(sdk+"/examples/apart") + "\nrequire " + sdk + " " + stale + "\n",
+		"examples/apart/main.go":  "package main\nimport _ \"" + sdk + "/fresh\"\nfunc main() {}",
 	})
 	git := func(args ...string) string {
 		out, err := run(dir, []string{"GIT_CONFIG_GLOBAL=" + os.DevNull}, "git", append([]string{"-c", "user.name=test", "-c", "user.email=test@example.com"}, args...)...)
@@ -69,7 +72,7 @@ func TestPinAfterNewPackage(t *testing.T) {
 	git("checkout", "--detach")
 	require.NoError(t, w.pin())
 	require.NoError(t, w.checkTidy())
-	for _, name := range []string{"go.work", "examples/weaver/go.mod", "examples/weaver/go.sum"} {
+	for _, name := range []string{"go.work", "examples/weaver/go.mod", "examples/weaver/go.sum", "examples/apart/go.mod", "examples/apart/go.sum"} {
 		text, err := os.ReadFile(filepath.Join(dir, name))
 		require.NoError(t, err)
 		require.Contains(t, string(text), git("rev-parse", "--short=12", "HEAD"), name)
