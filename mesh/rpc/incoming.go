@@ -10,9 +10,6 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// maxUnmatched limits the notices that wait for their requests.
-const maxUnmatched = 256
-
 var (
 	errAbandoned = errors.New("the caller has given up or left")
 	errOverdue   = errors.New("too many requests, and this request has exceeded the timeout")
@@ -52,14 +49,7 @@ type incomingSet struct {
 	overdue     map[*incoming]bool // handled for longer than timeout, without a notice
 	admitted    int                // requests that are queued or being handled
 	queuedBytes int
-	// unmatched holds the latest notices that found no request, because a bus may reorder messages.
-	unmatched [maxUnmatched]deadline
-	next      int // index in unmatched
-}
-
-type deadline struct {
-	key incomingKey
-	at  time.Time
+	unmatched   unmatchedNotices
 }
 
 func newIncomingSet(c Config) *incomingSet {
@@ -98,10 +88,8 @@ func (s *incomingSet) add(from peer.Name, m message) error {
 
 	r.patience = time.NewTimer(patience(s.timeout))
 	r.wanted, r.cancel = context.WithCancelCause(context.Background())
-	for _, d := range s.unmatched[:] {
-		if d.key == key {
-			r.expire(time.Until(d.at))
-		}
+	if deadline, ok := s.unmatched.deadline(key); ok {
+		r.expire(time.Until(deadline))
 	}
 
 	s.requests[key] = r
@@ -169,7 +157,7 @@ func (s *incomingSet) expire(from peer.Name, id uint64, wait time.Duration) {
 	if r := s.requests[key]; r != nil {
 		r.expire(wait)
 	} else {
-		s.unmatched[s.next], s.next = deadline{key, time.Now().Add(wait)}, (s.next+1)%len(s.unmatched)
+		s.unmatched.add(key, time.Now().Add(wait))
 	}
 }
 

@@ -31,7 +31,7 @@ func TestQueue(t *testing.T) {
 		work, deadline time.Duration
 		succeed        int
 	}{
-		"longer than the default timeout": {50, 2, 20 * time.Second, time.Hour, 50},
+		"longer than the default timeout": {2000, 2, 20 * time.Second, time.Hour, 2000},
 		"the time runs out in the queue":  {50, 2, 2300 * time.Millisecond, 5 * time.Second, 32},
 		"too many requests":               {maxWaiting + 500, 2, time.Millisecond, 5 * time.Second, 16 + maxWaiting},
 		"too many bytes":                  {540, maxRequest, time.Second, time.Hour, 16 + maxWaitingBytes/maxRequest},
