@@ -243,7 +243,7 @@ func TestRestartAtNewAddress(t *testing.T) {
 			return status < http.StatusInternalServerError
 		})
 		require.Equal(t, http.StatusNotFound, status)
-		require.True(t, p.has(binaryKey))
+		eventually(t, "the replica replays its log", func() bool { return p.has(binaryKey) })
 	}
 }
 
