@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/netip"
 	"os"
@@ -18,7 +17,7 @@ import (
 
 // One peer serves HTTP on the mesh, and another peer sends it a request. The peers run on a simulated
 // network, as they would in a test.
-func ExampleRouter_Dial() {
+func ExampleRouter_DialContext() {
 	ctx, stop := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -51,12 +50,9 @@ func ExampleRouter_Dial() {
 	})
 
 	check(client.WaitPeers(ctx, 1))
-	web := http.Client{Transport: &http.Transport{
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return client.Dial(ctx, server.Self().Name, "web")
-		},
-	}}
-	resp, err := web.Get("http://server/")
+	web := http.Client{Transport: &http.Transport{DialContext: client.DialContext}}
+	addr := mesh.StreamAddr{Peer: server.Self().Name, Service: "web"}
+	resp, err := web.Get("http://" + addr.Host() + "/")
 	check(err)
 	defer resp.Body.Close()
 	_, err = io.Copy(os.Stdout, resp.Body)

@@ -1,10 +1,8 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"os"
 
@@ -15,7 +13,6 @@ import (
 func main() {
 	server := peer.MustParse("02::" + otherHost[len("host"):])
 	// readme_test.go inserts the example from the documentation here.
-	response, err := client.Get("http://web")
 	check(err)
 	_, err = io.Copy(os.Stdout, response.Body)
 	check(err)
