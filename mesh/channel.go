@@ -116,6 +116,9 @@ func (c *channel) Unicast(ctx context.Context, to peer.Name, msg []byte) (err er
 	if errors.Is(err, gossip.ErrUnreachable) && c.hasStopped() {
 		err = ErrClosed
 	}
+	if errors.Is(err, reason.ErrQueueFull) {
+		err = fmt.Errorf("%w: %w", gossip.ErrOverloaded, err)
+	}
 	return fmt.Errorf("mesh: channel %s: unicast to %s: %w", c.name, to, err)
 }
 

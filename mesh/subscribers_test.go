@@ -167,6 +167,7 @@ func TestFirstPeerOfAChannel(t *testing.T) {
 
 				require.NoError(t, syncWithin(t, tt.within, runMap(t, s.rs[0], "map").WaitSync))
 				require.NoError(t, syncWithin(t, tt.within, newSet(t, s.rs[0], "set").WaitSync))
+				require.Zero(t, s.rs[1].Status().Streams.Refused)
 			})
 		})
 	}

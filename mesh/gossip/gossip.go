@@ -63,7 +63,7 @@ var (
 	// ErrRunning is returned by [Bus.Join] if the bus has already started and cannot add channels while
 	// it runs. A mesh.Router and the bus of package gossiptest can.
 	ErrRunning = errors.New("bus is running")
-	// ErrOverloaded means that a peer had no capacity for a call of package rpc or for a stream of
+	// ErrOverloaded means that a peer had no capacity for a call of package rpc, or for a stream or unicast of
 	// package mesh: a queue was full, or the caller's time ran out in the queue. Try again later, or
 	// try another peer.
 	ErrOverloaded = errors.New("peer overloaded")

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -95,10 +96,7 @@ func (s *incomingSet) add(from peer.Name, m message) error {
 	s.requests[key] = r
 	s.fresh = append(s.fresh, r)
 	s.makeRoom()
-	select {
-	case s.arrived <- struct{}{}:
-	default:
-	}
+	chans.Wake(s.arrived)
 	return nil
 }
 

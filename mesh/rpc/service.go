@@ -24,13 +24,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"net"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -120,11 +120,7 @@ func New(c Config) (*Service, error) {
 // the error wraps [errors.ErrUnsupported].
 func (s *Service) Close() error {
 	s.close()
-	err := errors.ErrUnsupported
-	if closer, ok := s.sender.(io.Closer); ok {
-		err = closer.Close()
-	}
-	if err != nil {
+	if err := optional.LeaveChannel(s.sender); err != nil {
 		return fmt.Errorf("rpc: leave channel %s: %w", s.cfg.Channel, err)
 	}
 	return nil

@@ -13,6 +13,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -211,6 +212,9 @@ func (m *Mux) accept(from peer.Name, f *frame) {
 	}
 	switch {
 	case !info.Member: // there is no route back yet; the dialer will repeat the frame
+	case l == nil && strings.HasPrefix(string(f.payload), SystemPrefix):
+		// Peers ask in this way whether a channel has been joined, so it is not counted as a fault.
+		m.refuse(from, f, resetNoListener)
 	case l == nil:
 		m.stats.Refused++
 		m.refuse(from, f, resetNoListener)

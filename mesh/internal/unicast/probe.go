@@ -3,8 +3,8 @@ package unicast
 import (
 	"context"
 	"errors"
-	"syscall"
 
+	"github.com/overweave/overweave/mesh/internal/stream"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -13,7 +13,7 @@ import (
 func (s *Sender) HasReceiver(ctx context.Context, to peer.Name) (bool, error) {
 	conn, err := s.cfg.Mux.Dial(ctx, to, service(s.cfg.Channel))
 	switch {
-	case errors.Is(err, syscall.ECONNREFUSED):
+	case errors.Is(err, stream.ErrNoListener):
 		return false, nil
 	case err != nil:
 		return false, err
