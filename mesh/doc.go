@@ -23,17 +23,25 @@
 //		return err // explains why, for example with ErrPassword
 //	}
 //
-// Most programs need only these calls:
+// A target is a host with an optional port, a DNS name that lists the replicas, an SRV name such as
+// "_mesh._tcp.example.com", or a load balancer's name or address. Most programs need only these calls:
 //
 //   - [New] and [Router.Run] start a peer, and [Router.WaitSync] waits until it has joined the mesh.
-//     [Router.JoinPeers] adds targets later, and returns a result for each target.
-//   - [Router.Peers] and [Router.WatchPeers] tell which peers are alive.
-//   - [gossip.NewMap] shares data, and [gossip.OpenTopic] sends messages to all peers.
-//   - [Router.Listen] and [Router.Dial] connect to one peer.
+//   - [Router.Peers] tells which peers are alive, and [Router.WatchPeers] reports the changes.
+//   - [Router.Listen] and [Router.DialContext] connect to one peer.
+//   - [gossip.NewMap] shares data, and [gossip.OpenTopic] sends messages to many peers.
 //   - [Router.Leave] delivers pending writes to other peers, and then stops the peer.
 //   - [Router.Status] reports connections, routes and problems.
 //
-// [Router.Join], [Router.Members] and [Router.WatchMembers] are for authors of gossip protocols.
+// The similar calls are for special cases:
+//
+//   - [Router.Connect] changes the targets of a running router. [Router.JoinPeers] adds targets, and waits
+//     for the result of each.
+//   - [Router.WaitPeers] waits for a minimum number of peers, such as a quorum.
+//   - [Router.Dial] takes a peer and a service instead of an address. Package rpc makes small calls
+//     without a stream.
+//   - [Router.Join], its unicasts, [Router.Members] and [Router.WatchMembers] are for authors of gossip
+//     protocols.
 //
 // If you know hashicorp/memberlist, read [the table of equivalent calls].
 //
@@ -66,9 +74,9 @@
 //
 // # Sharing data
 //
-// Components exchange messages on named channels, which they can join and leave at any time. A
-// [gossip.Map] replicates keys and values to all peers, a [gossip.Topic] delivers messages to them, and a
-// [gossip.State] replicates one value:
+// Components exchange messages on named channels, which they can join and leave at any time. Messages
+// travel only towards the peers that have joined. A [gossip.Map] replicates keys and values to those
+// peers, a [gossip.Topic] delivers messages to them, and a [gossip.State] replicates one value:
 //
 //	tags, err := gossip.NewState(r, "tags", gossip.Set{}, gossip.DecodeSet, nil)
 //
@@ -80,14 +88,18 @@
 //
 // # Streams
 //
-// [Router.Listen] and [Router.Dial] connect any two peers with a [net.Conn], via other peers if
-// necessary, so net/http and gRPC run over the mesh unchanged. Package rpc offers lighter
-// request/response calls.
+// A stream is a [net.Conn] between any two peers, via other peers if necessary. To run net/http, gRPC or
+// Raft on the mesh, give the server a listener from [Router.Listen], and give the client
+// [Router.DialContext] and an address from [StreamAddr.Host]:
+//
+//	client := &http.Client{Transport: &http.Transport{DialContext: r.DialContext}}
+//	addr := mesh.StreamAddr{Peer: server, Service: "web"}
+//	response, err := client.Get("http://" + addr.Host() + "/")
 //
 // # Guarantees
 //
-//   - Gossip reaches every connected peer. Individual messages may be lost, duplicated or reordered,
-//     and a periodic exchange of the full state repairs the damage.
+//   - Gossip reaches every connected peer on its channel. Individual messages may be lost, duplicated or
+//     reordered, and a periodic exchange of the full state repairs the damage.
 //   - Unicasts have flow control: a sender blocks instead of overrunning a slow receiver, and gets an
 //     error after 30 seconds without progress. They can still be lost when a route fails, or if the
 //     destination runs a version without streams.

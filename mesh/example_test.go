@@ -37,10 +37,10 @@ func Example() {
 	}
 	one := run(mesh.Config{Name: peer.MustParse("0a::1"), Nickname: "one"})
 	two := run(mesh.Config{Name: peer.MustParse("0a::2"), Nickname: "two", Targets: []string{one.Addr().String()}})
-	if err := two.WaitPeers(ctx, 1); err != nil {
+	if err := two.WaitSync(ctx); err != nil {
 		panic(err)
 	}
-	for _, m := range two.Members() {
+	for _, m := range two.Peers() {
 		fmt.Println(m.Name, m.Nickname)
 	}
 	stop()

@@ -116,7 +116,7 @@ func (r *Router) addChannel(name string, recv gossip.Receiver) (*channel, error)
 	return c, nil
 }
 
-// Connect adds targets to dial, each in the form "host" or "host:port". If replace is set, it first
+// Connect adds targets to dial, in the forms that [CheckTarget] describes. If replace is set, it first
 // removes all earlier targets, but it never closes a connection. The error lists the invalid targets;
 // the valid targets are added regardless. To wait for the result, use [Router.JoinPeers].
 //

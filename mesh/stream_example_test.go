@@ -49,7 +49,7 @@ func ExampleRouter_DialContext() {
 		}))
 	})
 
-	check(client.WaitPeers(ctx, 1))
+	check(client.WaitSync(ctx))
 	web := http.Client{Transport: &http.Transport{DialContext: client.DialContext}}
 	addr := mesh.StreamAddr{Peer: server.Self().Name, Service: "web"}
 	resp, err := web.Get("http://" + addr.Host() + "/")
