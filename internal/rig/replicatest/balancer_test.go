@@ -25,6 +25,7 @@ var virtualAddr = address(500)
 // A balancer sends each connection to virtualAddr to a random replica that is listening.
 type balancer struct {
 	masquerade bool // the replicas see these connections come from virtualAddr
+	inTurn     bool // round robin replaces the random choice
 	network    *meshtest.Network
 
 	mu       sync.Mutex
@@ -58,7 +59,11 @@ func (b backend) Dial(ctx context.Context, from netip.Addr, to netip.AddrPort) (
 	b.mu.Lock()
 	b.dials++
 	if to.Addr() == virtualAddr {
-		real = netip.AddrPortFrom(b.backends[b.random.IntN(len(b.backends))], to.Port())
+		choice := b.random.IntN(len(b.backends))
+		if b.inTurn {
+			choice = b.dials % len(b.backends)
+		}
+		real = netip.AddrPortFrom(b.backends[choice], to.Port())
 		if b.masquerade {
 			source = b.network.Host(virtualAddr)
 		}
@@ -123,6 +128,31 @@ func TestBalancerAddress(t *testing.T) {
 				time.Sleep(7 * time.Minute)
 				require.Equal(t, settled, b.countDials(), "still dialling")
 			})
+		})
+	}
+}
+
+// Every other attempt of the second replica leads back to itself, beginning with the first attempt.
+func TestRoundRobinBalancer(t *testing.T) {
+	for _, target := range []string{"balancer.example", virtualAddr.String()} {
+		synctest.Test(t, func(t *testing.T) {
+			b := &balancer{network: meshtest.NewNetwork(time.Millisecond), inTurn: true}
+			b.network.SetName("balancer.example", virtualAddr)
+
+			for i, targets := range [][]string{nil, {target}} {
+				addr := address(i + 1)
+				router, err := mesh.New(mesh.Config{
+					Name:    peer.Name(i + 1),
+					Listen:  netip.AddrPortFrom(addr, mesh.DefaultPort),
+					Network: backend{b.network.Host(addr), b, addr, rand.New(rand.NewPCG(0, 0))},
+					Targets: targets,
+				})
+				require.NoError(t, err)
+				runEngine(t, router.Run)
+
+				require.NoError(t, router.WaitSync(t.Context()))
+				require.Len(t, router.Peers(), i+1, target)
+			}
 		})
 	}
 }

@@ -190,7 +190,11 @@ func (p *namePass) dialAddresses(l *listing) {
 			continue
 		}
 		t.state = targetWaiting
-		probe := !a.probed && (l.covered || connecting || t.answered == p.members.self)
+
+		// Probes are of no use once a balancer is known to hide a peer. With round robin, each probe might
+		// even take that peer's turn from the connection.
+		searching := a.varied && a.outsider.name != 0 && a.answers < maxSearchAnswers
+		probe := !a.probed && !searching && (l.covered || connecting || t.answered == p.members.self)
 		blocked := starts <= 0 || !l.covered && p.starts <= 0 || a.probed && joining[a.heard.name]
 		if blocked || !p.start(t, p.now) {
 			continue
