@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/aeshw"
@@ -134,8 +135,7 @@ func (c *connector) setUp(n *neighbour, attempt int) error {
 	n.trusted = c.cfg.trusts(n.Remote.Addr())
 	policy := c.keys.policy.Load()
 	h := c.keys.handshake(policy, attempt, c.features(n))
-	publisher := n.target.Publisher
-	if publisher != 0 && len(h.Password) > 0 {
+	if len(h.Password) > 0 && c.mayBeStranger(n, policy) {
 		// The legacy handshake would let a stranger run an offline dictionary attack.
 		h.RequirePAKE, h.AllowUnencrypted = true, false
 		h.Identity = c.cfg.IdentityKey
@@ -145,7 +145,7 @@ func (c *connector) setUp(n *neighbour, attempt int) error {
 		return err
 	}
 
-	if publisher != 0 && n.name() != publisher {
+	if publisher := n.target.Publisher; publisher != 0 && n.name() != publisher {
 		return reason.ErrUnknown
 	}
 	if n.target.Probe && n.Session.Remote.UID == c.cfg.UID && n.name() == c.cfg.Name {
@@ -187,6 +187,25 @@ func (c *connector) setUp(n *neighbour, attempt int) error {
 		n.Refuse(wire.GoodbyeMessage(wire.GoodbyeLimit)) // tells the peer that it may retry soon
 	}
 	return err
+}
+
+// mayBeStranger reports whether a connection was dialled at a peer's own address, which an unrelated host
+// may have on the local network, and whether that peer accepts the PAKE.
+func (c *connector) mayBeStranger(n *neighbour, policy *auth.Policy) bool {
+	if n.target.Publisher != 0 {
+		return true
+	}
+	if n.target.Direct || policy.Min == auth.None { // the peer may not have a password yet
+		return false
+	}
+
+	// Two peers that have connected on their LAN observe each other's private addresses, and all other
+	// peers discover those. Every peer that can take part in a sparse mesh, or has a filter, has the PAKE.
+	e := c.topo.Entry(n.target.Sought)
+	if e == nil || !slices.Contains(e.Details.Profile().Addrs, n.Remote) {
+		return false
+	}
+	return e.Details.Sparse() || e.Channels() != ""
 }
 
 // serve handles messages, unless setUp returned an error, and then releases everything that the

@@ -192,3 +192,34 @@ func TestPublishedAddressViaOverlay(t *testing.T) {
 		require.Len(t, four.Status().Connections, 1)
 	})
 }
+
+// Hosts 2 and 3 connect on their LAN, and then observe each other's private addresses. On the site of host 4,
+// those addresses belong to host 9.
+func TestObservedPrivateAddressGetsOnlyThePAKE(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t)
+		for i := 1; i <= 3; i++ {
+			start(t, s.proxied(i, host(100)))
+		}
+		time.Sleep(time.Minute)
+		s.Cut(host(1), host(3))
+		s.Reset(host(1), host(3))
+
+		stranger, err := s.Host(host(9)).Listen(t.Context(), netip.AddrPort{})
+		require.NoError(t, err)
+		time.AfterFunc(time.Minute, func() { _ = stranger.Close() })
+		s.forward(host(2), host(9))
+		s.forward(host(3), host(9))
+		c := s.proxied(4, host(100))
+		c.Listen = netip.AddrPort{}
+		start(t, c)
+
+		headers := map[string]bool{}
+		for conn, err := stranger.Accept(); err == nil; conn, err = stranger.Accept() {
+			header, _ := io.ReadAll(io.LimitReader(conn, 7))
+			headers[string(header)] = true
+			_ = conn.Close()
+		}
+		require.Equal(t, map[string]bool{"weave\x03\x03": true}, headers)
+	})
+}

@@ -21,6 +21,8 @@ type Target struct {
 	// Publisher is set for an address that is dialled because this peer publishes it. No other peer may
 	// be accepted there.
 	Publisher peer.Name
+	// Sought is the peer for which a discovered address is dialled. Any member may be accepted there.
+	Sought peer.Name
 
 	endpoint endpoint
 	state    targetState

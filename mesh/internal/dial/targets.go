@@ -278,6 +278,7 @@ func (d *targetSet) consider(key string, c candidate, s *situation, now time.Tim
 		t.lost, t.next, t.interval = false, now.Add(c.wait), retryFirst
 	}
 	t.Direct = false
+	t.Sought = c.name
 	if *want <= 0 && (t.state == targetWaiting || t.state == targetSuspended) {
 		t.state = targetSuspended
 		return nil
