@@ -38,7 +38,8 @@ type reconciler struct {
 	timeout  <-chan time.Time // nil if no state is awaited
 	lost     <-chan struct{}  // closed when the connection to awaited ends
 
-	refetch <-chan time.Time // fires when fetchViaRelays is due
+	catchingUp bool             // no gossip has arrived since catchUp
+	refetch    <-chan time.Time // fires when fetchViaRelays is due
 }
 
 // byNeighbour holds the latest message of one kind from each neighbour. The zero value is empty.
@@ -72,10 +73,11 @@ func (r *reconciler) stopWaiting() { r.awaited, r.timeout, r.lost = nil, nil, ni
 // catchUp fetches the state of a channel that was joined late. It asks all neighbours that lead to
 // subscribers, because any of them may fail to respond.
 func (r *reconciler) catchUp() {
+	r.catchingUp = true
 	r.fetch(r.channel.leadsToSubscribers)
 
 	peers := len(r.channel.view.Load().graph.Entries())
-	r.refetch = time.After(subscriptionDelay(peers))
+	r.refetch = time.After(subscriptionDelay(peers, len(r.channel.set.all())))
 }
 
 // fetchViaRelays completes catchUp. Messages have passed this peer by until its filter had spread, and
@@ -104,6 +106,7 @@ func (r *reconciler) state() gossip.Data {
 }
 
 func (r *reconciler) onGossip(from peer.Name) {
+	r.catchingUp = false
 	if r.awaited != nil && r.awaited.name() == from {
 		r.stopWaiting()
 	}
@@ -145,7 +148,7 @@ func (r *reconciler) process(b backlog) {
 	}
 	leaving := b.processed != nil // a leaving peer cannot wait for the neighbour to pull
 	for _, n := range b.stateTo {
-		if !c.leadsToSubscribers(n) {
+		if !b.toAnybody && !c.leadsToSubscribers(n) {
 			continue
 		}
 		if len(digest) == 0 || !n.exchangesDigests() || leaving || !r.send(n, wire.DeltaOffer, hash) {
@@ -214,6 +217,10 @@ func (d *dispatcher) dispatchDigest(n *neighbour, kind byte, body []byte) error 
 	if lane := c.lane(n); lane != nil {
 		lane.SetNeedsUpdates(len(value) == 0)
 	}
+	if kind == wire.DeltaPull && !c.leadsToSubscribers(n) {
+		c.markJoin()
+	}
+
 	value = bytes.Clone(value) // the read buffer will be reused
 	c.inbox.update(func(b *backlog) {
 		if kind == wire.DeltaOffer {

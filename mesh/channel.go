@@ -46,6 +46,7 @@ type channel struct {
 
 	joinedAt time.Time
 	activeAt atomic.Int64 // see markActive; the time since joinedAt
+	lastJoin atomic.Int64 // see markJoin; likewise
 
 	unicastOut *unicast.Sender
 	unicastIn  *unicast.Receiver
@@ -267,6 +268,9 @@ func (c *channel) process(ctx context.Context, b backlog) {
 	}
 	if b.repeat {
 		c.repeatBroadcasts()
+	}
+	if b.repeat && c.repair.catchingUp { // the first fetch may have taken the same failed route
+		c.repair.fetchViaRelays()
 	}
 	if b.antiEntropy {
 		v := c.view.Load()

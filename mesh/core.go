@@ -50,14 +50,17 @@ type core struct {
 	detector   *detector.Detector
 	neighbours map[peer.Name]*neighbour
 	refused    map[peer.Name]netip.Addr // where revoked peers were last seen
-	stop       context.CancelFunc       // makes Run return; nil before Run
-	closing    func() bool              // reports whether all connections are being closed; nil until Run has set up the router
-	left       bool                     // Leave has been called
+	vanished   vanishedFilters
+	startedAt  time.Time          // when Run set up the router
+	stop       context.CancelFunc // makes Run return; nil before Run
+	closing    func() bool        // reports whether all connections are being closed; nil until Run has set up the router
+	left       bool               // Leave has been called
 }
 
 func newCore(cfg Config) *core {
 	c := &core{cfg: cfg, loop: loop.New(), stopped: make(chan struct{}), neighbours: map[peer.Name]*neighbour{}}
 	c.refused = map[peer.Name]netip.Addr{}
+	c.vanished = vanishedFilters{}
 	self := &topology.Entry{Name: cfg.Name, UID: cfg.UID, Nickname: cfg.Nickname, ShortID: cfg.ShortID, HasShortID: true}
 	if !cfg.NoDeltas {
 		self.Details = cfg.profile().Encode()

@@ -32,9 +32,10 @@ type backlog struct {
 	messages      []delivery
 	members       []memberChange
 	stateTo       []*neighbour // the neighbours that need the state
+	toAnybody     bool         // stateTo includes neighbours that seem to lead to no subscriber
 	antiEntropy   bool         // send the state to some random neighbours too
 	late          bool         // the channel was joined while the router ran, and has to fetch the state
-	repeat        bool         // new subscribers may lack the recent broadcasts
+	repeat        bool         // some subscribers may lack the recent broadcasts
 	offers, pulls byNeighbour
 	processed     chan struct{} // closed after all of this work; may be nil
 

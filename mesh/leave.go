@@ -171,7 +171,7 @@ func (c *channel) Drain() {
 
 	var waiting sync.WaitGroup
 	for _, n := range neighbours {
-		if c.leadsToSubscribers(n) {
+		if c.leadsToSubscribers(n) || c.mayHaveUnknownSubscribers() {
 			waiting.Go(func() { n.flush(ctx, []*channel{c}) })
 		}
 	}
@@ -182,7 +182,21 @@ func (c *channel) Drain() {
 // their way. The state covers broadcasts that were lost with an earlier connection.
 func (c *channel) flush(ctx context.Context) error {
 	done := make(chan struct{})
-	c.inbox.update(func(b *backlog) { b.antiEntropy, b.processed = true, done })
+	c.inbox.update(func(b *backlog) {
+		b.antiEntropy = true
+		b.processed = done
+
+		// This peer will be gone by the time that it could learn of a new subscriber.
+		if c.mayHaveUnknownSubscribers() {
+			for _, n := range c.view.Load().neighbours {
+				if !c.leadsToSubscribers(n) {
+					b.toAnybody = true
+					b.sendState(n)
+				}
+			}
+		}
+	})
+
 	select {
 	case <-done:
 	case <-c.closed:

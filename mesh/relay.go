@@ -14,12 +14,25 @@ import (
 
 // This file relays the messages of channels that were not joined locally.
 
-// relayBroadcast forwards a broadcast along the tree of its source. It needs no state for the channel.
+// maxSpeculative is the size in bytes up to which a broadcast is worth sending to a likely subscriber.
+const maxSpeculative = 32 << 10
+
+// relayBroadcast forwards a broadcast along the tree of its source.
 func (d *dispatcher) relayBroadcast(from *neighbour, m wire.Message) {
 	v := d.view.Load()
 	hops, ok := d.surrogates.loops.hops(v.graph, topology.KeyOf(m.Channel), m.Src, from.name())
 	if !ok {
 		d.surrogates.dropped.Add(1)
+	}
+
+	// A child that has just pulled probably subscribes, although its filter has not arrived yet. The source
+	// would not repeat the broadcast for that child, because this peer has had it.
+	if len(hops) > 0 && len(m.Payload) <= maxSpeculative {
+		for _, asker := range without(d.surrogates.askers(m.Channel, time.Now()), hops...) {
+			if slices.Contains(v.graph.BroadcastHops(m.Src), asker) {
+				hops = append(hops, asker)
+			}
+		}
 	}
 
 	v.relay(without(hops, from.name()), m)
@@ -95,7 +108,10 @@ func (d *dispatcher) relayOffer(from *neighbour, channel, hash []byte) {
 // relayPull passes the pull of a peer that has joined a channel late on to the subscribers behind this peer.
 func (d *dispatcher) relayPull(from *neighbour, channel []byte) {
 	v := d.view.Load()
-	hops := v.graph.ChannelHops(topology.KeyOf(channel), from.name())
+	hops := v.gossipRelayHops(channel, from.name())
+	if v.graph.Entry(from.name()).Channels() == "" { // an older peer has asked all of its neighbours
+		hops = v.graph.ChannelHops(topology.KeyOf(channel), from.name())
+	}
 	if len(hops) == 0 {
 		return
 	}

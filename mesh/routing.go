@@ -46,7 +46,7 @@ func newRouting(c *core, channels *channelSet) *routing {
 			c.repeatBroadcasts()
 		}
 	}
-	channels.changed = func() { r.advertising.Throttle(filterInterval(r.topo.Size())) }
+	channels.changed = func() { r.advertising.Throttle(filterInterval(r.topo.Size(), len(channels.all()))) }
 	r.updateDataPlane(true)
 	return r
 }
@@ -141,7 +141,7 @@ func (r *routing) refresh() {
 	if r.topo.Graph() != prev {
 		r.planner.Replan()
 		for _, c := range r.channels.all() {
-			c.welcomeSubscribers(prev)
+			c.supplyMissed(prev)
 		}
 	}
 	r.cost = time.Since(start)
@@ -185,6 +185,7 @@ func (r *routing) collect(now time.Time) {
 	for i, e := range gone {
 		names[i] = e.Name
 		r.members.noteRemoved(e)
+		r.vanished.add(e)
 		r.planner.PeerRemoved(e)
 		if sw := r.cfg.Switch; sw != nil {
 			sw.Forwarder().ForgetPeer(e.Name)

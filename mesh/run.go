@@ -114,6 +114,7 @@ func (r *Router) serve(ctx context.Context, listener net.Listener, parentErr fun
 				own.Port, own.Details = r.publicAddr().Port(), r.routing.members.details()
 			}
 		})
+		r.startedAt = time.Now()
 		r.routing.refresh()
 		r.channels.start(ctx)
 		r.closing = func() bool { return parentErr() != nil || connCtx.Err() != nil }

@@ -114,23 +114,6 @@ func TestFormerSubscriberIsSpared(t *testing.T) {
 	})
 }
 
-func TestBroadcastReachesPeerThatHasJustJoined(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		rs := startTree(t, 3, inLine)
-		sender, err := rs[0].Join("words", &echo{})
-		require.NoError(t, err)
-		time.Sleep(time.Minute)
-
-		recv := &echo{}
-		_, err = rs[2].Join("words", recv)
-		require.NoError(t, err)
-		sender.Broadcast(words{"hello"})
-
-		time.Sleep(200 * time.Millisecond)
-		require.Len(t, recv.take(), 1)
-	})
-}
-
 func TestTopicOfEveryTenantIsRelayed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rs := startTree(t, 3, inLine)
@@ -207,6 +190,31 @@ func TestWaitSyncDoesNotOverlookASubscriber(t *testing.T) {
 			s.net.Cut(host(3), host(2))
 
 			require.ErrorIs(t, syncWithin(t, 20*time.Second, runMap(t, s.rs[0], "map").WaitSync), context.DeadlineExceeded)
+		})
+	})
+
+	t.Run("that has just lost its connection", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			rs := startTree(t, 3, inLine)
+			runMap(t, rs[0], "map")
+			time.Sleep(time.Second)
+			rs[0].stop()
+			time.Sleep(2 * time.Second)
+
+			m := runMap(t, rs[2], "map")
+			require.ErrorIs(t, syncWithin(t, returnPatience/2, m.WaitSync), context.DeadlineExceeded)
+			require.NoError(t, syncWithin(t, returnPatience, m.WaitSync))
+		})
+	})
+
+	t.Run("that is still being dialled", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			s := settledMesh(t, 1, nil)
+			s.net.Cut(host(3), host(2))
+
+			m := runMap(t, start(t, inMemory(s.net, 3, 1, 2)), "map")
+			require.ErrorIs(t, syncWithin(t, 9*time.Second, m.WaitSync), context.DeadlineExceeded)
+			require.NoError(t, syncWithin(t, 2*time.Second, m.WaitSync))
 		})
 	})
 

@@ -20,14 +20,16 @@ func advertiseDelay(peers int) time.Duration { return time.Duration(peers) * 6 *
 
 // filterInterval returns the minimum pause between two announcements that channels were joined or left. In a
 // large mesh it exceeds the rate limit of announcements, which leaves room for news of failed connections.
-func filterInterval(peers int) time.Duration {
-	return 20*time.Millisecond + time.Duration(peers)*3*time.Millisecond
+// Each announcement carries the whole filter, so the term for channels limits them to 4 kB/s on a connection.
+func filterInterval(peers, channels int) time.Duration {
+	forFilter := min(time.Duration(channels)*750*time.Microsecond, 2*time.Second)
+	return 20*time.Millisecond + time.Duration(peers)*3*time.Millisecond + forFilter
 }
 
 // subscriptionDelay returns how long it may take until the routes of all peers include a new subscriber. It
-// covers filterInterval and the batching at each hop, and it exceeds pullWindow.
-func subscriptionDelay(peers int) time.Duration {
-	return 2*time.Second + time.Duration(peers)*6*time.Millisecond
+// covers the batching at each hop, and exceeds pullWindow.
+func subscriptionDelay(peers, channels int) time.Duration {
+	return filterInterval(peers, channels) + 2*time.Second + time.Duration(peers)*3*time.Millisecond
 }
 
 // collectDelay returns how long after an update unreachable peers are removed. Entries arrive in any

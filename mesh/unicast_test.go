@@ -66,6 +66,7 @@ func TestUnicastWaitsOnceForBlockedReceiver(t *testing.T) {
 			err = s.Unicast(t.Context(), name(1), msg)
 		}
 		require.ErrorContains(t, err, "the receiver has accepted nothing for 30s")
+		require.ErrorIs(t, err, gossip.ErrOverloaded)
 		require.Less(t, time.Since(began), 31*time.Second)
 
 		stop()

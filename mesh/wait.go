@@ -25,8 +25,9 @@ var (
 // the whole list, use [Router.WaitSync].
 //
 // It returns an error early if waiting is pointless: the router has stopped, this peer is a
-// duplicate (see [DuplicateError]), or no peer is connected and every target has refused this peer,
-// for example with [ErrPassword]. If ctx is done first, the error wraps the context's error and
+// duplicate (see [DuplicateError]), or no peer is connected and every target has failed with [ErrPassword]
+// or [ErrNameTaken]. After [ErrNotAdmitted] it keeps waiting, because that decision may change.
+// If ctx is done first, the error wraps the context's error and
 // explains why each target has failed.
 func (r *Router) WaitPeers(ctx context.Context, n int) error {
 	for {

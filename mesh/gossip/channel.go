@@ -37,6 +37,7 @@ func (c plainChannel) Subscribers() (names []peer.Name) {
 	return names
 }
 
+func (plainChannel) MayHaveJoined(context.Context, peer.Name) bool  { return true }
 func (plainChannel) NobodyJoined(context.Context, []peer.Name) bool { return false }
 func (plainChannel) CountDropped(uint64)                            {}
 func (plainChannel) Drain()                                         {}

@@ -153,3 +153,16 @@ func TestSizeLimits(t *testing.T) {
 		require.ErrorContains(t, call("repeat", 53_000), "response too large")
 	})
 }
+
+func TestLongCallEndsWithTheService(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, _ := startPolling(t)
+		time.AfterFunc(time.Second, func() { _ = b.Close() })
+
+		for range 2 { // the second call finds no service
+			began := time.Now()
+			require.ErrorIs(t, a.Call(within(t, time.Hour), 2, "poll", 0, nil), ErrNoAnswer)
+			require.Equal(t, defaultTimeout, time.Since(began))
+		}
+	})
+}

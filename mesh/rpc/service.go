@@ -30,6 +30,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/singleflight"
+
 	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
@@ -70,6 +72,7 @@ type Service struct {
 	sender   gossip.Sender
 	slots    chan struct{} // holds one element for each request that is being handled
 	incoming *incomingSet
+	asking   singleflight.Group // see mayHaveService
 	started  atomic.Bool
 	open     context.Context // cancelled by Close
 	close    context.CancelFunc
@@ -114,7 +117,8 @@ func New(c Config) (*Service, error) {
 }
 
 // Close stops the service and leaves its channel, so that a new Service can use the channel. [Service.Run]
-// cancels the handlers and returns. Waiting calls and later calls fail with [net.ErrClosed].
+// cancels the handlers and returns. Waiting and later calls of this Service fail with [net.ErrClosed]. Calls
+// from other peers fail with [ErrNoAnswer].
 //
 // Close is idempotent. If the bus cannot leave channels (see [gossip.Sender]), the service stops anyway, and
 // the error wraps [errors.ErrUnsupported].

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -35,8 +36,8 @@ func (s *Service) callWithTimeout(ctx context.Context, to peer.Name, m message) 
 	return response, err
 }
 
-// awaitDeparture returns an error once a peer has left or restarted, or nil when ctx is done. Its first
-// check comes after defaultTimeout, so a longer deadline never makes a call fail sooner.
+// awaitDeparture returns an error once a peer has left, has restarted or lacks the service, or nil when ctx
+// is done. Its first check comes after defaultTimeout, so a longer deadline never makes a call fail sooner.
 func (s *Service) awaitDeparture(ctx context.Context, name peer.Name, uid peer.UID) error {
 	for {
 		select {
@@ -48,5 +49,20 @@ func (s *Service) awaitDeparture(ctx context.Context, name peer.Name, uid peer.U
 		if current, ok := s.cfg.Bus.Member(name); !ok || current.UID != uid {
 			return fmt.Errorf("%w: the peer has left or restarted", ErrNoAnswer)
 		}
+		if !s.mayHaveService(name) {
+			return fmt.Errorf("%w: the peer has no service on channel %s", ErrNoAnswer, s.cfg.Channel)
+		}
 	}
+}
+
+// mayHaveService reports false if a peer is known to lack the channel. Thousands of calls may be waiting for
+// one peer, so concurrent callers share one question.
+func (s *Service) mayHaveService(name peer.Name) bool {
+	channel, ok := s.sender.(optional.ChannelSender)
+	if !ok {
+		return true
+	}
+
+	joined, _, _ := s.asking.Do(name.String(), func() (any, error) { return channel.MayHaveJoined(s.open, name), nil })
+	return joined.(bool)
 }

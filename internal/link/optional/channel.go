@@ -12,6 +12,9 @@ import (
 type ChannelSender interface {
 	// Subscribers returns the other peers that have probably joined the channel. It does not block.
 	Subscribers() []peer.Name
+	// MayHaveJoined reports false if a peer is known to lack the channel. It may block for two seconds to
+	// ask that peer.
+	MayHaveJoined(ctx context.Context, name peer.Name) bool
 	// NobodyJoined reports whether the bus has other members, and all of them but except are known to lack
 	// the channel. It may block for a few seconds to ask them.
 	NobodyJoined(ctx context.Context, except []peer.Name) bool

@@ -44,6 +44,11 @@ func (c *channel) Subscribers() []peer.Name {
 	return c.neighbours()
 }
 
+// MayHaveJoined implements optional.ChannelSender.
+func (c *channel) MayHaveJoined(_ context.Context, name peer.Name) bool {
+	return slices.Contains(c.Subscribers(), name)
+}
+
 // NobodyJoined implements optional.ChannelSender.
 func (c *channel) NobodyJoined(_ context.Context, except []peer.Name) bool {
 	c.node.bus.mu.Lock()

@@ -205,6 +205,16 @@ func (p *Planner) Outcome(text string) Outcome {
 	return o
 }
 
+// AwaitsTargets reports whether an address of a configured target has yet to be tried.
+func (p *Planner) AwaitsTargets() bool {
+	for text := range p.targets.direct {
+		if p.Outcome(text).Pending {
+			return true
+		}
+	}
+	return false
+}
+
 // memberAt returns the member that an address leads to, or 0. It does not wait for the next pass. See
 // namePass.owner for guessed.
 func (p *Planner) memberAt(t *Target, current *namePass) (name peer.Name, guessed bool) {

@@ -79,23 +79,59 @@ func (g *Graph) LeadsToSubscribers(key ChannelKey, source, hop peer.Name) bool {
 	return slices.ContainsFunc(behind, func(p number) bool { return filters[p].Matches(key) })
 }
 
-// TowardsNewSubscribers returns the neighbours that lead to subscribers that prev lacks. It leaves out the
-// neighbours that are subscribers in prev, because they have received the channel's messages.
-func (g *Graph) TowardsNewSubscribers(key ChannelKey, prev *Graph) (hops []peer.Name) {
-	isNew := func(p number) bool {
+// TowardsMissedSubscribers returns the neighbours that lead to subscribers that a message sent with the routes
+// of prev may have missed: they are new, or their route has been replaced. It leaves out the neighbours that are
+// subscribers in prev, because those have the messages and take care of the peers behind them.
+func (g *Graph) TowardsMissedSubscribers(key ChannelKey, prev *Graph) (hops []peer.Name) {
+	missed := func(p number) bool {
 		if !g.filters()[p].Matches(key) {
 			return false
 		}
-		return !prev.Reaches(g.names[p]) || !prev.Subscribes(g.names[p], key)
+
+		name := g.names[p]
+		if !prev.Reaches(name) || !prev.Subscribes(name, key) {
+			return true
+		}
+		return !g.keepsRoute(prev, name) && g.keepsRoute(g, name)
 	}
 
 	for c := range g.Own().Conns.All() {
 		if prev.Subscribes(c.Remote, key) {
 			continue
 		}
-		if behind := g.broadcasts().subtree(g.Own().Name)[c.Remote]; slices.ContainsFunc(behind, isNew) {
+		if behind := g.broadcasts().subtree(g.Own().Name)[c.Remote]; slices.ContainsFunc(behind, missed) {
 			hops = append(hops, c.Remote)
 		}
 	}
 	return hops
+}
+
+// keepsRoute reports whether prev has a working route to a peer, and all its connections still work in g.
+func (g *Graph) keepsRoute(prev *Graph, name peer.Name) bool {
+	dist := prev.broadcasts().tree(prev.self).dist
+	p, known := prev.number(name)
+	if !known || dist[p] < 0 {
+		return false
+	}
+
+	// As in the search, a peer's parent is the first of its neighbours that is one step closer.
+	for p != prev.self {
+		neighbours := prev.edges().of(p)
+		i := slices.IndexFunc(neighbours, func(q number) bool { return dist[q] == dist[p]-1 && !prev.silent()[pair{q, p}] })
+		if i < 0 || !g.delivers(prev.names[neighbours[i]], prev.names[p]) {
+			return false
+		}
+		p = neighbours[i]
+	}
+	return true
+}
+
+// delivers reports whether both peers list their connection, and neither reports it as silent.
+func (g *Graph) delivers(a, b peer.Name) bool {
+	p, knowsA := g.number(a)
+	q, knowsB := g.number(b)
+	if !knowsA || !knowsB || g.silent()[pair{p, q}] {
+		return false
+	}
+	return slices.Contains(g.edges().of(p), q) && slices.Contains(g.edges().of(q), p)
 }
