@@ -100,3 +100,25 @@ func TestLargeFilterIsAnnouncedRarely(t *testing.T) {
 		require.Less(t, s.sentBytes(), uint64(100_000))
 	})
 }
+
+// The source takes a peer that it knows only by name for a subscriber, while the relay still has that
+// peer's previous filter. Here the source is an older peer, which sends everything.
+func TestRelayServesItsFirstSubscriberAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := settledMesh(t, 3, func(i int, c *Config) {
+			c.NoDiscovery = true
+			c.NoDeltas = i == 2
+		})
+		sender, err := s.rs[1].Join("words", &echo{})
+		require.NoError(t, err)
+
+		recv := &echo{}
+		_, err = s.rs[2].Join("words", recv)
+		require.NoError(t, err)
+		time.Sleep(time.Millisecond)
+		sender.Broadcast(words{"hello"})
+
+		time.Sleep(time.Second)
+		require.Len(t, recv.take(), 1)
+	})
+}

@@ -27,7 +27,7 @@ func (d *dispatcher) relayBroadcast(from *neighbour, m wire.Message) {
 
 	// A child that has just pulled probably subscribes, although its filter has not arrived yet. The source
 	// would not repeat the broadcast for that child, because this peer has had it.
-	if len(hops) > 0 && len(m.Payload) <= maxSpeculative {
+	if from.name() == v.graph.BroadcastParent(m.Src) && len(m.Payload) <= maxSpeculative {
 		for _, asker := range without(d.surrogates.askers(m.Channel, time.Now()), hops...) {
 			if slices.Contains(v.graph.BroadcastHops(m.Src), asker) {
 				hops = append(hops, asker)

@@ -282,7 +282,7 @@ func TestSubscribersConverge(t *testing.T) {
 
 func simulateTenants(t *testing.T, seed uint64) {
 	mixed := seed%3 == 0
-	s := settledMesh(t, []int{40, 14}[seed%2], func(i int, c *Config) {
+	s := settledMesh(t, []int{14, 40}[seed%2], func(i int, c *Config) {
 		c.ConnLimit = 4
 		c.NoDeltas = mixed && i%7 == 0
 	})
