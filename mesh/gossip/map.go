@@ -185,7 +185,11 @@ func (m *Map) write(op string, r replica.Record, ephemeral bool) error {
 	if r.TTL > 0 {
 		chans.Wake(m.wake)
 	}
-	m.sender.Broadcast(mapUpdate{m, []replica.Span{span}})
+
+	// release broadcasts the held writes. An earlier broadcast could be encoded just afterwards, and overtake them.
+	if !m.replica.Holding() {
+		m.sender.Broadcast(mapUpdate{m, []replica.Span{span}})
+	}
 	return nil
 }
 

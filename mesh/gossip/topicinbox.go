@@ -1,6 +1,8 @@
 package gossip
 
 import (
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/chans"
@@ -10,12 +12,14 @@ import (
 // A topicInbox holds the messages that wait for the callback of a Topic. The mutex of the Topic's map
 // guards it.
 type topicInbox struct {
-	queue   []topicMessage // oldest first
+	queue   []topicMessage // the current batch, and then later messages in order of arrival
+	batch   int            // the number of sorted messages at the front of queue
 	charged int            // for all of queue
 	wake    chan struct{}
 }
 
 type topicMessage struct {
+	key     string
 	from    peer.Name
 	payload string // shared with the map until the message expires
 	expires time.Time
@@ -35,7 +39,17 @@ func (in *topicInbox) push(msg topicMessage, now time.Time) (dropped uint64) {
 	return dropped
 }
 
-// pop removes the oldest message.
+// next removes the message to deliver next. Held and repaired messages can arrive just after later messages,
+// so each batch is sorted by publisher and sequence number.
+func (in *topicInbox) next() (msg topicMessage, ok bool) {
+	if in.batch == 0 {
+		slices.SortFunc(in.queue, func(a, b topicMessage) int { return strings.Compare(a.key, b.key) })
+		in.batch = len(in.queue)
+	}
+	return in.pop()
+}
+
+// pop removes the first message.
 func (in *topicInbox) pop() (msg topicMessage, ok bool) {
 	if len(in.queue) == 0 {
 		in.queue = nil // frees the array of a burst
@@ -45,6 +59,7 @@ func (in *topicInbox) pop() (msg topicMessage, ok bool) {
 	msg = in.queue[0]
 	in.queue[0] = topicMessage{}
 	in.queue = in.queue[1:]
+	in.batch = max(in.batch-1, 0)
 	in.charged -= topicOverhead + len(msg.payload)
 	return msg, true
 }
@@ -69,7 +84,7 @@ func (t *Topic) onChange(key string, _, exists bool) {
 	}
 
 	payload, _ := m.replica.Get(key)
-	if dropped := t.inbox.push(topicMessage{from, payload, expires}, time.Now()); dropped > 0 {
+	if dropped := t.inbox.push(topicMessage{key, from, payload, expires}, time.Now()); dropped > 0 {
 		m.channel.CountDropped(dropped)
 	}
 }
@@ -89,7 +104,7 @@ func (t *Topic) deliver(receive func(from peer.Name, msg []byte)) {
 	m := t.messages
 	for !chans.IsClosed(m.stopped) {
 		m.mu.Lock()
-		msg, ok := t.inbox.pop()
+		msg, ok := t.inbox.next()
 		m.mu.Unlock()
 
 		if ok {
