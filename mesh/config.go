@@ -118,6 +118,12 @@ type Config struct {
 	// treated as negative if there is a Switch that has no [overlay.SessionOverlay], or if a
 	// listening peer has both a Switch and NoDiscovery. NoDeltas has the same effect.
 	FullMesh int
+	// Leaf is for a peer on a slow, metered or unreliable link, such as a branch office or a laptop. A leaf
+	// keeps two connections, one of them on standby, and other peers do not dial it. It relays no frames,
+	// sends each broadcast once, and gets gossip that can wait in batches. Traffic still opens direct paths.
+	// The default of FailureTimeout becomes one minute. A mesh of more than two peers needs at least one
+	// peer that is not a leaf. Leaf cannot be combined with NoDeltas.
+	Leaf bool
 	// NoDiscovery makes the peer dial only its targets. By default it also dials the peers that it
 	// learns about through the mesh.
 	NoDiscovery bool
@@ -264,6 +270,7 @@ func (c *Config) checkAdvertise() error {
 func (c *Config) profile() topology.Profile {
 	return topology.Profile{
 		Meta: c.Meta, Timeout: max(0, c.FailureTimeout), Detours: true, Sparse: c.FullMesh > 0, Advertised: c.Advertise.IsValid(),
+		Leaf: c.Leaf,
 	}
 }
 

@@ -172,7 +172,7 @@ func (r *Router) Addr() netip.AddrPort { return r.listenAddr() }
 
 // Self returns the identity of this peer. It implements [gossip.Bus].
 func (r *Router) Self() gossip.Member {
-	return gossip.Member{Name: r.cfg.Name, UID: r.cfg.UID, Nickname: r.cfg.Nickname}
+	return gossip.Member{Name: r.cfg.Name, UID: r.cfg.UID, Nickname: r.cfg.Nickname, Leaf: r.cfg.Leaf}
 }
 
 // Member looks up a peer by name. It implements [gossip.Bus].
@@ -198,5 +198,5 @@ func (r *Router) Members() []gossip.Member {
 }
 
 func member(e *topology.Entry) gossip.Member {
-	return gossip.Member{Name: e.Name, UID: e.UID, Nickname: e.Nickname}
+	return gossip.Member{Name: e.Name, UID: e.UID, Nickname: e.Nickname, Leaf: e.Details.Leaf()}
 }

@@ -61,6 +61,8 @@ type Config struct {
 	// source address that the routing table selects. The addresses are also candidates for direct paths
 	// to peers that have no connection to this host.
 	Uplinks Uplinks
+	// UplinkRate, if not zero, limits what the overlay sends, in bits per second.
+	UplinkRate int64
 	// Log receives path changes and debug messages. If it is nil, they are discarded.
 	Log *slog.Logger
 }

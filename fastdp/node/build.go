@@ -302,6 +302,8 @@ func (b *builder) engineConfig(sockets *compose.Sockets, targets []string) compo
 		Sockets:     sockets,
 		Uplinks:     &dataplane.Uplinks{Bridge: s.Host.Bridge},
 		PortMapping: s.PortMapping,
+		UplinkRate:  s.UplinkRate,
+		PreferNear:  s.PreferNear,
 		Offer:       s.Overlays,
 		Mesh:        s.Mesh,
 		Switch:      overlay.SwitchConfig{NoSnooping: s.Host.NoMulticastSnooping},

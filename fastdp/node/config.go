@@ -81,6 +81,13 @@ type Settings struct {
 	Overlays []string
 	// PortMapping asks the NAT gateway to forward the UDP port to this host.
 	PortMapping bool
+	// UplinkRate, if not zero, paces the traffic to other hosts, in bits per second. Set it slightly below
+	// the rate of the uplink, so that the backlog forms in a fair queue and not in the modem. The host
+	// then forwards frames in user space.
+	UplinkRate int64
+	// PreferNear makes this host's clients use the nearest healthy backends of a service, and lists the
+	// nearest addresses of a shared name first.
+	PreferNear bool
 
 	// IPAM configures the IPv4 allocator. Its Universe is Config.Range. Clear Universe to allocate no IPv4
 	// addresses, which also disables named networks and services.

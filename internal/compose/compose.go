@@ -32,6 +32,8 @@ type Config struct {
 	Sockets     *Sockets
 	Uplinks     sleeve.Uplinks // ignored on a simulated host
 	PortMapping bool           // likewise
+	UplinkRate  int64          // as in sleeve.Config
+	PreferNear  bool           // clients use the nearest backends, and names list their nearest addresses first
 	Offer       []string       // the names of the overlays to offer; empty means all
 
 	Switch   overlay.SwitchConfig // its Overlays are preferred to sleeve
@@ -75,7 +77,8 @@ func (e *Engines) buildSwitch(c Config) (err error) {
 		c.Uplinks, c.PortMapping = nil, false
 	}
 	e.routes, _ = c.Uplinks.(sleeve.RoutedUplinks)
-	if e.Sleeve, err = sleeve.New(sleeve.Config{Self: c.Self, Socket: c.Sockets.UDP, Uplinks: c.Uplinks, Log: c.Log}); err != nil {
+	e.Sleeve, err = sleeve.New(sleeve.Config{Self: c.Self, Socket: c.Sockets.UDP, Uplinks: c.Uplinks, UplinkRate: c.UplinkRate, Log: c.Log})
+	if err != nil {
 		return err
 	}
 	if c.PortMapping {

@@ -191,4 +191,5 @@ type Member struct {
 	Name     peer.Name // unique in the mesh
 	UID      peer.UID  // identifies one run of the peer; zero if the peer is known only by name
 	Nickname string    // human-readable name; may be empty
+	Leaf     bool      // the peer has a slow or metered link, and should be spared work for other peers
 }

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/overweave/overweave/mesh/overlay/internal/table"
 	"github.com/overweave/overweave/mesh/peer"
@@ -20,6 +21,7 @@ type PathStatus struct {
 	//   - "no_direct_path": there is no connection to the peer, and no session has found a direct path.
 	//   - "pending": a better path has not answered yet, or its other end has not announced it.
 	//   - "unanswered": a better path has failed or is held down.
+	//   - "costlier": a direct path works, but its round trip or its loss is much worse than the relay's.
 	//   - "nothing_works": no path is known to work, and Best is only a guess.
 	Reason string `json:"reason"`
 	// RelayCanRead is true if Best is a relay, and no session currently encrypts the frames from end
@@ -36,6 +38,11 @@ type Path struct {
 	Overlay string    `json:"overlay,omitempty"` // the overlay of the link to the peer, or to Via
 	Via     peer.Name `json:"via,omitzero"`      // the first relay
 	Works   bool      `json:"works"`             // the link to the peer, or to Via, answers probes
+	// RTT is the round-trip time of the whole path without the time spent in queues, in nanoseconds. It is
+	// zero until the path has been measured. Only paths that traffic has wanted are measured.
+	RTT time.Duration `json:"rtt_ns,omitempty"`
+	// Loss is the share of recent probes that got no answer, from 0 to 1. It includes both directions.
+	Loss float64 `json:"loss,omitempty"`
 }
 
 // Path reports which path the frames to a peer take, and why. It takes no lock.
@@ -44,7 +51,11 @@ func (f *Forwarder) Path(name peer.Name) PathStatus {
 		if p == nil {
 			return Path{}
 		}
-		return Path{Kind: p.Kind.String(), Overlay: p.Overlay, Via: p.Via, Works: p.State.Works()}
+		d := Path{Kind: p.Kind.String(), Overlay: p.Overlay, Via: p.Via, Works: p.State.Works()}
+		if p.Handle != nil && p.Via == 0 && !p.Handle.InKernel() {
+			_, d.RTT = p.Handle.Measure()
+		}
+		return d
 	}
 	t := f.tables.Load().Table(name)
 	return PathStatus{

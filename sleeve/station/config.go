@@ -79,6 +79,14 @@ type Config struct {
 	// UPnP. That gives direct paths through a symmetric NAT, but exposes the port to the Internet. It
 	// works only on Linux.
 	PortMapping bool
+	// Leaf is for a station on a slow or metered link; see [mesh.Config.Leaf].
+	Leaf bool
+	// UplinkRate, if not zero, paces the traffic to other hosts, in bits per second. Set it slightly below
+	// the rate of the uplink, so that the backlog forms in a fair queue and not in the modem.
+	UplinkRate int64
+	// PreferNear makes the station use the nearest healthy backends of a service, and lists the
+	// nearest addresses of a shared name first.
+	PreferNear bool
 	// Log receives messages for the operator. If nil, they are discarded.
 	Log *slog.Logger
 

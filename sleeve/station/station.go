@@ -170,9 +170,10 @@ func (n *Node) compose(s *compose.Sockets, found bool) error {
 	}
 	config := compose.Config{
 		Self: n.peer, Sockets: s, Uplinks: new(defaultRoutes), PortMapping: c.PortMapping, Log: c.Log,
+		UplinkRate: c.UplinkRate, PreferNear: c.PreferNear,
 		Switch: overlay.SwitchConfig{Port: n.port},
 		Mesh: mesh.Config{
-			Nickname: cmp.Or(c.Hostname, machineLabel()), Targets: c.Peers, IdentityKey: key,
+			Nickname: cmp.Or(c.Hostname, machineLabel()), Targets: c.Peers, IdentityKey: key, Leaf: c.Leaf,
 			Password: []byte(c.Password), Passwords: toBytes(c.MorePasswords), MinSecurity: c.MinSecurity,
 		},
 		IPAM:     ipam.Config{Bootstrap: ipam.Observer(), NoSpares: true},

@@ -86,6 +86,15 @@ type Config struct {
 	NoDiscovery bool
 	// PortMapping asks the default gateway to forward the UDP port, with PCP, NAT-PMP or UPnP.
 	PortMapping bool
+	// Leaf is for a host on a slow or metered link; see [mesh.Config.Leaf].
+	Leaf bool
+	// UplinkRate, if not zero, paces the traffic to other hosts, in bits per second. Set it slightly below
+	// the rate of the uplink, so that the backlog forms in a fair queue and not in the modem. The host
+	// then forwards frames in user space.
+	UplinkRate int64
+	// PreferNear makes this host's clients use the nearest healthy backends of a service, and lists the
+	// nearest addresses of a shared name first.
+	PreferNear bool
 	// MinProtocol is the lowest protocol version to accept, 1 or 2. The default is 1.
 	MinProtocol int
 
@@ -280,6 +289,7 @@ func (c Config) split() launch.Config {
 			Host: c.Host, Port: c.Port, Advertise: c.Advertise, Peers: c.Peers, Resume: c.Resume, LaunchID: c.LaunchID,
 			Password: c.Password, MorePasswords: c.MorePasswords, MinSecurity: c.MinSecurity, TrustedSubnets: c.TrustedSubnets,
 			ConnLimit: c.ConnLimit, FullMesh: c.FullMesh, NoDiscovery: c.NoDiscovery, PortMapping: c.PortMapping, MinProtocol: c.MinProtocol,
+			Leaf: c.Leaf, UplinkRate: c.UplinkRate, PreferNear: c.PreferNear,
 			Mode: c.Mode, Bridge: c.Bridge, MTU: c.MTU, Overlays: c.Overlays, NoTAP: c.NoTAP, Shortcut: c.Shortcut,
 			NoMulticastSnooping: c.NoMulticastSnooping, MaxPortMACs: c.MaxPortMACs,
 			RAGuard: c.RAGuard, NoRAGuard: c.NoRAGuard, SpoofGuard: c.SpoofGuard, NoBackstop: c.NoBackstop,

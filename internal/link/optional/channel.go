@@ -26,6 +26,15 @@ type ChannelSender interface {
 	Stopped() <-chan struct{}
 }
 
+// DeferrableData is gossip.Data that may know that it is not urgent. The mesh sends such data to a leaf in
+// batches, up to 15 seconds late. It sends all other data at once.
+type DeferrableData interface {
+	// CanWait reports whether a peer is safe without the data for a while. That is not the case if the data
+	// revokes, removes or restricts anything, or if a peer is waiting for a response to it. CanWait is
+	// called concurrently, and must be fast.
+	CanWait() bool
+}
+
 // Sender stands for gossip.Sender, whose package imports this package.
 type Sender interface {
 	Unicast(ctx context.Context, to peer.Name, msg []byte) error

@@ -20,6 +20,7 @@ const (
 	MaxTimeout = time.Hour
 
 	maxDetails = 16 << 10 // bytes in an encoded Profile
+	extraLen   = 1        // bytes behind the filter
 )
 
 // A Profile is the membership information that a peer publishes in its entry.
@@ -41,6 +42,8 @@ type Profile struct {
 	Advertised bool
 	// Channels are the gossip channels that the peer has joined.
 	Channels ChannelFilter
+	// Leaf is true if the peer keeps few connections, and does not relay.
+	Leaf bool
 }
 
 // Details is an encoded Profile. It is empty for peers that do not support membership. Every peer
@@ -56,6 +59,9 @@ const (
 	detailsSparse     = 1 << 5
 	detailsAdvertised = 1 << 6
 	detailsChannels   = 1 << 7
+
+	// The first byte has no free bit, so further flags are in an optional byte behind the filter.
+	extraLeaf = 1 << 0
 )
 
 // Encode returns the profile in the format of section 14.3 of docs/protocol/weavenet-mesh.md.
@@ -89,13 +95,17 @@ func (p Profile) Encode() Details {
 	}
 	b = appendNames(b, detailsFallbacks, p.Fallbacks)
 	b = appendNames(b, detailsSilent, p.Silent)
-	return Details(appendFilter(b, p.Channels))
+	b = appendFilter(b, p.Channels)
+	if p.Leaf {
+		b = append(b, extraLeaf)
+	}
+	return Details(b)
 }
 
 // appendFilter appends a filter to encoded details and sets its flag. If hundreds of failed neighbours leave
 // no room for the filter, the peer gets the messages of all channels for a while.
 func appendFilter(b []byte, filter ChannelFilter) []byte {
-	if filter == "" || len(b)+2+len(filter) > maxDetails {
+	if filter == "" || len(b)+2+len(filter)+extraLen > maxDetails {
 		return b
 	}
 
@@ -125,6 +135,12 @@ func (d Details) Left() bool { return d.has(detailsLeft) }
 // Sparse returns Profile.Sparse.
 func (d Details) Sparse() bool { return d.has(detailsSparse) }
 
+// Leaf returns Profile.Leaf.
+func (d Details) Leaf() bool {
+	t, _ := d.decode(nil)
+	return t.extra&extraLeaf != 0
+}
+
 // Advertised returns the address at which the peer asks to be dialled, or the zero value.
 func (d Details) Advertised() netip.AddrPort {
 	if !d.has(detailsAdvertised) {
@@ -142,8 +158,9 @@ func (d Details) HasSuspects() bool { return d.has(detailsSuspects) }
 
 // Profile decodes valid details. It returns the zero Profile if d is empty.
 func (d Details) Profile() (p Profile) {
-	filter, _ := d.decode(&p)
-	p.Channels = filter
+	t, _ := d.decode(&p)
+	p.Channels = t.filter
+	p.Leaf = t.extra&extraLeaf != 0
 	return p
 }
 
@@ -154,13 +171,19 @@ func (d Details) Valid() bool {
 	return ok && len(d) <= maxDetails
 }
 
-// decode validates d and returns its filter. Unless p is nil, it stores the other fields in p.
-func (d Details) decode(p *Profile) (filter ChannelFilter, ok bool) {
+// A tail holds the last fields of encoded details.
+type tail struct {
+	filter ChannelFilter
+	extra  byte
+}
+
+// decode validates d and returns its last fields. Unless p is nil, it stores the other fields in p.
+func (d Details) decode(p *Profile) (t tail, ok bool) {
 	r := fieldReader{rest: string(d)}
 	flags, timeout, meta := r.uint(1), time.Duration(r.uint(4))*time.Millisecond, r.text(r.uint(2))
 	addrs := r.uint(1)
 	if r.bad || len(meta) > MaxMeta || addrs > MaxAddrs || timeout != 0 && (timeout < MinTimeout || timeout > MaxTimeout) {
-		return "", false
+		return tail{}, false
 	}
 	if p != nil {
 		p.Left, p.Detours, p.Sparse, p.Timeout, p.Meta = d.Left(), flags&detailsDetours != 0, d.Sparse(), timeout, meta
@@ -169,7 +192,7 @@ func (d Details) decode(p *Profile) (filter ChannelFilter, ok bool) {
 	for range addrs {
 		text, port := r.text(r.uint(1)), r.uint(2)
 		if len(text) != 4 && len(text) != 16 {
-			return "", false
+			return tail{}, false
 		}
 		if p != nil {
 			ip, _ := netip.AddrFromSlice([]byte(text))
@@ -192,9 +215,12 @@ func (d Details) decode(p *Profile) (filter ChannelFilter, ok bool) {
 		p.Fallbacks, p.Silent = fallbacks, silent
 	}
 	if flags&detailsChannels != 0 {
-		filter = ChannelFilter(r.text(r.uint(2)))
+		t.filter = ChannelFilter(r.text(r.uint(2)))
 	}
-	return filter, !r.bad && suspects <= MaxSuspects
+	if r.rest != "" {
+		t.extra = r.rest[0]
+	}
+	return t, !r.bad && suspects <= MaxSuspects
 }
 
 // fieldReader reads fields from the front of a string. At the end it sets bad and returns zeros.

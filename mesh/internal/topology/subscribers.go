@@ -17,8 +17,8 @@ func (e *Entry) Channels() ChannelFilter {
 		return ""
 	}
 
-	filter, _ := e.Details.decode(nil)
-	return filter
+	t, _ := e.Details.decode(nil)
+	return t.filter
 }
 
 // changesChannels reports whether e replaces a known filter of old with a different filter.

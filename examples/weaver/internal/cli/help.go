@@ -17,6 +17,7 @@ import (
 var launchFlagGroups = []struct{ title, patterns string }{
 	{"General", "unset remove-peer force json config log-level db-prefix name nickname"},
 	{"Peer", "host port advertise no-discovery port-mapping conn-limit full-mesh resume min-protocol-version"},
+	{"Distance", "leaf uplink-rate prefer-near"},
 	{"Encryption", "password* min-security operator-key trusted-subnets"},
 	{"Network", "mode shortcut overlays mtu no-tap weave-bridge expose no-masq* routes *-snooping max-port-macs *-guard no-backstop network-policies"},
 	{"Address allocation", "ipalloc-* ipv6"},

@@ -45,6 +45,9 @@ type Config struct {
 	FullMesh       int
 	NoDiscovery    bool
 	PortMapping    bool
+	Leaf           bool
+	UplinkRate     int64
+	PreferNear     bool
 	MinProtocol    int
 
 	Mode                           host.Mode

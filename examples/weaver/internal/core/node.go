@@ -23,7 +23,7 @@ func nodeConfig(c Config, hostExists func(netip.Addr) bool) node.Config {
 		s.Mesh = mesh.Config{
 			Name: c.Name, Nickname: c.Nickname, Listen: netip.AddrPortFrom(c.Host, c.Port),
 			Passwords: c.MorePasswords, MinSecurity: c.MinSecurity, TrustedSubnets: c.TrustedSubnets, MinProtocol: c.MinProtocol,
-			ConnLimit: c.ConnLimit, FullMesh: c.FullMesh, NoDiscovery: c.NoDiscovery, Advertise: c.Advertise,
+			ConnLimit: c.ConnLimit, FullMesh: c.FullMesh, NoDiscovery: c.NoDiscovery, Advertise: c.Advertise, Leaf: c.Leaf,
 		}
 		s.Host = hostnet.Config{
 			Bridge: c.Bridge, Mode: hostnet.Mode(c.Mode), MTU: c.MTU, NoTAP: c.NoTAP,
@@ -32,6 +32,7 @@ func nodeConfig(c Config, hostExists func(netip.Addr) bool) node.Config {
 			RAGuard: c.RAGuard, NoRAGuard: c.NoRAGuard, SpoofGuard: c.SpoofGuard, NoBackstop: c.NoBackstop,
 		}
 		s.Datapath.HostExists, s.Overlays, s.PortMapping = hostExists, c.Overlays, c.PortMapping
+		s.UplinkRate, s.PreferNear = c.UplinkRate, c.PreferNear
 		s.Shortcut = shortcut.Config{
 			UseIPStack: c.Shortcut == shortcutOn, Encapsulate: c.Shortcut == shortcutEncapsulate, Decapsulate: c.Shortcut == shortcutDirect,
 		}
