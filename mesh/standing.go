@@ -12,6 +12,7 @@ import (
 var (
 	_ overlay.MeasuredRoutes = (*frameRoutes)(nil)
 	_ optional.SparseRoutes  = (*frameRoutes)(nil)
+	_ optional.LeafRoutes    = (*frameRoutes)(nil)
 	_ optional.RestartRoutes = (*frameRoutes)(nil)
 )
 
@@ -25,6 +26,7 @@ type frameRoutes struct {
 type standing struct {
 	sparse             bool
 	alive, onDemand    []peer.Name // sorted
+	leaves             []peer.Name // sorted
 	stopping, returned []peer.Name // sorted
 }
 
@@ -37,13 +39,16 @@ func (m *membership) standing() standing {
 		if e.Details.Sparse() {
 			s.onDemand = append(s.onDemand, e.Name)
 		}
+		if e.Details.Leaf() {
+			s.leaves = append(s.leaves, e.Name)
+		}
 	}
 	return s
 }
 
 func (s standing) equal(other standing) bool {
 	return s.sparse == other.sparse && slices.Equal(s.alive, other.alive) && slices.Equal(s.onDemand, other.onDemand) &&
-		slices.Equal(s.stopping, other.stopping) && slices.Equal(s.returned, other.returned)
+		slices.Equal(s.stopping, other.stopping) && slices.Equal(s.returned, other.returned) && slices.Equal(s.leaves, other.leaves)
 }
 
 // Returned reports whether a stopping peer has connected again as a new instance.
@@ -67,5 +72,11 @@ func (s standing) Alive(name peer.Name) bool {
 // OnDemand reports whether a peer can take part in a sparse mesh, where traffic opens the paths.
 func (s standing) OnDemand(name peer.Name) bool {
 	_, found := slices.BinarySearch(s.onDemand, name)
+	return found
+}
+
+// Leaf reports whether a peer is a leaf.
+func (s standing) Leaf(name peer.Name) bool {
+	_, found := slices.BinarySearch(s.leaves, name)
 	return found
 }

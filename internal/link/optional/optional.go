@@ -23,6 +23,12 @@ type SparseRoutes interface {
 	Alive(peer.Name) bool
 }
 
+// LeafRoutes are the overlay.Routes of a mesh that can have leaves.
+type LeafRoutes interface {
+	// Leaf reports whether a peer, which may be the local peer, has a slow or metered link.
+	Leaf(peer.Name) bool
+}
+
 // RestartRoutes are the overlay.Routes of a mesh whose peers announce their restarts.
 type RestartRoutes interface {
 	// Stopping reports whether the instance of a peer to which the routes lead has announced its stop.

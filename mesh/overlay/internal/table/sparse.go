@@ -17,6 +17,9 @@ const (
 // Sparse reports whether the mesh is too large for a connection between every pair of peers.
 func (s *Snapshot) Sparse() bool { return s.sparse != nil && s.sparse.Sparse() }
 
+// Leaf reports whether a peer, which may be this peer, has a slow or metered link.
+func (s *Snapshot) Leaf(name peer.Name) bool { return s.leaves != nil && s.leaves.Leaf(name) }
+
 // OnDemand reports whether the paths to a peer are opened by traffic, and are hardly probed without it.
 func (s *Snapshot) OnDemand(name peer.Name) bool { return s.Sparse() && s.sparse.OnDemand(name) }
 
