@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/v1"
 	"github.com/overweave/overweave/fastdp/internal/v2"
 	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/link/liveness"
 	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/internal/link/runner"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -45,6 +46,7 @@ type vxlanLink struct {
 	unaddressable atomic.Uint64 // frames from or to peers without a short ID
 	notOpen       atomic.Uint64 // frames dropped because the link was not open
 	refused       atomic.Uint64 // frames that the kernel rejected
+	quality       liveness.Gauge
 
 	// used only by the runner's goroutine
 	unsent     []byte        // a frame of the protocol that could not be sent yet
@@ -94,11 +96,12 @@ type probedLink struct{ *vxlanLink }
 func (l probedLink) Probe() { l.Update(l.tester.Verify) }
 
 var (
-	_ overlay.UnicastLink  = (*vxlanLink)(nil)
-	_ overlay.RekeyedLink  = (*vxlanLink)(nil)
-	_ translate.TunnelLink = (*vxlanLink)(nil)
-	_ overlay.ProbedLink   = probedLink{}
-	_ optional.BusyLink    = probedLink{}
+	_ overlay.UnicastLink   = (*vxlanLink)(nil)
+	_ overlay.RekeyedLink   = (*vxlanLink)(nil)
+	_ translate.TunnelLink  = (*vxlanLink)(nil)
+	_ overlay.ProbedLink    = probedLink{}
+	_ optional.BusyLink     = probedLink{}
+	_ optional.MeasuredLink = probedLink{}
 )
 
 // Tunnel implements [translate.TunnelLink].

@@ -30,6 +30,9 @@ func (l *vxlanLink) tick(now time.Time, buf []link.Effect) ([]link.Effect, time.
 		s.Do(link.Effect{Kind: link.SendFrame, Frame: l.unsent})
 	}
 	l.protocol.Tick(now)
+	if l.tester != nil {
+		l.quality.Set(l.tester.Quality())
+	}
 	next := l.protocol.Next()
 	switch {
 	case s.State() == link.Suspended:
@@ -44,19 +47,26 @@ func (l *vxlanLink) tick(now time.Time, buf []link.Effect) ([]link.Effect, time.
 // the probe rate. The caller holds Mu.
 func (l *vxlanLink) pace(now time.Time) {
 	t, m := l.tunnel, l.tester
-	if uses := t.Uses.Load(); uses != l.uses {
-		l.uses = uses
-		m.Busy(now.Add(l.d.cfg.Sweep * 3 / 2)) // until the next sweep has updated the count
+	m.Carried(t.Sent.Load().Bytes, t.Received.Load().Bytes)
+
+	uses := t.Uses.Load()
+	frames := uses - l.uses
+	l.uses = uses
+
+	var rest time.Duration
+	if l.params.IdleInterval != nil {
+		rest = l.params.IdleInterval(frames > 0 || m.IsBusy(now))
 	}
+	resting := m.Rest(now, rest)
+	m.Used(now, frames, l.d.cfg.Sweep*3/2) // until the next sweep has updated the count
+	t.Resting.Store(resting && !m.IsBusy(now))
+
 	// The flag stays set while a probe is pending, so that a stream does not wake the link with every frame.
 	if !m.OwesProbe() && t.Flooded.Swap(false) {
 		m.Sent()
 	}
 	if t.Dropping.Swap(false) {
 		m.Doubt()
-	}
-	if l.params.IdleInterval != nil {
-		t.Resting.Store(m.Rest(now, l.params.IdleInterval(m.IsBusy(now))))
 	}
 }
 

@@ -80,3 +80,6 @@ func (s standing) Leaf(name peer.Name) bool {
 	_, found := slices.BinarySearch(s.leaves, name)
 	return found
 }
+
+// HasLeaves reports whether any peer is a leaf.
+func (s standing) HasLeaves() bool { return len(s.leaves) > 0 }

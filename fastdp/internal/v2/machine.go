@@ -56,9 +56,9 @@ var errNoAnswer = errors.New("no answer")
 // has been stable for long enough.
 var ErrHeldDown = errors.New("held down after a recent failure")
 
-// Machine implements [link.Protocol]. It sends "full" probes, which are as long as the largest
-// frame on the overlay, so an answer also proves that the path MTU is sufficient. When full probes
-// go unanswered, it adds shorter probes to tell a small MTU from a dead path.
+// Machine implements [link.Protocol]. While the path opens or carries frames, it sends "full" probes,
+// which are as long as the largest frame on the overlay, so an answer also proves that the path MTU is
+// sufficient. When full probes go unanswered, it adds shorter probes to tell a small MTU from a dead path.
 type Machine struct {
 	link.Lifecycle
 	// Alternative is true if another path to the peer exists. The caller keeps it up to date.
@@ -69,17 +69,18 @@ type Machine struct {
 	fast    bool // both peers support fast failover
 	answers ratelimit.Limiter
 
-	live      liveness.Monitor // fed by full probes only
-	busyUntil time.Time        // flows are assumed to use the tunnel until then
-	sent      bool             // single frames have entered the tunnel since the last probe
-	started   time.Time        // epoch of the timestamps in probes
-	number    uint32           // sequence number of the last probe
-	answered  uint32           // highest sequence number of an answered full probe
-	doubted   uint32           // value of number at the last call of Doubt
-	verified  uint32           // value of number when the protection was last verified
-	verifyAt  time.Time        // earliest time of the next verification
-	lastShort time.Time        // when a shorter probe was last answered
-	silence   time.Duration    // length of the silence that put the link on hold
+	live      liveness.Monitor // while sizes.proving is set, it is fed by full probes only
+	sizes     probeSizes
+	busyUntil time.Time     // flows are assumed to use the tunnel until then
+	sent      bool          // single frames have entered the tunnel since the last probe
+	started   time.Time     // epoch of the timestamps in probes
+	number    uint32        // sequence number of the last probe
+	answered  uint32        // highest sequence number of an answered full probe
+	doubted   uint32        // value of number at the last call of Doubt
+	verified  uint32        // value of number when the protection was last verified
+	verifyAt  time.Time     // earliest time of the next verification
+	lastShort time.Time     // when a shorter probe was last answered
+	silence   time.Duration // length of the silence that put the link on hold
 	search    pathmtu.Search
 	test      OffloadTest
 }
@@ -93,8 +94,11 @@ func New(connUID uint64, mtu int, fast bool) *Machine {
 	if fast {
 		rate = fastAnswersPerSecond
 	}
+	full := min(mtu+overlay.HeaderLen, maxProbe)
+
 	return &Machine{
-		Lifecycle: link.NewLifecycle(), Alternative: true, connUID: connUID, full: min(mtu+overlay.HeaderLen, maxProbe), fast: fast,
+		Lifecycle: link.NewLifecycle(), Alternative: true, connUID: connUID, full: full, fast: fast,
+		sizes:   probeSizes{credit: maxCredit * full},
 		answers: ratelimit.Limiter{Interval: time.Second / time.Duration(rate), Burst: rate},
 		search:  pathmtu.Search{Rules: pathmtu.Rules{Probes: 3, Step: 1}},
 	}
@@ -107,6 +111,7 @@ func (m *Machine) Link() *link.Lifecycle { return &m.Lifecycle }
 func (m *Machine) Start(now time.Time) {
 	m.started, m.live.Timers = now, slowTimers
 	m.verified, m.verifyAt = m.number, now
+	m.sizes.proving = true
 	m.live.Start(now)
 	m.test.stop()
 	m.Tick(now)
@@ -145,6 +150,16 @@ func (m *Machine) IsBusy(now time.Time) bool { return now.Before(m.busyUntil) }
 // Verify sends a probe at once. Its answer is reported as Healthy, unless the link has to stay on hold.
 func (m *Machine) Verify(now time.Time) { m.live.Verify(now) }
 
+// Quality returns what the probes have measured.
+func (m *Machine) Quality() liveness.Quality { return m.live.Quality() }
+
+// Survey probes quickly until the given time.
+func (m *Machine) Survey(now, until time.Time) {
+	if m.fast && m.Answered {
+		m.live.Survey(now, until)
+	}
+}
+
 // Tick implements [link.Protocol].
 func (m *Machine) Tick(now time.Time) {
 	if !m.Live() {
@@ -152,9 +167,11 @@ func (m *Machine) Tick(now time.Time) {
 	}
 	if m.sent || m.IsBusy(now) {
 		m.live.Sending(now)
+		m.test.used = true
 	}
 	probe, failed := m.live.Tick(now)
 	if failed {
+		m.sizes.proving = true
 		m.silence = m.live.Silence(now).Round(100 * time.Millisecond)
 		m.search.Start(MinProbe, m.full-1, 1)
 	}
@@ -165,21 +182,13 @@ func (m *Machine) Tick(now time.Time) {
 	if !probe {
 		return
 	}
+	m.sendProbes(now)
 	m.sent = false
-	m.send(now, m.full)
 	if m.fast && m.Answered && m.live.Up() && m.live.Unanswered() == suspectAfter+1 && m.IsBusy(now) {
 		// If the peer's end is idle, it would notice the failure only after losing its first replies.
 		m.Do(link.Effect{Kind: link.SendControl, Tag: tagSuspect, Unsent: func() {}})
 	}
 	m.test.lossy = m.test.lossy || m.live.Unanswered() > 1
-	if m.live.Unanswered() > 2 { // shorter probes show whether the length is the problem
-		m.send(now, MinProbe)
-		if !m.live.Up() && m.shortPass(now) {
-			if length := m.search.Tick(now, m.RTT, true); length != 0 {
-				m.send(now, length)
-			}
-		}
-	}
 }
 
 // shortPass reports whether short probes are answered now.
@@ -214,7 +223,7 @@ func (m *Machine) Next() time.Time {
 		return time.Time{}
 	}
 	next := m.live.Next()
-	if m.test.running && m.live.Rest() <= heartbeat && m.test.due.Before(next) {
+	if m.wantsTest() && m.test.due.Before(next) {
 		next = m.test.due
 	}
 	return next
@@ -235,7 +244,8 @@ func (m *Machine) Frame(now time.Time, frame []byte) {
 	case KindVerdict:
 		m.handleVerdict(now, p)
 	case KindProbe:
-		if m.fast && len(frame) >= m.full {
+		// On a path with a small MTU, the short probes of two ends would keep triggering each other.
+		if m.fast && (len(frame) >= m.full || !m.shortPass(now)) {
 			m.live.Probed(now)
 		}
 		p.Kind = KindAnswer
@@ -262,15 +272,18 @@ func (m *Machine) handleAnswer(now time.Time, p Probe) {
 		return // too old, or we never sent that probe
 	}
 	m.RTT = rtt
-	if int(p.Size) < m.full {
-		m.lastShort = now
-		m.search.Acknowledged(int(p.Size))
+	full := int(p.Size) >= m.full
+	if !full && m.sizes.proving {
+		m.handleShortAnswer(now, int(p.Size))
 		return
+	}
+
+	if full {
+		m.MTU, m.answered = m.full-overlay.HeaderLen, max(m.answered, p.Number)
 	}
 	if m.fast {
 		m.live.Timers = fastTimers()
 	}
-	m.MTU, m.answered = m.full-overlay.HeaderLen, max(m.answered, p.Number)
 	if m.ESP && p.Number > m.verified && !now.Before(m.verifyAt) {
 		m.verified, m.verifyAt = m.number, now.Add(verifyInterval)
 		m.Do(link.Effect{Kind: link.VerifyProtection})
@@ -281,6 +294,7 @@ func (m *Machine) handleAnswer(now time.Time, p Probe) {
 	m.Establish()
 	wasLossy := m.live.Lossy()
 	proven := m.live.Answered(now, rtt, m.Alternative)
+	m.sizes.proving = !m.live.Up()
 	if m.live.Lossy() != wasLossy {
 		m.Do(link.Effect{Kind: link.ReportLoss, Lossy: !wasLossy})
 	}

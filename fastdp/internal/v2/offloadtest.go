@@ -30,6 +30,7 @@ var (
 // is in use. The zero value is a stopped test.
 type OffloadTest struct {
 	lossy   bool // a probe went unanswered during this round, so missing segments prove nothing
+	used    bool // the tunnel has carried frames since the last round
 	running bool
 	due     time.Time // when to send the next frame
 	number  uint32    // sequence number of the last frame
@@ -60,6 +61,7 @@ func (t *OffloadTest) stop() { t.running = false }
 func (t *OffloadTest) end(now time.Time, err error) {
 	t.begin(now.Add(testInterval))
 	t.done, t.result = true, err
+	t.used = false
 }
 
 // Skip ends a round without a result, because its frame could not be sent.
@@ -102,10 +104,20 @@ func (m *Machine) HoldForTest(result error) {
 	m.Hold(result)
 }
 
+// wantsTest reports whether the self-test may send frames. After a good result, the next round waits until
+// the tunnel has carried frames.
+func (m *Machine) wantsTest() bool {
+	t := &m.test
+	if !t.running || m.live.Rest() > heartbeat {
+		return false
+	}
+	return !m.fast || !t.done || t.tries > 0 || t.held != nil || t.Failed() || t.used
+}
+
 // tickTest sends the next frame of the self-test if it is due.
 func (m *Machine) tickTest(now time.Time) {
 	t := &m.test
-	if !t.running || now.Before(t.due) || m.live.Rest() > heartbeat {
+	if !m.wantsTest() || now.Before(t.due) {
 		return
 	}
 	t.lossy = t.lossy || m.live.Silence(now) > 2*heartbeat // an overloaded peer delays verdicts too

@@ -19,6 +19,13 @@ const (
 	followUpProbes = 8
 	// lossyInterval is the longest probe interval of a lossy path, so that its recovery is seen within 16 s.
 	lossyInterval = 500 * time.Millisecond
+	// A path that rests for longer than maxAttentiveRest is dormant or metered, and gets no further probes
+	// because of losses.
+	maxAttentiveRest = 20 * time.Second
+
+	// The heartbeat is at least queueFactor times the time that probes wait in queues. The 62 links of a
+	// host with kernel tunnels in a full mesh then keep about half a second of queue at 64 kbit/s.
+	queueFactor = 4
 )
 
 // lossHistory records which probes were lost.
@@ -46,12 +53,19 @@ func (h *lossHistory) add(lost int) {
 func (m *Monitor) Lossy() bool { return m.loss.lossy }
 
 // idleInterval returns the time between probes while the path works and carries no frames.
-func (m *Monitor) idleInterval() time.Duration {
-	if m.loss.lossy {
-		return max(m.Busy, lossyInterval)
+func (m *Monitor) idleInterval(now time.Time) time.Duration {
+	interval := m.heartbeat()
+	switch {
+	case now.Before(m.surveyUntil):
+		interval = m.Retry
+	case m.rest > maxAttentiveRest:
+	case m.loss.lossy:
+		interval = max(m.Busy, lossyInterval)
+	case bits.TrailingZeros32(m.loss.probes) <= followUpProbes && m.FollowUp > 0:
+		interval = m.FollowUp
 	}
-	if bits.TrailingZeros32(m.loss.probes) <= followUpProbes && m.FollowUp > 0 {
-		return m.FollowUp
-	}
-	return max(m.Idle, m.rest)
+	return max(interval, m.QueueDelay())
 }
+
+// heartbeat returns the time between probes on an idle path that loses none.
+func (m *Monitor) heartbeat() time.Duration { return max(m.Idle, m.rest, queueFactor*m.QueueDelay()) }

@@ -12,6 +12,9 @@
 //   - A path that fails repeatedly is held down for longer each time, provided that there is an
 //     alternative.
 //
+// The same probes measure the path; see [Quality]. They become rarer when they have to wait in a queue,
+// because on a slow link they may be its cause.
+//
 // A Monitor has no socket, goroutine or clock. The overlay that owns it passes in the time and
 // defines the format of probes.
 package liveness
@@ -95,6 +98,10 @@ type Monitor struct {
 	slowAnswer   time.Time     // when the last sample above the timeout arrived
 	lag          time.Duration // recent lateness of timers
 
+	delay       delayFloor
+	window      lossWindow
+	surveyUntil time.Time
+
 	loss      lossHistory
 	holdDown  time.Duration
 	recovered time.Time
@@ -149,7 +156,7 @@ func (m *Monitor) Sending(now time.Time) {
 	wasUrgent := m.urgent
 	m.urgent = true
 	if m.unanswered == 0 {
-		m.advance(now, m.Busy)
+		m.advance(now, max(m.Busy, m.QueueDelay()))
 	} else if !wasUrgent {
 		m.advance(now, m.wait())
 	}
@@ -172,7 +179,7 @@ func (m *Monitor) Probed(now time.Time) {
 	switch {
 	case !m.watching():
 		m.advance(now, m.Retry)
-	case m.unanswered == 0 && now.Sub(m.lastProbe) >= max(m.Idle, m.rest)/2:
+	case m.unanswered == 0 && now.Sub(m.lastProbe) >= m.heartbeat()/2:
 		m.advance(now, 0)
 	}
 }
@@ -241,7 +248,7 @@ func (m *Monitor) retry() time.Duration {
 func (m *Monitor) wait() time.Duration {
 	switch timeout := m.timeout(); {
 	case !m.watching():
-		return max(m.Down, m.rest)
+		return max(m.Down, m.rest, m.QueueDelay())
 	case m.unanswered >= m.Burst+m.extension:
 		return timeout + m.lag
 	case m.unanswered == 1:
@@ -271,7 +278,14 @@ func (m *Monitor) fail(now time.Time) bool {
 func (m *Monitor) Answered(now time.Time, rtt time.Duration, alternative bool) (recovered bool) {
 	if m.unanswered > 0 {
 		earlier := now.Add(-rtt).Sub(m.loss.began).Round(m.Retry) / m.Retry // probes before the answered probe
-		m.loss.add(min(int(earlier), m.unanswered-1))
+		lost := min(int(earlier), m.unanswered-1)
+		m.loss.add(lost)
+
+		// Before the first answer, the peer may not have been listening yet.
+		if m.window.size == 0 {
+			lost = 0
+		}
+		m.window.add(lost)
 	}
 	m.sample(now, rtt)
 	m.endBurst()
@@ -286,7 +300,7 @@ func (m *Monitor) Answered(now time.Time, rtt time.Duration, alternative bool) (
 		}
 		m.up, m.answering, m.recovered, recovered = true, time.Time{}, now, true
 	}
-	m.due = later(now, m.lastProbe.Add(m.idleInterval()))
+	m.due = later(now, m.lastProbe.Add(m.idleInterval(now)))
 	recovered, m.verifying = recovered || m.verifying, false
 	return recovered
 }
@@ -303,6 +317,8 @@ func (m *Monitor) sample(now time.Time, rtt time.Duration) {
 	if rtt <= 0 || rtt > maxRTT {
 		return
 	}
+	m.delay.add(now, rtt)
+
 	if stalledAtFirst := m.srtt > 4*m.Retry && rtt < m.srtt/16; m.srtt == 0 || stalledAtFirst {
 		m.srtt, m.rttvar = rtt, rtt/2
 		return

@@ -249,7 +249,7 @@ func TestLossy(t *testing.T) {
 	require.True(t, p.Lossy())
 
 	p.busy, p.loss = false, 0
-	p.SetRest(p.now, time.Hour)
+	p.SetRest(p.now, maxAttentiveRest)
 	for start := p.now; p.Lossy(); p.step() {
 		require.Less(t, p.now.Sub(start), 18*time.Second, "a lossy path does not rest")
 	}

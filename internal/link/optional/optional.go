@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/overweave/overweave/internal/link/liveness"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -27,6 +28,8 @@ type SparseRoutes interface {
 type LeafRoutes interface {
 	// Leaf reports whether a peer, which may be the local peer, has a slow or metered link.
 	Leaf(peer.Name) bool
+	// HasLeaves reports whether any peer is a leaf.
+	HasLeaves() bool
 }
 
 // RestartRoutes are the overlay.Routes of a mesh whose peers announce their restarts.
@@ -48,6 +51,14 @@ type RequeuingPort interface {
 type BusyLink interface {
 	// KeepBusy makes the link probe as if it had just sent a frame. It does not block.
 	KeepBusy()
+}
+
+// MeasuredLink is an overlay.Link whose probes measure its path. Its methods do not block.
+type MeasuredLink interface {
+	// Quality returns the measurements so far. It may be called with any lock held.
+	Quality() liveness.Quality
+	// Survey makes the link probe quickly until the given time.
+	Survey(until time.Time)
 }
 
 // TunnelCompanion is an overlay.SessionLink whose peer may also be reached by a kernel datapath.

@@ -18,6 +18,9 @@ type counters struct {
 // ReceivedFrames returns the number of frames received so far.
 func (c *counters) ReceivedFrames() uint64 { return c.receivedFrames.Load() }
 
+// CarriedBytes returns the bytes of all frames that were sent or received so far.
+func (c *counters) CarriedBytes() uint64 { return c.sentBytes.Load() + c.receivedBytes.Load() }
+
 func (c *counters) fillStatus(st *overlay.LinkStatus) {
 	st.Sent = overlay.Counter{Frames: c.sentFrames.Load(), Bytes: c.sentBytes.Load()}
 	st.Received = overlay.Counter{Frames: c.receivedFrames.Load(), Bytes: c.receivedBytes.Load()}

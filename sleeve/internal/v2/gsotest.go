@@ -45,6 +45,16 @@ func (m *machine) testable() bool {
 	return m.gso.tested && m.paths.current.socket == 0 && !m.path.search.Running() && m.path.from == overlay.MTUProbed
 }
 
+// wantsGSOTest reports whether a test has begun, or the link sends frames that need the offload. A test costs
+// 13 kB, so idle links and congested links do without it.
+func (m *machine) wantsGSOTest() bool {
+	b := &m.gso
+	if !m.fast || b.single != 0 || b.singly {
+		return true
+	}
+	return m.demand&sentTrain != 0 && m.live.QueueDelay() < maxProbeRetry
+}
+
 // tickGSOTest evaluates the last test, and starts the next test when it is due.
 func (m *machine) tickGSOTest(now time.Time) {
 	b := &m.gso
@@ -54,7 +64,7 @@ func (m *machine) tickGSOTest(now time.Time) {
 	if b.size != m.path.size && !b.singly {
 		*b = gsoTest{tested: true, size: m.path.size, next: now}
 	}
-	if now.Before(b.next) {
+	if now.Before(b.next) || !m.wantsGSOTest() {
 		return
 	}
 	if b.single != 0 && b.alone && !b.inTrain {
@@ -72,6 +82,7 @@ func (m *machine) tickGSOTest(now time.Time) {
 		b.first, b.single = m.seq+1, m.seq+1+trainLen
 		b.inTrain, b.alone, b.next = false, false, now.Add(probeWait(m.rtt))
 		m.seq = b.single
+		m.serve(sentTrain)
 		m.do(action{kind: sendTrain, seq: b.first, size: b.size})
 		m.do(action{kind: sendPing, seq: b.single, size: b.size})
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/aeshw"
+	"github.com/overweave/overweave/internal/link/liveness"
 	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/sleeve/internal/link"
@@ -19,6 +20,7 @@ var (
 	_ overlay.SegmentedLink = (*Link)(nil)
 	_ overlay.ProbedLink    = (*Link)(nil)
 	_ optional.BusyLink     = (*Link)(nil)
+	_ optional.MeasuredLink = (*Link)(nil)
 )
 
 // Link is the local end of the data path to a neighbour, or to the other peer of a session. It implements [overlay.SegmentedLink].
@@ -32,6 +34,7 @@ type Link struct {
 	gsoFrames   atomic.Uint32               // counts the GSO frames sent, which gives each frame its ID
 	demand      atomic.Uint32               // set by senders, and cleared when the machine has handled it
 	observation atomic.Pointer[observation] // nil in a session, and while the link does not work
+	quality     liveness.Gauge
 
 	link.Base
 	// The remaining fields are guarded by Mu.
@@ -149,6 +152,7 @@ func (l *Link) publish() {
 	m := &l.machine
 	l.demand.And(^m.served)
 	m.served = 0
+	l.quality.Set(m.live.Quality())
 	if !m.ready() {
 		return
 	}
@@ -184,6 +188,7 @@ func (l *Link) tick(now time.Time, buf []action) (actions []action, next time.Ti
 			l.machine.live.Receiving()
 		}
 	}
+	l.machine.live.Carried(l.CarriedBytes())
 	l.machine.demand = l.demand.Load()
 	if l.Params.IdleInterval != nil {
 		l.machine.live.SetRest(now, l.Params.IdleInterval(l.machine.demand&sentUnicast != 0))
@@ -210,6 +215,9 @@ func (l *Link) Send(frames []overlay.Frame) {
 	sent := sentFrames
 	for i := range frames {
 		if len(frames[i].Data) > pathFloor {
+			if sent&sentLongFrames != 0 || frames[i].Segments.Protocol != 0 {
+				sent |= sentTrain
+			}
 			sent |= sentLongFrames
 		}
 		if !frames[i].Flooded {

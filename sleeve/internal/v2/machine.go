@@ -55,7 +55,8 @@ type machine struct {
 	alternative bool      // set by the caller: frames have another way to the peer
 	tracerSeen  time.Time // set by the caller; see tracerSize
 	bypassed    bool      // set by the caller; see Link.SetBypassed
-	maintained  time.Time // when maintain last did its work
+	maintained  time.Time // when maintain last did the work of an idle link
+	verified    time.Time // when it last verified the path MTU
 	takingOver  bool      // a better overlay has failed, and this link has not answered since
 	askedHome   time.Time
 	search      *search // nil unless the link belongs to a session
@@ -235,7 +236,7 @@ func (m *machine) next() time.Time {
 		if m.path.search.Running() {
 			earlier(m.path.search.Next())
 		}
-		if m.testable() {
+		if m.testable() && m.wantsGSOTest() {
 			earlier(m.gso.next)
 		}
 	}

@@ -86,7 +86,10 @@ func probeWait(rtt time.Duration) time.Duration {
 	if rtt == 0 {
 		return probeRetry
 	}
-	return min(max(probeTrips*rtt, minProbeRetry), maxProbeRetry)
+
+	// Repeating a probe that is still in a queue would only make that queue longer.
+	longest := max(maxProbeRetry, rtt+rtt/2)
+	return min(max(probeTrips*rtt, minProbeRetry), longest)
 }
 
 // tick returns the length of the probe that is due, or 0. answered is true if the short ping that

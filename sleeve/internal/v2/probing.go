@@ -19,9 +19,14 @@ const (
 	// it must be long because a relay may serve thousands of sessions.
 	relayHeartbeat = 20 * time.Second
 
-	// With fast failover, the path MTU is verified often only while long frames depend on it.
-	verifyBusy = 500 * time.Millisecond
-	verifyIdle = 10 * time.Second
+	// With fast failover, the path MTU is verified only while long frames depend on it. That happens every
+	// verifyBusy, or every verifyResting on the link of a leaf. On a congested path, the interval is at least
+	// verifyQueues times the time that probes wait in queues.
+	verifyBusy    = 500 * time.Millisecond
+	verifyResting = 3 * time.Second
+	verifyQueues  = 8
+	// maintainIdle is how often an idle link asks the system for the path MTU, and tries to return home.
+	maintainIdle = 10 * time.Second
 )
 
 // slowTimers apply to peers without fast failover: a ping every 3 s, and a hold after 10 s of silence.
@@ -34,6 +39,7 @@ const (
 	sentFrames     demand = 1 << iota
 	sentLongFrames        // longer than every path is assumed to carry
 	sentUnicast           // not flooded
+	sentTrain             // several long frames at once, for which the socket may use segmentation offload
 )
 
 // sentPing records when a ping was sent, to measure the round trip.
@@ -94,23 +100,40 @@ func (m *machine) sendPing(now time.Time) {
 // serve marks demand as handled, so that senders signal it again.
 func (m *machine) serve(d demand) { m.demand, m.served = m.demand&^d, m.served|d }
 
-// maintain does the periodic work that accompanies a probe: it verifies the path MTU, and checks
-// whether the home path works again.
+// maintain does the periodic work that accompanies a probe: it verifies the path MTU if frames depend on
+// it, and checks whether the home path works again. A zero m.maintained makes all of that due.
 func (m *machine) maintain(now time.Time) {
-	since := now.Sub(m.maintained)
-	if m.fast && since < verifyIdle && (m.demand&sentLongFrames == 0 || since < verifyBusy) {
+	if m.mustVerify(now) {
+		m.verified = now
+		m.serve(sentLongFrames)
+		m.requestPathMTU()
+		m.path.verify()
+	}
+
+	away := m.search == nil && m.paths.current != m.paths.home
+	resting := m.live.Rest() > 0 && !m.maintained.IsZero()
+	if now.Sub(m.maintained) < maintainIdle || (resting && !away) {
 		return
 	}
-	if m.live.Rest() > 0 && !m.maintained.IsZero() && m.demand&sentLongFrames == 0 && (m.search != nil || m.paths.current == m.paths.home) {
-		return // an idle link of a sparse mesh sends nothing but its heartbeat
-	}
+
 	m.maintained = now
-	m.serve(sentLongFrames)
 	m.requestPathMTU()
-	m.path.verify()
-	if m.search == nil && m.paths.current != m.paths.home && now.Sub(m.askedHome) >= verifyIdle {
+	if away && now.Sub(m.askedHome) >= maintainIdle {
 		m.probeHome(now)
 	}
+}
+
+// mustVerify reports whether the path MTU is due to be verified.
+func (m *machine) mustVerify(now time.Time) bool {
+	if !m.fast || m.maintained.IsZero() {
+		return true
+	}
+
+	interval := max(verifyBusy, verifyQueues*m.live.QueueDelay())
+	if m.live.Rest() > 0 {
+		interval = max(interval, verifyResting)
+	}
+	return m.demand&sentLongFrames != 0 && now.Sub(m.verified) >= interval
 }
 
 // sourceRefused handles a source address that the system has refused. If the host has lost the address

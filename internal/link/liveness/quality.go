@@ -1,0 +1,182 @@
+package liveness
+
+import (
+	"math/bits"
+	"sync"
+	"time"
+)
+
+const (
+	// recentProbes is the size of the window for the loss rate. With fewer probes, a path that loses 4 % of
+	// them would look clean several times in ten minutes.
+	recentProbes = 256
+
+	// The base round trip is the minimum of a period that lasts basePeriod and has baseSamples samples.
+	basePeriod  = 15 * time.Second
+	baseSamples = 4
+
+	// loadedRate is the traffic, in bytes per second, from which a path's own frames may be the cause of a
+	// queue. It is half of the slowest common uplink, which has 64 kbit/s.
+	loadedRate = 4000
+	// loadSpan is the shortest time over which that rate is measured. A kernel datapath updates its
+	// counters only so often.
+	loadSpan = 5 * time.Second
+
+	// minQueue is the least delay above the base round trip that counts as a queue and not as jitter.
+	minQueue = 50 * time.Millisecond
+)
+
+// Quality is what the probes of a path have measured. The zero value means that nothing is known.
+type Quality struct {
+	Base     time.Duration // the round trip without queues
+	Smoothed time.Duration // the recent round trip, with queues
+	Recent   Count         // the last 256 probes
+	Total    Count         // all probes; it wraps around
+	// Congested is true if the path has a queue while it carries enough frames to have caused that queue.
+	Congested bool
+}
+
+// A Count is a number of probes, and how many of them got no answer. An outage counts as two lost probes.
+type Count struct{ Probes, Lost uint32 }
+
+// Loss returns the share of lost probes.
+func (c Count) Loss() float64 { return float64(c.Lost) / float64(max(c.Probes, 1)) }
+
+// Since returns the probes that were added to an earlier count.
+func (c Count) Since(earlier Count) Count {
+	return Count{Probes: c.Probes - earlier.Probes, Lost: c.Lost - earlier.Lost}
+}
+
+// A Gauge holds a Quality for other goroutines. It is safe for concurrent use, and the zero value is empty.
+type Gauge struct {
+	mu      sync.Mutex
+	quality Quality
+}
+
+// Set replaces the value.
+func (g *Gauge) Set(q Quality) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.quality = q
+}
+
+// Get returns the value.
+func (g *Gauge) Get() Quality {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.quality
+}
+
+// Quality returns the measurements so far.
+func (m *Monitor) Quality() Quality {
+	base := m.delay.base
+	queued := m.srtt > base+base/4+minQueue
+
+	return Quality{
+		Base: base, Smoothed: m.srtt, Recent: m.window.count(), Total: m.window.total,
+		Congested: queued && m.delay.loaded,
+	}
+}
+
+// Carried records how many bytes of frames the path has carried so far, in both directions.
+func (m *Monitor) Carried(bytes uint64) { m.delay.carried = bytes }
+
+// Survey probes the path 20 times a second until the given time, or once per round trip if that is slower.
+// It yields the loss rate within seconds.
+func (m *Monitor) Survey(now, until time.Time) {
+	m.surveyUntil = until
+	if m.up && m.unanswered == 0 {
+		m.advance(now, m.Retry)
+	}
+}
+
+// QueueDelay returns how long probes wait in queues. It is zero if the delay could be mere jitter.
+//
+// The reference is the lowest round trip ever and not the base. The base would rise to include a queue
+// that the probes themselves keep filled, and the probes would then stop backing off.
+func (m *Monitor) QueueDelay() time.Duration {
+	if delay := m.srtt - m.delay.lowest; delay > minQueue {
+		return delay
+	}
+	return 0
+}
+
+// A lossWindow remembers which of the recent probes were lost.
+type lossWindow struct {
+	lost  [recentProbes / 64]uint64 // a ring with one bit for each probe
+	size  uint32                    // the number of valid bits
+	total Count
+}
+
+// add records an answer, and the number of probes that were lost before it.
+func (w *lossWindow) add(lost int) {
+	for range min(lost, maxLostInRow) {
+		w.record(1)
+	}
+	w.record(0)
+}
+
+func (w *lossWindow) record(lost uint32) {
+	at := w.total.Probes % recentProbes
+	word, shift := &w.lost[at/64], at%64
+	*word = *word&^(1<<shift) | uint64(lost)<<shift
+
+	w.size = min(w.size+1, recentProbes)
+	w.total.Probes++
+	w.total.Lost += lost
+}
+
+func (w *lossWindow) count() Count {
+	c := Count{Probes: w.size}
+	for _, word := range w.lost {
+		c.Lost += uint32(bits.OnesCount64(word))
+	}
+	return c
+}
+
+// A delayFloor separates the length of a path from the time that packets spend in its queues.
+type delayFloor struct {
+	base   time.Duration
+	lowest time.Duration // of all samples
+	loaded bool          // the path's own frames may be filling a queue
+
+	carried uint64 // see Monitor.Carried
+	period  period
+}
+
+// A period collects the samples from which the next base is taken.
+type period struct {
+	began     time.Time
+	carried   uint64 // when it began
+	lowest    time.Duration
+	samples   int
+	wasLoaded bool // the previous period was loaded
+}
+
+// add handles a sample. A lower sample counts at once. The base rises only after a whole period without
+// load, because a transfer can keep a queue filled for hours.
+func (f *delayFloor) add(now time.Time, rtt time.Duration) {
+	if f.lowest == 0 {
+		f.base, f.lowest = rtt, rtt
+		f.period = period{began: now, carried: f.carried}
+	}
+	f.base, f.lowest = min(f.base, rtt), min(f.lowest, rtt)
+
+	p := &f.period
+	if p.samples == 0 || rtt < p.lowest {
+		p.lowest = rtt
+	}
+	p.samples++
+
+	elapsed := now.Sub(p.began)
+	loaded := float64(f.carried-p.carried) > loadedRate*max(elapsed, loadSpan).Seconds()
+	f.loaded = loaded || p.wasLoaded
+	if elapsed < basePeriod || p.samples < baseSamples {
+		return
+	}
+
+	if !f.loaded {
+		f.base = p.lowest
+	}
+	*p = period{began: now, carried: f.carried, wasLoaded: loaded}
+}

@@ -1,0 +1,92 @@
+package liveness
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// carry is like run, but the path also carries frames at the given number of bytes per second.
+func (p *path) carry(d time.Duration, rate uint64) {
+	for range d / time.Second {
+		p.Carried(p.delay.carried + rate)
+		p.run(time.Second)
+	}
+}
+
+func TestQualityMeasuresLoss(t *testing.T) {
+	p := newPath(30 * time.Millisecond)
+	p.busy, p.loss = true, 0.1
+	p.run(10 * time.Minute)
+
+	q := p.Quality()
+	require.InDelta(t, 0.19, q.Total.Loss(), 0.02, "both directions count")
+	require.InDelta(t, 0.19, q.Recent.Loss(), 0.08)
+	require.Equal(t, 30*time.Millisecond, q.Base)
+
+	p.loss = 0
+	p.run(time.Minute)
+	require.Equal(t, Count{Probes: recentProbes}, p.Quality().Recent)
+}
+
+func TestLateAnswersAreNotLoss(t *testing.T) {
+	p := newPath(30 * time.Millisecond)
+	p.busy = true
+	p.run(time.Minute)
+
+	p.rtt = 400 * time.Millisecond
+	p.run(time.Minute)
+	require.Zero(t, p.Quality().Total.Lost)
+}
+
+func TestBaseIgnoresOwnQueue(t *testing.T) {
+	p := newPath(30 * time.Millisecond)
+	p.busy = true
+	p.run(time.Minute)
+
+	p.rtt = 900 * time.Millisecond
+	p.carry(time.Hour, 1e6)
+	require.Equal(t, 30*time.Millisecond, p.Quality().Base)
+	require.True(t, p.Quality().Congested)
+
+	// Without traffic, the same delay means that the path has become longer.
+	p.carry(time.Minute, 100)
+	require.Equal(t, 900*time.Millisecond, p.Quality().Base)
+	require.False(t, p.Quality().Congested)
+}
+
+func TestProbesBackOffInAQueue(t *testing.T) {
+	probesPerMinute := func(rtt time.Duration) int {
+		p := newPath(30 * time.Millisecond)
+		p.rtt = rtt
+		p.run(5 * time.Minute)
+
+		p.probes = 0
+		p.run(time.Minute)
+		return p.probes
+	}
+
+	require.InDelta(t, 48, probesPerMinute(70*time.Millisecond), 1, "jitter")
+	require.InDelta(t, 10, probesPerMinute(1500*time.Millisecond), 1, "a queue")
+}
+
+func TestSurvey(t *testing.T) {
+	p := newPath(30 * time.Millisecond)
+	p.SetRest(p.now, 25*time.Second)
+	p.run(time.Minute)
+
+	before := p.Quality().Total
+	p.Survey(p.now, p.now.Add(5*time.Second))
+	p.run(20 * time.Second)
+	require.InDelta(t, 100, p.Quality().Total.Since(before).Probes, 3)
+}
+
+func TestMeteredPathGetsNoProbesForLoss(t *testing.T) {
+	p := newPath(30 * time.Millisecond)
+	p.SetRest(p.now, 25*time.Second)
+	p.loss = 0.1
+	p.run(time.Hour)
+
+	require.Less(t, p.probes, 200, "144 heartbeats, and one more probe for each loss")
+}
