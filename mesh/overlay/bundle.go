@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/internal/link/paths"
 	"github.com/overweave/overweave/mesh/overlay/internal/bundle"
 	"github.com/overweave/overweave/mesh/overlay/internal/table"
@@ -43,7 +44,10 @@ var ErrNoCommonOverlay = errors.New("no overlays in common with peer")
 type Bundle struct {
 	sw    *Switch
 	links *bundle.Bundle
+	queueField
 }
+
+type queueField = optional.Queue
 
 // Prepare creates the links for a mesh connection. They send nothing before [Bundle.Confirm]. The
 // switch fills in the function fields of p, except for the optional SendBulk and ReportLoss.
@@ -75,7 +79,7 @@ func (s *Switch) Prepare(p Params, send func(tag byte, payload []byte) error, re
 		Tables: s.forwarder.tables, Remote: p.Remote, Local: p.Local.Addr().Unmap(), Legacy: !offers,
 		BPDUs: p.Features[BPDUFeatureKey] == "1", FastFailover: p.FastFailover, HasFallback: p.HasFallback,
 		Report:     func(e bundle.Event) { report(Event{EventKind(e.Kind), e.Err, e.Fallback}) },
-		ReportLoss: p.ReportLoss,
+		ReportLoss: p.ReportLoss, Send: send, Receive: s.forwarder.detours.Receive,
 	})
 	sendBulk := p.SendBulk
 	p.IdleInterval = b.IdleInterval
@@ -95,7 +99,7 @@ func (s *Switch) Prepare(p Params, send func(tag byte, payload []byte) error, re
 		b.Close()
 		return nil, err
 	}
-	return &Bundle{sw: s, links: b}, nil
+	return &Bundle{sw: s, links: b, queueField: optional.NewQueue(b.QueueDelay)}, nil
 }
 
 func (e Event) internal() bundle.Event {

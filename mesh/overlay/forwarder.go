@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/overweave/overweave/mesh/overlay/internal/detour"
 	"github.com/overweave/overweave/mesh/overlay/internal/fdb"
 	"github.com/overweave/overweave/mesh/overlay/internal/multicast"
 	"github.com/overweave/overweave/mesh/overlay/internal/neighbour"
@@ -82,6 +83,7 @@ func (d DropReason) String() string { return dropNames[d] }
 type Forwarder struct {
 	self       peer.Name
 	tables     *table.Set
+	detours    *detour.Planner
 	fdb        *fdb.FDB
 	snooper    *multicast.Snooper
 	neighbours neighbour.Table // the IP addresses that MAC addresses have claimed
@@ -99,6 +101,7 @@ type Forwarder struct {
 func NewForwarder(self peer.Name) *Forwarder {
 	f := &Forwarder{self: self}
 	f.tables = table.NewSet(self, func() { f.watchers.notify(Change{}) })
+	f.detours = detour.New(f.tables)
 	f.fdb = fdb.New(self, func(m fdb.MAC) { f.watchers.notify(Change{Station: m}) })
 	f.snooper = multicast.New(f.tables, func(m multicast.MAC) { f.watchers.notify(Change{Station: MAC(m)}) })
 	return f

@@ -73,7 +73,7 @@ type Params struct {
 	// has been flapping should stay on hold only while that is so. It may be nil.
 	HasAlternative func() bool
 	// IdleInterval returns the shortest time between two probes while the link carries no frames. The
-	// result is zero unless the mesh is sparse, that is, too large to connect every pair of peers. A
+	// result is zero unless either peer is a leaf, or the mesh is too large to connect every pair of peers. A
 	// [ProbedLink] calls the function before each probe, and may hold its own lock while it does. busy
 	// reports whether the link has sent unicast frames recently. IdleInterval may be nil.
 	IdleInterval func(busy bool) time.Duration

@@ -45,19 +45,19 @@ type Path struct {
 	Loss float64 `json:"loss,omitempty"`
 }
 
-// Path reports which path the frames to a peer take, and why. It takes no lock.
+// Path reports which path the frames to a peer take, and why. It does not block.
 func (f *Forwarder) Path(name peer.Name) PathStatus {
+	tables := f.tables.Load()
 	describe := func(p *table.Path) Path {
 		if p == nil {
 			return Path{}
 		}
 		d := Path{Kind: p.Kind.String(), Overlay: p.Overlay, Via: p.Via, Works: p.State.Works()}
-		if p.Handle != nil && p.Via == 0 && !p.Handle.InKernel() {
-			_, d.RTT = p.Handle.Measure()
-		}
+		d.RTT, d.Loss = f.detours.Measure(tables, name, p)
 		return d
 	}
-	t := f.tables.Load().Table(name)
+
+	t := tables.Table(name)
 	return PathStatus{
 		Peer: name, Best: describe(t.Best), Alternate: describe(t.Alternate), Reason: string(t.Reason),
 		RelayCanRead: t.Relayed() && !t.Sealed,

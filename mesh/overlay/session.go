@@ -5,6 +5,7 @@ import (
 	"context"
 	"net"
 	"slices"
+	"sync"
 
 	"github.com/overweave/overweave/mesh/overlay/internal/multicast"
 	"github.com/overweave/overweave/mesh/overlay/internal/session"
@@ -77,8 +78,8 @@ type SessionStatus struct {
 // RunSessions opens a session to each peer to which this peer sends unicast frames through a relay, and
 // accepts the sessions of other peers. In a sparse mesh, a session also has a kernel tunnel if both
 // peers have the overlay "fastdp2". A session without a tunnel ends after two minutes without frames.
-// RunSessions returns when ctx is done and all sessions are closed. A mesh.Router calls it for its
-// switch; it must not be called twice.
+// RunSessions also chooses relays by their round trip and loss. It returns when ctx is done and all
+// sessions are closed. A mesh.Router calls it for its switch; it must not be called twice.
 //
 // If no overlay is a [SessionOverlay], RunSessions refuses all sessions.
 func (s *Switch) RunSessions(ctx context.Context, c SessionConfig) {
@@ -98,6 +99,11 @@ func (s *Switch) RunSessions(ctx context.Context, c SessionConfig) {
 	s.forwarder.sessions.Store(m)
 	defer s.forwarder.sessions.Store((*session.Manager[Frame])(nil))
 	defer s.forwarder.watchRoutes(m.TablesChanged)()
+
+	var planning sync.WaitGroup
+	defer planning.Wait()
+	planning.Go(func() { s.forwarder.detours.Run(ctx) })
+
 	m.Run()
 }
 
@@ -149,7 +155,7 @@ func (s *Switch) prepareSession(p session.Params) (*table.Link, error) {
 // switch. It does not block.
 func (f *Forwarder) NoteSent(dst MAC, frames uint64) {
 	m := sessionsOf(f)
-	if m == nil || dst.IsGroup() && !f.tables.Load().Sparse() {
+	if m == nil || dst.IsGroup() && !f.tables.Load().SendsMulticastDirectly() {
 		return
 	}
 	if at, known := f.Station(dst); known {

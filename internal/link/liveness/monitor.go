@@ -99,6 +99,7 @@ type Monitor struct {
 	lag          time.Duration // recent lateness of timers
 
 	delay       delayFloor
+	queued      queueMemory
 	window      lossWindow
 	surveyUntil time.Time
 
@@ -178,7 +179,7 @@ func (m *Monitor) Probed(now time.Time) {
 	m.streamEnd = now.Add(m.Busy + m.Retry)
 	switch {
 	case !m.watching():
-		m.advance(now, m.Retry)
+		m.advance(now, max(m.Retry, m.QueueDelay()))
 	case m.unanswered == 0 && now.Sub(m.lastProbe) >= m.heartbeat()/2:
 		m.advance(now, 0)
 	}
@@ -234,12 +235,18 @@ func (m *Monitor) Tick(now time.Time) (probe, failed bool) {
 func (m *Monitor) watching() bool { return m.up || !m.answering.IsZero() }
 
 // timeout returns how long an answer may take.
-func (m *Monitor) timeout() time.Duration { return max(m.retry(), m.srtt+4*m.rttvar) }
+func (m *Monitor) timeout() time.Duration {
+	queue := m.QueueDelay()
+	return max(m.retry(), m.srtt+4*m.rttvar, queue+queue/2)
+}
 
 // retry returns the shortest time between the probes of a burst.
 func (m *Monitor) retry() time.Duration {
 	if m.urgent {
 		return m.Retry
+	}
+	if m.lastProbe.Before(m.queued.until) {
+		return max(m.Retry, restingRetry)
 	}
 	return max(m.Retry, min(m.rest, restingRetry))
 }
@@ -254,7 +261,7 @@ func (m *Monitor) wait() time.Duration {
 	case m.unanswered == 1:
 		return timeout
 	default:
-		return max(m.retry(), m.srtt/4) // a burst spans two round trips, so that one full queue cannot swallow it
+		return max(m.retry(), m.srtt/4, m.QueueDelay()/4) // a burst spans two round trips, so that one full queue cannot swallow it
 	}
 }
 
@@ -314,10 +321,15 @@ func (m *Monitor) endBurst() { m.unanswered, m.extension, m.reprieved, m.urgent 
 // as twice the timeout at most, and only if its probe was sent after the previous late answer. If the
 // path has really become slower, the timeout still doubles with each round trip.
 func (m *Monitor) sample(now time.Time, rtt time.Duration) {
-	if rtt <= 0 || rtt > maxRTT {
+	if rtt <= 0 {
 		return
 	}
+
 	m.delay.add(now, rtt)
+	m.queued.add(now, rtt, rtt-min(m.delay.lowest, longestPath))
+	if rtt > maxRTT {
+		return
+	}
 
 	if stalledAtFirst := m.srtt > 4*m.Retry && rtt < m.srtt/16; m.srtt == 0 || stalledAtFirst {
 		m.srtt, m.rttvar = rtt, rtt/2

@@ -24,12 +24,19 @@ const (
 
 	// minQueue is the least delay above the base round trip that counts as a queue and not as jitter.
 	minQueue = 50 * time.Millisecond
+	// After a standing queue of minStandingQueue, the bursts of an idle path stay slow for queueMemoryTime.
+	minStandingQueue = 250 * time.Millisecond
+	queueMemoryTime  = 10 * time.Minute
+	// longestPath is the round trip via a geostationary satellite. A link that has never been faster than
+	// that was opened while there was a queue already.
+	longestPath = 750 * time.Millisecond
 )
 
 // Quality is what the probes of a path have measured. The zero value means that nothing is known.
 type Quality struct {
 	Base     time.Duration // the round trip without queues
 	Smoothed time.Duration // the recent round trip, with queues
+	Queue    time.Duration // see [Monitor.QueueDelay]
 	Recent   Count         // the last 256 probes
 	Total    Count         // all probes; it wraps around
 	// Congested is true if the path has a queue while it carries enough frames to have caused that queue.
@@ -70,10 +77,10 @@ func (g *Gauge) Get() Quality {
 // Quality returns the measurements so far.
 func (m *Monitor) Quality() Quality {
 	base := m.delay.base
-	queued := m.srtt > base+base/4+minQueue
+	queued := max(m.srtt, min(m.delay.latest[0], m.delay.latest[1])) > base+base/4+minQueue
 
 	return Quality{
-		Base: base, Smoothed: m.srtt, Recent: m.window.count(), Total: m.window.total,
+		Base: base, Smoothed: m.srtt, Queue: m.QueueDelay(), Recent: m.window.count(), Total: m.window.total,
 		Congested: queued && m.delay.loaded,
 	}
 }
@@ -92,13 +99,36 @@ func (m *Monitor) Survey(now, until time.Time) {
 
 // QueueDelay returns how long probes wait in queues. It is zero if the delay could be mere jitter.
 //
-// The reference is the lowest round trip ever and not the base. The base would rise to include a queue
+// The lower of the last two samples counts, so that a single late answer changes nothing, and the end of a
+// stall is seen at once. The reference is the lowest round trip ever. The base would rise to include a queue
 // that the probes themselves keep filled, and the probes would then stop backing off.
 func (m *Monitor) QueueDelay() time.Duration {
-	if delay := m.srtt - m.delay.lowest; delay > minQueue {
-		return delay
+	f := &m.delay
+	if delay := min(f.latest[0], f.latest[1]) - min(f.lowest, longestPath); delay > minQueue {
+		return min(delay, maxRTT)
 	}
 	return 0
+}
+
+// A queueMemory remembers that a path has recently had a standing queue.
+//
+// On a slow line, a little gossip delays the heartbeats of all links at once. If each link responded with a
+// fast burst, these bursts would fill the line. A stall is not a standing queue, because its answers all
+// arrive together.
+type queueMemory struct {
+	lateSince time.Time // when the first of the current late answers arrived; zero if the last answer was punctual
+	until     time.Time
+}
+
+func (q *queueMemory) add(now time.Time, rtt, queue time.Duration) {
+	switch {
+	case queue < minStandingQueue:
+		q.lateSince = time.Time{}
+	case q.lateSince.IsZero():
+		q.lateSince = now
+	case !now.Add(-rtt).Before(q.lateSince):
+		q.until = now.Add(queueMemoryTime)
+	}
 }
 
 // A lossWindow remembers which of the recent probes were lost.
@@ -138,7 +168,8 @@ func (w *lossWindow) count() Count {
 type delayFloor struct {
 	base   time.Duration
 	lowest time.Duration // of all samples
-	loaded bool          // the path's own frames may be filling a queue
+	latest [2]time.Duration
+	loaded bool // the path's own frames may be filling a queue
 
 	carried uint64 // see Monitor.Carried
 	period  period
@@ -161,6 +192,7 @@ func (f *delayFloor) add(now time.Time, rtt time.Duration) {
 		f.period = period{began: now, carried: f.carried}
 	}
 	f.base, f.lowest = min(f.base, rtt), min(f.lowest, rtt)
+	f.latest = [2]time.Duration{rtt, f.latest[0]}
 
 	p := &f.period
 	if p.samples == 0 || rtt < p.lowest {

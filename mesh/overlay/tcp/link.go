@@ -85,6 +85,10 @@ func (l *link) tick(now time.Time, buf []overlay.Event) ([]overlay.Event, time.T
 	if !l.active || l.Stopped() {
 		return nil, time.Time{}
 	}
+	if l.params.IdleInterval != nil {
+		l.machine.rest = l.params.IdleInterval(false)
+	}
+
 	probe, next := l.machine.tick(now.Sub(l.created))
 	if probe {
 		l.probe()
@@ -112,6 +116,10 @@ func (l *link) probe() {
 func (l *link) Send(frames []overlay.Frame) {
 	l.Mu.Lock()
 	defer l.Mu.Unlock()
+	if l.machine.resting() {
+		l.Wake()
+	}
+
 	for i := range frames {
 		f := &frames[i]
 		if len(l.queue)-l.head >= maxMessage {

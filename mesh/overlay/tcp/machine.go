@@ -37,6 +37,7 @@ type machine struct {
 	waiting   bool          // nothing has arrived since the probe at asked
 	asked     time.Duration
 	activated time.Duration
+	rest      time.Duration // see overlay.Params.IdleInterval
 }
 
 // activate forgets that the peer was responding, and makes a probe due.
@@ -86,10 +87,21 @@ func (m *machine) acknowledged(now time.Duration, k mark) {
 	}
 }
 
+// resting reports whether the next probe can wait, because the peer responds and no frames were sent.
+func (m *machine) resting() bool {
+	return m.rest > probeInterval && m.up && !m.waiting && m.sent == m.probed
+}
+
 // tick handles the timers. It reports whether a probe is due, and returns when to call it again.
 func (m *machine) tick(now time.Duration) (probe bool, next time.Duration) {
-	next = m.lastProbe + probeInterval
-	if probe = now >= next; probe {
+	interval := probeInterval
+	if m.resting() {
+		interval = m.rest
+	}
+
+	next = m.lastProbe + interval
+	probe = now >= next
+	if probe {
 		next = now + probeInterval
 	}
 	if deadline := m.asked + silenceLimit + 2*m.baseRTT; m.up && m.waiting {

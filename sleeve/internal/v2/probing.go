@@ -227,6 +227,25 @@ func (m *machine) establish(now time.Time) {
 	m.do(action{kind: reportEvent, event: overlay.Event{Kind: overlay.Established}})
 }
 
+// roundTrip returns how long the answer to a ping has taken, or zero if that is unknown.
+//
+// In a long queue, a burst outnumbers the remembered pings before its first answer arrives. The result is then
+// a lower bound, without which the probes would never back off.
+func (m *machine) roundTrip(now time.Time, seq uint64) (rtt time.Duration) {
+	ping := &m.pings[seq%uint64(len(m.pings))]
+	if ping.seq == seq {
+		ping.seq = 0
+		return now.Sub(ping.at)
+	}
+
+	for _, later := range m.pings {
+		if ping.seq > seq && later.seq > seq {
+			rtt = max(rtt, now.Sub(later.at))
+		}
+	}
+	return rtt
+}
+
 // receivePong handles the answer to a ping, which acknowledges a datagram of the given length.
 func (m *machine) receivePong(now time.Time, taggedSeq uint64, size int) {
 	tag, seq := int(taggedSeq>>tagShift), taggedSeq&(1<<tagShift-1)
@@ -241,9 +260,8 @@ func (m *machine) receivePong(now time.Time, taggedSeq uint64, size int) {
 	if m.search == nil {
 		m.forgetPairs()
 	}
-	var rtt time.Duration
-	if ping := &m.pings[seq%uint64(len(m.pings))]; ping.seq == seq {
-		rtt, ping.seq = now.Sub(ping.at), 0
+	rtt := m.roundTrip(now, seq)
+	if rtt > 0 {
 		m.rtt = rtt
 	}
 	m.answeredSeq = max(m.answeredSeq, seq)

@@ -21,7 +21,9 @@ import (
 const (
 	// ControlTag is the tag of the mesh messages that carry the control messages of links.
 	ControlTag = 7
-	maxLinks   = 256 // the index in a control message has one byte
+	// ownIndex takes the place of a link's index in the messages of package detour. Older peers ignore it.
+	ownIndex = 255
+	maxLinks = ownIndex // the index in a control message has one byte
 )
 
 // Common returns the overlays that both peers support, in the order of the peer that has dialled.
@@ -49,6 +51,10 @@ type Config struct {
 	HasFallback  bool             // the connection may carry frames itself
 	Report       func(Event)      // must not block or close the bundle
 	ReportLoss   func(lossy bool) // likewise; may be nil
+
+	// Send sends a mesh message, and Receive handles the messages of package detour. Both may be nil.
+	Send    func(tag byte, payload []byte) error
+	Receive func(from peer.Name, tag byte, payload []byte)
 }
 
 // A Bundle holds the links of one connection. After Start it is safe for concurrent use.
@@ -74,7 +80,14 @@ type Bundle struct {
 func New(c Config) *Bundle {
 	b := &Bundle{cfg: c, tcp: paths.None, created: time.Now()}
 	b.entries = table.Connection{Owner: b, Local: c.Local, Current: paths.None, BPDUs: c.BPDUs}
+	if c.Send != nil && c.FastFailover && !c.Legacy {
+		b.entries.Tell = b.tell
+	}
 	return b
+}
+
+func (b *Bundle) tell(tag byte, payload []byte) {
+	_ = b.cfg.Send(b.Wrap(ownIndex, tag, payload)) // an error ends the connection
 }
 
 // Add appends the link of the next common overlay. If it could not be prepared, l is nil and err says why.
@@ -118,6 +131,15 @@ func (b *Bundle) copyEntries() *table.Connection {
 
 // Entries returns the current entries.
 func (b *Bundle) Entries() *table.Connection { return b.current.Load() }
+
+// QueueDelay returns how long the probes of the link in use wait in queues.
+func (b *Bundle) QueueDelay() time.Duration {
+	c := b.Entries()
+	if c.Current == paths.None {
+		return 0
+	}
+	return c.Paths[c.Current].Handle.Quality().Queue
+}
 
 // Err returns why the link with an index could not be prepared. Its entry must have no handle.
 func (b *Bundle) Err(index int) error { return b.links[index].err }
@@ -173,6 +195,9 @@ func (b *Bundle) Control(tag byte, payload []byte) {
 		return
 	} else if wrapped {
 		index, tag, payload = int(payload[0]), payload[1], payload[2:]
+	}
+	if index == ownIndex && b.cfg.Receive != nil {
+		b.cfg.Receive(b.cfg.Remote, tag, payload)
 	}
 	if list := b.Entries().Paths; index < len(list) && list[index].State != paths.Failed && !b.closed.Load() {
 		list[index].Handle.Control(tag, payload)

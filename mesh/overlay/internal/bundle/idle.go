@@ -14,9 +14,17 @@ const unansweredInterval = 4 * time.Second
 // and the relays to its peer, because they would take over its frames.
 func (b *Bundle) IdleInterval(busy bool) time.Duration {
 	tables, c := b.cfg.Tables.Load(), b.Entries()
+	if busy {
+		tables.NoteUse(b.cfg.Remote, tables.Table(b.cfg.Remote))
+	}
+
+	if tables.Metered(b.cfg.Remote) {
+		return b.leafInterval(busy)
+	}
 	if !tables.OnDemand(b.cfg.Remote) {
 		return 0
 	}
+
 	if busy {
 		b.Wake()
 		tables.WakeRelays(b.cfg.Remote)
@@ -29,6 +37,21 @@ func (b *Bundle) IdleInterval(busy bool) time.Duration {
 	default:
 		return table.IdleHeartbeat
 	}
+}
+
+// leafInterval is IdleInterval for the connection of a leaf. The probes that follow frames are enough to
+// notice a failure, so the links have a fast heartbeat only while none of them works and frames are waiting.
+func (b *Bundle) leafInterval(busy bool) time.Duration {
+	age, c := time.Since(b.created), b.Entries()
+	if busy {
+		b.awakeUntil.Store(int64(age + table.AwakeTime))
+	}
+
+	awake := age < max(table.AwakeTime, time.Duration(b.awakeUntil.Load()))
+	if awake && !c.OverTCP() && (!c.Established || c.Down()) {
+		return 0
+	}
+	return table.LeafHeartbeat
 }
 
 // Wake implements [table.Verifier]. Links that were idle are probed at once.

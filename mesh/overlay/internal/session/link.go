@@ -33,7 +33,9 @@ type link[F any] struct {
 	overlay     string
 	encrypted   bool
 	failedLink  bool // see session.hasFailedLink
-	onDemand    bool // both ends know that the mesh is sparse
+	sealsOnly   bool // the peer has opened the session only to encrypt its relayed frames
+	onDemand    bool // both ends know that the mesh is sparse, or that one of them is a leaf
+	metered     bool // one of the ends is a leaf
 	bothKernels bool // the peer keeps the session if both ends announce a kernel tunnel
 	tunnel      tunnel
 	interval    atomic.Int64 // the result of idleInterval
@@ -53,6 +55,7 @@ type link[F any] struct {
 	outdated      bool          // the peer may have restarted, and would then not know the link's key
 	announced     bool          // the kernel flag that the peer has last been sent
 	idle, silence time.Duration
+	indirect      time.Duration // for how long the link has had no direct path
 }
 
 // handshake agrees on an overlay and a key, and prepares the link. It closes conn if it fails.
@@ -68,11 +71,12 @@ func (s *session[F]) handshake(ctx context.Context, conn net.Conn, outbound bool
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 
 	tables := s.cfg.Tables.Load()
+	l.metered = tables.Metered(s.remote)
 	own := handshake.Hello{
 		Overlays: s.cfg.Overlays, Encrypted: l.encrypted, AllowDirect: s.cfg.AllowDirect && !l.failedLink,
-		Sparse: tables.Sparse(), Tunnel: s.tunnelAddr(tables), BothKernels: true,
+		Sparse: tables.Sparse() || l.metered, Tunnel: s.tunnelAddr(tables), BothKernels: true,
 		// In a full mesh, announceKernel sends this flag once the peer's version is known.
-		Kernel: tables.OnDemand(s.remote) && tables.RoutedLink(s.remote).InKernel(),
+		Kernel: tables.Sparse() && tables.OnDemand(s.remote) && tables.RoutedLink(s.remote).InKernel(),
 	}
 	r, err := l.stream.Exchange(own, tables.Self, s.remote, outbound)
 	direct := own.AllowDirect && r.Remote.AllowDirect
@@ -87,6 +91,7 @@ func (s *session[F]) handshake(ctx context.Context, conn net.Conn, outbound bool
 		return nil, errNoDiscovery
 	}
 	l.overlay, l.announced, l.bothKernels = r.Overlay, own.Kernel, l.onDemand || r.Remote.BothKernels
+	l.sealsOnly = !direct && !outbound
 	l.remoteKernel.Store(r.Remote.Kernel)
 	l.announceKernel(tables) // precedes the link's hello, after which the peer may send envelopes
 	l.lastEvent.Store(&bundle.Event{})
@@ -202,6 +207,10 @@ func (l *link[F]) tick() {
 	if s.used.Swap(false) {
 		l.idle = 0
 	}
+	l.indirect += tickInterval
+	if l.entry.Direct {
+		l.indirect = 0
+	}
 	if l.onDemand && l.idle == 0 {
 		s.cfg.Tables.Load().WakeRelays(s.remote)
 	}
@@ -251,7 +260,7 @@ func (l *link[F]) check(tables *table.Snapshot) error {
 	switch {
 	case last.Kind == bundle.Failed:
 		return cmp.Or(last.Err, errors.New("failed"))
-	case t.Adjacent:
+	case t.Adjacent && !l.servesDetour():
 		return errIdle
 	case l.outdated && t.Waiting: // the peer may still be sending its last frames
 		return nil
@@ -273,6 +282,10 @@ func (l *link[F]) check(tables *table.Snapshot) error {
 	}
 	return nil
 }
+
+// servesDetour reports whether the peer may need the session although this end uses the link of their
+// connection. Each end measures its paths by itself, and the peer ends the session when it no longer needs it.
+func (l *link[F]) servesDetour() bool { return l.sealsOnly && l.streamErr == nil }
 
 // retire stops sending over the link, and closes it once the frames in flight have arrived.
 func (l *link[F]) retire(cause error) {

@@ -147,10 +147,13 @@ func (m *Manager[F]) remove(s *session[F]) bool {
 // Use records that a frame is about to be sent to a peer. If the frame needs a relay, it opens a session.
 // If frames have to wait for the session's key, it returns their queue.
 func (m *Manager[F]) Use(remote peer.Name) *Queue[F] {
-	t := m.cfg.Tables.Load().Table(remote)
+	tables := m.cfg.Tables.Load()
+	t := tables.Table(remote)
 	if t.Adjacent || t.Best == nil || t.Best.Kind != paths.Relay && t.Best.Kind != paths.Session {
 		return nil
 	}
+	tables.NoteUse(remote, t)
+
 	s := m.sessions.Get(remote)
 	if s == nil && len(m.cfg.Overlays) > 0 {
 		s = m.open(remote, nil)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/link/paths"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -88,7 +89,10 @@ func (s *session[F]) releaseIfAdjacent() {
 func (s *session[F]) hasFailedLink() bool {
 	tables := s.cfg.Tables.Load()
 	c := tables.Connection(s.remote)
-	return c != nil && c.Established && (c.Down() || c.Lossy || !tables.OnDemand(s.remote))
+	if c == nil || !c.Established {
+		return false
+	}
+	return c.Down() || c.Lossy || !tables.OnDemand(s.remote) || tables.Table(s.remote).Reason == paths.Costlier
 }
 
 // run sets up one link after another, until the session is idle or the switch stops.

@@ -18,6 +18,13 @@ const TunnelOverlay = "fastdp2"
 // such a session with every peer, so they have to cost next to nothing.
 const dormantHeartbeat = time.Hour
 
+// The session of a leaf searches for a direct path for leafSearch in every leafSearchPeriod. Behind a
+// symmetric NAT, a search can cost 200 kB.
+const (
+	leafSearch       = 45 * time.Second
+	leafSearchPeriod = 30 * time.Minute
+)
+
 // A tunnel is the kernel link of a session. It takes precedence over the link in user space.
 type tunnel struct {
 	*table.Link                  // nil if the session has no tunnel
@@ -106,6 +113,13 @@ func probe(l *table.Link) {
 func (l *link[F]) idleInterval(busy bool) time.Duration {
 	if busy {
 		l.session.touch()
+
+		tables := l.session.cfg.Tables.Load()
+		tables.NoteUse(l.session.remote, tables.Table(l.session.remote))
+	}
+
+	if busy && !l.metered {
+		return 0 // as pace is about to decide
 	}
 	return time.Duration(l.interval.Load())
 }
@@ -115,8 +129,10 @@ func (l *link[F]) idleInterval(busy bool) time.Duration {
 func (l *link[F]) pace() (dormant bool) {
 	var interval time.Duration
 	switch {
+	case l.metered && (l.entry.Direct || l.indirect%leafSearchPeriod >= leafSearch):
+		interval = table.LeafHeartbeat
 	case !l.onDemand || l.idle < table.AwakeTime || l.session.used.Load() || l.streamErr != nil:
-	case l.entry.Tunnel.State == paths.Up:
+	case l.entry.Tunnel.State == paths.Up && !l.metered:
 		interval = dormantHeartbeat
 	default:
 		interval = table.IdleHeartbeat

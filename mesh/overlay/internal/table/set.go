@@ -1,8 +1,8 @@
 // Package table keeps one table of paths for each peer, and answers where a frame goes next.
 //
-// Three sources feed the tables: the mesh provides the routes, each bundle provides the links of one
-// connection, and each session provides its link. None of them makes a choice. Readers load an immutable
-// [Snapshot], which builds a peer's [Table] on first use and applies [paths.Choose] to it.
+// Four sources feed the tables: the mesh provides the routes, each bundle provides the links of one
+// connection, each session provides its link, and measurements lower the cost of a relay. Readers load an
+// immutable [Snapshot], which builds a peer's [Table] on first use and applies [paths.Choose] to it.
 package table
 
 import (
@@ -77,8 +77,9 @@ func (l *Link) carries(src, dst peer.Name) bool {
 // A Connection holds the entries that the bundle of one connection contributes. It is immutable.
 type Connection struct {
 	Owner Verifier
-	Local netip.Addr // this host's end of the connection
-	Paths []Path     // one for each common overlay; the cost is the position in the order of preference
+	Tell  func(tag byte, payload []byte) // see [Snapshot.Tell]; may be nil
+	Local netip.Addr                     // this host's end of the connection
+	Paths []Path                         // one for each common overlay; the cost is the position in the order of preference
 	// Current is the best entry apart from TCP, and Best is the best of all. They are [paths.None] if the
 	// connection has become useless.
 	Current, Best int
@@ -167,6 +168,8 @@ type inputs struct {
 	Routes      Routes
 	connections map[peer.Name]*Connection
 	sessions    map[peer.Name]Session
+	detours     map[peer.Name]Detour
+	used        func(peer.Name)         // see [Set.OnUse]; may be nil
 	expected    map[peer.Name]time.Time // until when the frames to a restarting peer wait
 }
 
@@ -182,6 +185,7 @@ func NewSet(self peer.Name, changed func()) *Set {
 	s := &Set{changed: changed}
 	s.snapshot.Store(newSnapshot(inputs{
 		Self: self, Routes: NoRoutes{}, connections: map[peer.Name]*Connection{}, sessions: map[peer.Name]Session{},
+		detours: map[peer.Name]Detour{},
 	}))
 	return s
 }

@@ -30,8 +30,9 @@ type Snapshot struct {
 	leaves   optional.LeafRoutes    // nil if the mesh has no leaves
 	restarts optional.RestartRoutes // nil if no peer announces its stop
 
-	tables   func() map[peer.Name]*atomic.Pointer[Table] // a slot for each known peer
-	ownFlood func() []peer.Name
+	tables     func() map[peer.Name]*atomic.Pointer[Table] // a slot for each known peer
+	ownFlood   func() []peer.Name
+	neighbours func() []peer.Name // the peers with a connection, sorted
 }
 
 func newSnapshot(in inputs) *Snapshot {
@@ -41,6 +42,7 @@ func newSnapshot(in inputs) *Snapshot {
 	s.leaves, _ = in.Routes.(optional.LeafRoutes)
 	s.restarts, _ = in.Routes.(optional.RestartRoutes)
 	s.tables, s.ownFlood = sync.OnceValue(s.makeSlots), sync.OnceValue(s.floodWithLastResorts)
+	s.neighbours = sync.OnceValue(func() []peer.Name { return slices.Sorted(maps.Keys(s.connections)) })
 	return s
 }
 

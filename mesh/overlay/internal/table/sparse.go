@@ -12,6 +12,8 @@ const (
 	AwakeTime = 10 * time.Second
 	// IdleHeartbeat is the probe interval after that. NAT routers keep a UDP mapping for at least 30 s.
 	IdleHeartbeat = 20 * time.Second
+	// LeafHeartbeat is the probe interval on the paths of a leaf, apart from the probes that follow frames.
+	LeafHeartbeat = 25 * time.Second
 )
 
 // Sparse reports whether the mesh is too large for a connection between every pair of peers.
@@ -20,14 +22,30 @@ func (s *Snapshot) Sparse() bool { return s.sparse != nil && s.sparse.Sparse() }
 // Leaf reports whether a peer, which may be this peer, has a slow or metered link.
 func (s *Snapshot) Leaf(name peer.Name) bool { return s.leaves != nil && s.leaves.Leaf(name) }
 
+// Metered reports whether this peer or the other peer is a leaf.
+func (s *Snapshot) Metered(name peer.Name) bool { return s.Leaf(s.Self) || s.Leaf(name) }
+
+// SendsMulticastDirectly reports whether this peer sends sustained multicast to each receiver, instead of
+// along its broadcast tree. The uplink of a leaf has room for only one copy.
+func (s *Snapshot) SendsMulticastDirectly() bool { return s.Sparse() && !s.Leaf(s.Self) }
+
 // OnDemand reports whether the paths to a peer are opened by traffic, and are hardly probed without it.
-func (s *Snapshot) OnDemand(name peer.Name) bool { return s.Sparse() && s.sparse.OnDemand(name) }
+func (s *Snapshot) OnDemand(name peer.Name) bool {
+	return (s.Sparse() && s.sparse.OnDemand(name)) || s.Metered(name)
+}
 
 // Failed reports whether the watchers of a peer have declared it dead. Idle paths do not notice that.
-func (s *Snapshot) Failed(name peer.Name) bool { return s.OnDemand(name) && !s.sparse.Alive(name) }
+func (s *Snapshot) Failed(name peer.Name) bool {
+	return s.sparse != nil && s.OnDemand(name) && !s.sparse.Alive(name)
+}
 
-// WakeRelays keeps the connections to the relays awake that would take over the frames to dst.
+// WakeRelays keeps the connections to the relays awake that would take over the frames to dst. A leaf
+// cannot afford that.
 func (s *Snapshot) WakeRelays(dst peer.Name) {
+	if s.Leaf(s.Self) {
+		return
+	}
+
 	for _, p := range s.Table(dst).Paths {
 		if c := s.connections[p.Via]; c != nil {
 			c.Owner.Wake()

@@ -2,6 +2,7 @@ package table
 
 import (
 	"slices"
+	"sync/atomic"
 
 	"github.com/overweave/overweave/internal/link/paths"
 	"github.com/overweave/overweave/mesh/peer"
@@ -10,6 +11,7 @@ import (
 // The costs of paths, in ascending order. A link adds its position in the order of preference, which is
 // below 256, and a relay adds the length of its route.
 const (
+	costDetour  paths.Cost = -1 // a relay that has proved to be better than the direct path
 	costLink    paths.Cost = 0
 	costTunnel             = costLink + 256
 	costSession            = costTunnel + 1
@@ -22,7 +24,8 @@ const (
 	tcpLength = 1 << 14
 )
 
-// A Table lists the paths on which this peer's own frames can reach one other peer. It is immutable.
+// A Table lists the paths on which this peer's own frames can reach one other peer. Its exported
+// fields are immutable.
 type Table struct {
 	Paths     []Path
 	Best      *Path // nil if there is no path
@@ -36,10 +39,14 @@ type Table struct {
 	// Multicast is true if the best path is a working path of the session, and the peer does not flood
 	// the frames onwards that it receives over that path.
 	Multicast bool
-	// Adjacent is true if the route to the peer is a link that is not down, so that it needs no session.
+	// Adjacent is true if frames take the link of the connection, so that the peer needs no session.
 	Adjacent bool
+	// HasDetour is true if measurements have chosen a relay, whether or not that relay is the best path.
+	HasDetour bool
 	// Waiting is true if frames wait for a restart to end. Best is then nil: guessing would lose them.
 	Waiting bool
+
+	used atomic.Bool // see [Snapshot.NoteUse]
 }
 
 // Reachable reports whether the best path is not known to be dead.
@@ -59,6 +66,8 @@ func (s *Snapshot) build(dst peer.Name) *Table {
 	if c := s.connections[dst].forFrames(s.Self, dst); c != nil {
 		// After a restart, frames are waiting for the link, and its other end has no reason to hold it down.
 		announced = announced || routed && s.Expects(dst) && c.Paths[c.Current].State.Works()
+		// The routes never include the standby connection of a leaf.
+		announced = announced || (s.Metered(dst) && c.Paths[c.Current].State.Works())
 		// A sparse mesh routes around a lossy link, but this peer's own frames stay on it. They may be
 		// causing the loss by congestion, which must not move to a relay.
 		t.Paths = linkPaths(c, announced || c.Lossy && s.Sparse(), routed)
@@ -70,8 +79,9 @@ func (s *Snapshot) build(dst peer.Name) *Table {
 		t.Paths = []Path{{Kind: paths.Direct}} // the connection has just ended, or cannot address the peer
 	}
 	if routed {
-		t.Paths = s.appendRelays(t.Paths, dst, hop)
+		t.Paths = s.withDetour(s.appendRelays(t.Paths, dst, hop), dst)
 	}
+	t.HasDetour = s.detours[dst].Via != 0
 	session := s.sessions[dst]
 	if p := session.Tunnel; p.Handle != nil && p.Handle.carries(s.Self, dst) {
 		p.Kind, p.Cost = paths.Session, costTunnel
@@ -96,7 +106,8 @@ func (s *Snapshot) build(dst peer.Name) *Table {
 	if s.Expects(dst) && (t.Best == nil || !t.Best.State.Works()) {
 		t.Best, t.Alternate, t.Waiting = nil, nil, true
 	}
-	t.Multicast = session.OnDemand && t.InSession() && t.Best.State.Works()
+	t.Adjacent = t.Adjacent && t.Reason != paths.Costlier
+	t.Multicast = session.OnDemand && t.InSession() && t.Best.State.Works() && s.SendsMulticastDirectly()
 	return t
 }
 
@@ -159,15 +170,25 @@ func (s *Snapshot) appendRelays(list []Path, dst, hop peer.Name) []Path {
 		toHop, _ := s.measured.Distance(s.Self, hop)
 		list = append(list, s.relayPath(hop, dst, length-toHop))
 	}
-	for _, via := range s.Routes.Flood(s.Self) { // all neighbours that the routes know
-		if c := s.connections[via]; via == hop || c == nil || !c.Paths[c.Current].State.Works() || s.stopping(via) {
+	neighbours := s.Routes.Flood(s.Self) // all neighbours that the routes know
+	if s.Leaf(s.Self) {
+		neighbours = s.neighbours()
+	}
+	for _, via := range neighbours {
+		if via == hop || !s.isRelay(via) {
 			continue
 		}
-		if rest, ok := s.measured.Distance(via, dst); ok && (rest < length || rest == 1) {
+		if rest, ok := s.measured.Distance(via, dst); ok && via != dst && (rest < length || rest == 1) {
 			return append(list, s.relayPath(via, dst, rest))
 		}
 	}
 	return list
+}
+
+// isRelay reports whether a peer is a working neighbour that forwards frames.
+func (s *Snapshot) isRelay(name peer.Name) bool {
+	c := s.connections[name]
+	return c != nil && c.Paths[c.Current].State.Works() && !s.stopping(name) && !s.Leaf(name)
 }
 
 // relayPath returns the entry for a relay whose own route to the destination has the given length. The

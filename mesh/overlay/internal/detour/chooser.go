@@ -1,0 +1,262 @@
+package detour
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/link/liveness"
+	"github.com/overweave/overweave/mesh/overlay/internal/table"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+const (
+	// Every askInterval, up to maxAsked relays are asked for their links to the destination.
+	askInterval = 2 * time.Minute
+	maxAsked    = 8
+
+	// A trial costs some 50 kB, so the pause after a lost trial doubles. It ends early if the route in use
+	// becomes worse by the factor worsening.
+	minPause  = 30 * time.Second
+	maxPause  = 30 * time.Minute
+	worsening = 1.5
+
+	// After cleanProbes answers in a row, the direct path is probed quickly, so that its recovery is
+	// confirmed within 15 seconds. With 10 % loss in each direction, one run in 150 is that long.
+	cleanProbes = 24
+
+	// If the direct path loses nothing from the moment at which frames leave it, the frames have probably
+	// exceeded a rate limit without a queue. A return within ownLossTime therefore prevents trials for a while.
+	ownLossTime = 2 * time.Minute
+	minHold     = 30 * time.Minute
+	maxHold     = 8 * time.Hour
+)
+
+// A situation is what the table and the links say about one destination.
+type situation struct {
+	direct  route   // its first link is unmeasured unless a direct path works
+	current route   // the route in use; likewise if frames take TCP or no path
+	relays  []route // the working relays that are neighbours of the destination
+	wanted  bool    // frames have been sent recently
+}
+
+// A report is a relay's statement about its link to the destination.
+type report struct {
+	liveness.Quality
+	asked, received time.Time
+}
+
+// orders are what a chooser wants done.
+type orders struct {
+	ask    []peer.Name // the relays that have to report
+	survey []peer.Name // the routes to probe quickly; zero is the direct path
+}
+
+// A chooser decides which relay the frames to one destination take. It has no clock and does no I/O.
+type chooser struct {
+	detour  table.Detour
+	reports map[peer.Name]*report
+	trial   *trial
+
+	pause     backoff.Delay
+	nextTrial time.Time
+	judged    float64 // the cost of the route in use when a trial was last lost
+
+	left      time.Time      // when frames left the direct path
+	lastLoss  liveness.Count // the counters of the direct path after its last loss
+	lostSince bool           // the direct path has lost probes after the frames left
+	hold      backoff.Delay
+	heldUntil time.Time
+}
+
+func newChooser() *chooser {
+	return &chooser{
+		reports: map[peer.Name]*report{},
+		pause:   backoff.Delay{Min: minPause, Max: maxPause},
+		hold:    backoff.Delay{Min: minHold, Max: maxHold},
+	}
+}
+
+// receive records a report, unless the relay has not been asked.
+func (c *chooser) receive(now time.Time, via peer.Name, q liveness.Quality) {
+	if r := c.reports[via]; r != nil {
+		r.Quality, r.received = q, now
+	}
+}
+
+// complete adds the relay's report to a route.
+func (c *chooser) complete(r route) route {
+	if report := c.reports[r.via]; report != nil {
+		r.last = report.Quality
+	}
+	return r
+}
+
+// tick is called once a second. It may change c.detour.
+func (c *chooser) tick(now time.Time, s situation) orders {
+	s.current = c.complete(s.current)
+	if c.detour.Via != 0 && c.isObsolete(now, s) {
+		c.detour = table.Detour{}
+		c.trial = nil
+		c.nextTrial = time.Time{}
+		return orders{}
+	}
+	if !s.wanted || s.current.first.Base == 0 {
+		c.trial = nil
+		return orders{}
+	}
+
+	var o orders
+	if c.trial == nil {
+		o.ask = c.consider(now, s)
+	}
+	if c.trial != nil {
+		o = c.continueTrial(now, s)
+	}
+
+	recovering := s.direct.first.Total.Since(c.lastLoss).Probes >= cleanProbes && s.direct.first.Recent.Lost > 0
+	if c.detour.OverDirect && recovering {
+		o.survey = append(o.survey, 0)
+	}
+	return o
+}
+
+// isObsolete reports whether the frames are better off without the detour.
+func (c *chooser) isObsolete(now time.Time, s situation) bool {
+	relay, works := find(s.relays, c.detour.Via)
+	switch {
+	case !works:
+		return true
+	case s.direct.first.Base == 0:
+		return false
+	case !c.detour.OverDirect:
+		return true
+	}
+
+	// The probes that were in flight during the move say nothing about the path without frames.
+	if total := s.direct.first.Total; total.Lost != c.lastLoss.Lost {
+		c.lastLoss = total
+		c.lostSince = c.lostSince || now.Sub(c.left) > 2*tickInterval
+	}
+
+	detour := c.complete(relay).recent()
+	if c.complete(relay).congested() {
+		detour.loss = 0
+	}
+	if s.direct.recent().likely() > detour.atBest()*returnMargin {
+		return false
+	}
+
+	if !c.lostSince && now.Sub(c.left) < ownLossTime {
+		c.heldUntil = now.Add(c.hold.Next())
+	}
+	return true
+}
+
+// consider starts a trial if a relay seems better than the route in use. It returns the relays to ask.
+func (c *chooser) consider(now time.Time, s situation) (ask []peer.Name) {
+	current := s.current.recent()
+	candidates := promising(s.relays, s.current.via, current)
+
+	for _, r := range append(candidates, s.current) {
+		if r.via != 0 && c.mustAsk(now, r.via) {
+			ask = append(ask, r.via)
+		}
+	}
+
+	paused := now.Before(c.nextTrial) && current.likely() < c.judged*worsening
+	held := now.Before(c.heldUntil) && s.current.via == 0
+	if paused || held || s.current.congested() {
+		return ask
+	}
+
+	var best route
+	for _, r := range candidates {
+		r = c.complete(r)
+		if r.last.Base > 0 && (best.via == 0 || r.recent().likely() < best.recent().likely()) {
+			best = r
+		}
+	}
+	if best.via != 0 && best.recent().seemsBetter(current) {
+		c.trial = &trial{began: now, current: s.current.via, challenger: best.via}
+	}
+	return ask
+}
+
+// promising returns the relays that could be better than the route in use, judging by the first link alone.
+func promising(relays []route, inUse peer.Name, current estimate) []route {
+	list := slices.DeleteFunc(slices.Clone(relays), func(r route) bool {
+		return r.via == inUse || !r.recent().seemsBetter(current)
+	})
+
+	slices.SortFunc(list, func(a, b route) int { return cmp.Compare(a.recent().likely(), b.recent().likely()) })
+	return list[:min(len(list), maxAsked)]
+}
+
+// mustAsk reports whether a relay has not been asked recently, and records that it is asked now.
+func (c *chooser) mustAsk(now time.Time, via peer.Name) bool {
+	if c.reports[via] == nil {
+		c.reports[via] = &report{}
+	}
+
+	r := c.reports[via]
+	if now.Sub(r.asked) < askInterval {
+		return false
+	}
+	r.asked = now
+	return true
+}
+
+// continueTrial judges the trial, and returns the orders for its next tick.
+func (c *chooser) continueTrial(now time.Time, s situation) orders {
+	t := c.trial
+	challenger, works := find(s.relays, t.challenger)
+	challenger = c.complete(challenger)
+
+	v := void
+	if works && challenger.last.Base > 0 && s.current.via == t.current {
+		v = t.judge(now, sample{s.current, challenger}, c.haveReported(t))
+	}
+
+	switch v {
+	case undecided:
+		return orders{survey: []peer.Name{t.current, t.challenger}}
+	case won:
+		c.move(now, s, t.challenger)
+	case lost:
+		c.nextTrial = now.Add(c.pause.Next())
+		c.judged = s.current.recent().likely()
+	}
+	c.trial = nil
+	return orders{}
+}
+
+// haveReported reports whether the relays of a trial have reported since it began. A relay in use that has
+// never reported, because it runs an older version, is judged by its first link.
+func (c *chooser) haveReported(t *trial) bool {
+	if r := c.reports[t.current]; r != nil && r.Base > 0 && r.received.Before(t.began) {
+		return false
+	}
+	return c.reports[t.challenger].received.After(t.began)
+}
+
+func (c *chooser) move(now time.Time, s situation, via peer.Name) {
+	if s.current.via == 0 {
+		c.detour.OverDirect = true
+		c.left = now
+		c.lastLoss, c.lostSince = s.direct.first.Total, false
+	}
+
+	c.detour.Via = via
+	c.pause.Reset()
+	c.nextTrial = time.Time{}
+}
+
+func find(routes []route, via peer.Name) (r route, ok bool) {
+	i := slices.IndexFunc(routes, func(r route) bool { return r.via == via })
+	if i < 0 {
+		return route{}, false
+	}
+	return routes[i], true
+}
