@@ -168,22 +168,35 @@ func (c *channel) broadcast(src, via peer.Name, data gossip.Data, sum uint32) {
 	}
 }
 
-// gossip sends data, which may be nil, to some random neighbours other than except.
+// gossip sends data, which may be nil, to some random neighbours and to the leaves that depend on this peer,
+// leaving out except. A leaf sends only its own data.
 func (c *channel) gossip(except peer.Name, data gossip.Data) {
-	if v := c.view.Load(); data != nil {
-		c.markActive()
-		c.push(v, c.gossipTargets(v, except), 0, data)
+	if data == nil || (c.cfg.Leaf && except != c.cfg.Name) {
+		return
 	}
+
+	v := c.view.Load()
+	c.markActive()
+	leaves := v.graph.TowardsSubscribers(c.key, c.cfg.Name, v.uplinks(except))
+	c.push(v, append(c.gossipTargets(v, except), leaves...), 0, data)
 }
 
 func (c *channel) push(v *view, hops []peer.Name, src peer.Name, data gossip.Data) {
 	it := &sendq.Item{Data: data, Update: src == 0}
 	for _, hop := range hops {
-		if n := v.neighbours[hop]; n != nil {
-			c.send(n, src, it)
-			if src != 0 && len(v.graph.Entries()) < topology.LargeMesh { // in a large mesh, the pings would outnumber the broadcasts
-				c.markBusy(n)
-			}
+		n := v.neighbours[hop]
+		if n == nil {
+			continue
+		}
+
+		if n.leaf && canWait(data) {
+			c.sendLater(n, src, it)
+			continue
+		}
+
+		c.send(n, src, it)
+		if src != 0 && len(v.graph.Entries()) < topology.LargeMesh { // in a large mesh, the pings would outnumber the broadcasts
+			c.markBusy(n)
 		}
 	}
 }

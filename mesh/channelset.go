@@ -185,6 +185,13 @@ func (c *channel) send(n *neighbour, src peer.Name, it *sendq.Item) {
 	}
 }
 
+// sendLater is like send, but the data waits for the neighbour's next batch.
+func (c *channel) sendLater(n *neighbour, src peer.Name, it *sendq.Item) {
+	if lane := c.lane(n); lane != nil {
+		lane.PushLater(src, it, leafBatch)
+	}
+}
+
 func (s *laneSet) close(n *neighbour) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

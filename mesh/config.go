@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"cmp"
 	"crypto/ed25519"
 	"errors"
 	"fmt"
@@ -27,6 +28,8 @@ const (
 
 	defaultFullMesh       = 32
 	defaultFailureTimeout = 5 * time.Second
+	// The heartbeats for this timeout are 18 s apart, which also keeps a NAT's TCP mapping alive.
+	leafFailureTimeout    = time.Minute
 	defaultGossipInterval = 30 * time.Second
 )
 
@@ -121,8 +124,8 @@ type Config struct {
 	// Leaf is for a peer on a slow, metered or unreliable link, such as a branch office or a laptop. A leaf
 	// keeps two connections, one of them on standby, and other peers do not dial it. It relays no frames,
 	// sends each broadcast once, and gets gossip that can wait in batches. Traffic still opens direct paths.
-	// The default of FailureTimeout becomes one minute. A mesh of more than two peers needs at least one
-	// peer that is not a leaf. Leaf cannot be combined with NoDeltas.
+	// ConnLimit is ignored, and the default of FailureTimeout becomes one minute. A mesh of more than two
+	// peers needs at least one peer that is not a leaf. Leaf cannot be combined with NoDeltas.
 	Leaf bool
 	// NoDiscovery makes the peer dial only its targets. By default it also dials the peers that it
 	// learns about through the mesh.
@@ -175,6 +178,10 @@ func (c Config) withDefaults() Config {
 	if c.ConnLimit > 0 {
 		c.ConnLimit = max(c.ConnLimit, dial.MinConnLimit)
 	}
+	if c.Leaf {
+		c.ConnLimit = dial.LeafConns
+		c.FailureTimeout = cmp.Or(c.FailureTimeout, leafFailureTimeout)
+	}
 	if c.FullMesh == 0 {
 		c.FullMesh = defaultFullMesh
 	}
@@ -225,6 +232,9 @@ func (c *Config) validate() error {
 	}
 	if err := c.checkAdvertise(); err != nil {
 		errs = append(errs, err)
+	}
+	if c.Leaf && c.NoDeltas {
+		errs = append(errs, errors.New("Config.Leaf needs the protocol extensions, which Config.NoDeltas disables"))
 	}
 	if c.GossipInterval < 0 {
 		errs = append(errs, fmt.Errorf("Config.GossipInterval must not be negative: %s", c.GossipInterval))

@@ -274,12 +274,15 @@ func (c *connector) prepare(n *neighbour) (err error) {
 	n.membership = n.Delta && n.Session.Remote.Details != ""
 	if n.membership {
 		n.timeout = n.Session.Remote.Details.Profile().Timeout
+		n.leaf = n.Session.Remote.Details.Leaf()
+		c.slowDownForLeaf(n)
 	}
 	n.tree = plumtree.NewLink(&n.Session.Remote, &n.Out, n.Delta)
+	n.tree.Congestion = n.Congestion
 	sw, remote := c.cfg.Switch, &n.Session.Remote
 	if sw == nil || remote.Delta && remote.Overlays == "" {
 		remote.Raw = nil // only overlays need the map, which takes a kilobyte
-		if n.membership {
+		if n.membership && n.IdleHeartbeats == nil {
 			n.IdleHeartbeats = func() int { return idleHeartbeats(len(c.view.Load().neighbours)) }
 		}
 		return nil

@@ -59,7 +59,7 @@ func (t *connTable) add(n *neighbour, now time.Time) error {
 	}
 	t.tree.Add(n.tree, fresh)
 	if n.membership {
-		t.detector.Add(name, n.Conn, n.timeout)
+		t.detector.Add(name, n, n.timeout, n.leaf)
 	}
 	// Even a peer that was reachable may have missed data that was sent over a connection that just
 	// ended. A large mesh leaves that case to anti-entropy.
@@ -87,11 +87,12 @@ func (t *connTable) addEntry(f *wire.Features) error {
 
 // checkLimit refuses a connection only if there are far too many, because the shedder will close a
 // less useful one. A Weave Net peer would immediately redial a connection that was shed, so it may
-// exceed the limit only if it is fresh, which means that it has no other way into the mesh.
+// exceed the limit only if it is fresh, which means that it has no other way into the mesh. A leaf
+// treats all peers like that, and so turns away the older peers that dial it.
 func (t *connTable) checkLimit(n *neighbour, fresh bool) error {
 	limit := t.cfg.ConnLimit
 	ceiling := max(2*limit, limit+64)
-	if !n.Delta && !fresh {
+	if (!n.Delta || t.cfg.Leaf) && !fresh {
 		ceiling = limit
 	}
 	if limit > 0 && len(t.neighbours) >= ceiling {
@@ -226,9 +227,17 @@ func (s *shedder) leastNeeded() (best *neighbour) {
 	g, adjacent, most := s.topo.Graph(), s.planner.Adjacent(), 0
 	for name, n := range s.neighbours {
 		score := g.Degree(name)
-		if score < dial.MinConnLimit {
+		needed := score < dial.MinConnLimit
+		if n.leaf {
+			needed = score < dial.LeafConns
+		}
+		if s.cfg.Leaf {
+			needed = !n.standby
+		}
+		if needed {
 			continue
 		}
+
 		if !slices.Contains(adjacent, name) {
 			score += topology.MaxPeers
 		}

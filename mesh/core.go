@@ -69,7 +69,7 @@ func newCore(cfg Config) *core {
 	c.tree = plumtree.New(c.loop, c.topo, cfg.GossipInterval)
 	c.planner = dial.NewPlanner(dial.Config{
 		Port: cfg.DefaultPort, ConnLimit: cfg.ConnLimit, Discovery: !cfg.NoDiscovery, Log: cfg.Log,
-		FullMesh: cfg.FullMesh, Lag: func() time.Duration { return c.tree.Lag() }, // the failure detector sets tree.Lag later
+		Leaf: cfg.Leaf, FullMesh: cfg.FullMesh, Lag: func() time.Duration { return c.tree.Lag() }, // the failure detector sets tree.Lag later
 		Changed: c.changed.Notify,
 	}, c.topo)
 	c.view.Store(&view{graph: c.topo.Graph()})

@@ -13,7 +13,10 @@ import (
 
 // silent reports whether messages should avoid the connection: either the neighbour does not answer
 // pings, or the data plane has found that no direct path works, not even TCP. It must be called on the loop.
-func (n *neighbour) silent() bool { return n.stalled || n.failure != nil && !n.overTCP }
+// The standby connection of a leaf is silent too.
+func (n *neighbour) silent() bool { return n.standby || n.unresponsive() }
+
+func (n *neighbour) unresponsive() bool { return n.stalled || (n.failure != nil && !n.overTCP) }
 
 // sendingTo returns the neighbour to which a unicast for a peer is about to be sent, or nil if there is
 // no route.
@@ -21,6 +24,9 @@ func (c *core) sendingTo(to peer.Name) *neighbour {
 	n := c.view.Load().nextHop(to)
 	if n != nil {
 		c.markBusy(n)
+		if n.leaf {
+			n.Out.Release() // the message may refer to gossip that the leaf has not got yet
+		}
 	}
 	return n
 }
@@ -56,11 +62,14 @@ func (r *routing) reroute(n *neighbour) {
 // when that relay fails. Across NAT the attempt fails, and only the session remains. A sparse mesh
 // replaces lost neighbours by itself.
 func (r *routing) dialDirectPaths() {
-	if r.cfg.Switch == nil || r.dial == nil || r.planner.Sparse() {
+	if r.cfg.Switch == nil || r.dial == nil || r.planner.Sparse() || r.cfg.Leaf {
 		return
 	}
 	for _, s := range r.cfg.Switch.Sessions() {
 		hop := r.view.Load().nextHop(s.Peer)
+		if r.topo.Graph().IsLeaf(s.Peer) {
+			continue
+		}
 		if !s.Direct || r.connected(s.Peer) || r.dialing[s.Peer] || hop != nil && r.connected(hop.name()) && !hop.silent() {
 			continue
 		}

@@ -113,7 +113,12 @@ func (h *health) watchSilence(ctx context.Context, n *neighbour, down error) {
 // more likely to be overloaded, and a handshake would add to its load.
 func (h *health) watchRecovery(ctx context.Context, n *neighbour, since time.Time, punctual bool) {
 	for range stallChecks {
-		if !n.Outbound || !n.fastFailover || !loop.Sleep(ctx, stallInterval) {
+		if !n.Outbound || !n.fastFailover {
+			return
+		}
+
+		// On a congested line, a new handshake would only add to the queue.
+		if !loop.Sleep(ctx, max(stallInterval, stallTrips*n.bundle.Status().RTT)) {
 			return
 		}
 		if n.Unanswered() || punctual && n.Heard().Before(since) {

@@ -36,7 +36,7 @@ func (r *routing) avoidLossyLinks(now time.Time) {
 	for name, n := range r.neighbours {
 		l := &n.loss
 		var withdraw, safe bool
-		if l.lossy && r.planner.Sparse() {
+		if l.lossy && r.planner.Sparse() && !r.cfg.Leaf {
 			withdraw, safe = r.topo.Graph().FrameDetour(name, r.notWithdrawn)
 		}
 		if withdraw == l.withdrawn {

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/internal/auth"
 	"github.com/overweave/overweave/mesh/internal/dial"
 	"github.com/overweave/overweave/mesh/internal/plumtree"
@@ -31,6 +32,7 @@ type neighbour struct {
 	trusted      bool            // the remote address is in a trusted subnet
 	membership   bool            // both ends support it
 	timeout      time.Duration   // the neighbour's failure timeout; zero if it does not want to be watched
+	leaf         bool            // the neighbour is a leaf
 	fastFailover bool            // both data planes support it
 	tree         *plumtree.Link  // carries topology updates
 	bundle       *overlay.Bundle // carries frames; nil if either end has no data plane
@@ -45,12 +47,26 @@ type neighbour struct {
 	loss         linkLoss
 	overTCP      bool               // despite failure, frames pass over the connection itself
 	leftTCP      time.Time          // when overTCP last became false
+	standby      bool               // the local peer is a leaf, and uses another connection
+	serving      bool               // either end is a leaf, and this connection is its uplink
 	stalled      bool               // the neighbour has not answered a ping in time
 	listedSilent bool               // the result of silent when the routes were last told
 	stopWatch    context.CancelFunc // ends the examination that the last health report started
 }
 
 func (n *neighbour) name() peer.Name { return n.Session.Remote.Name }
+
+// Congestion returns how long packets to the neighbour wait in queues, if that is long enough to matter for
+// gossip. Only the data plane probes often enough to know it.
+func (n *neighbour) Congestion() time.Duration {
+	if n.bundle == nil {
+		return 0
+	}
+	if delay := optional.QueueDelay(n.bundle); delay >= minCongestion {
+		return delay
+	}
+	return 0
+}
 
 // exchangesDigests reports whether both ends support offers and pulls.
 func (n *neighbour) exchangesDigests() bool { return n.Delta && n.Session.Remote.Digests }
@@ -83,7 +99,8 @@ func (n *neighbour) sendControl(tag byte, payload []byte) error {
 // listedAsFallback reports whether the local entry offers the connection for routes over TCP. It still does
 // just after the direct path has recovered, so that the route lasts until both ends have announced that.
 func (n *neighbour) listedAsFallback() bool {
-	return n.overTCP || n.failure == nil && time.Since(n.leftTCP) < fallbackLinger
+	lingers := n.failure == nil && time.Since(n.leftTCP) < fallbackLinger
+	return !n.standby && (n.overTCP || lingers)
 }
 
 // dialInfo describes the connection to the dial planner.
@@ -101,7 +118,7 @@ type view struct {
 	neighbours map[peer.Name]*neighbour
 }
 
-// gossipTargets returns the neighbours to gossip with, leaving out except. With Weave Net's fan-out, every
+// gossipTargets returns the neighbours to gossip with, leaving out except and leaves. With Weave Net's fan-out, every
 // update would cross every connection of a sparse mesh twice. A large mesh therefore uses its eager links,
 // which reach all peers, and one random neighbour in case they do not.
 func (v *view) gossipTargets(except peer.Name) []peer.Name {
@@ -112,7 +129,8 @@ func (v *view) gossipTargets(except peer.Name) []peer.Name {
 	var chosen []peer.Name
 	random := names[rand.IntN(len(names))]
 	for name, n := range v.neighbours {
-		if name == random || name != except && n.tree.Eager() || !n.Delta && slices.Contains(names, name) {
+		eager := name != except && n.tree.Eager() && !n.leaf
+		if name == random || eager || (!n.Delta && slices.Contains(names, name)) {
 			chosen = append(chosen, name)
 		}
 	}

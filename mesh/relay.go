@@ -49,7 +49,8 @@ func (d *dispatcher) relayGossip(from *neighbour, m wire.Message) {
 	} else {
 		targets := v.graph.GossipTargets(m.Src, rand.IntN)
 		useless := without(targets, hops...)
-		hops = topUp(without(targets, useless...), hops, len(targets))
+		others := without(hops, v.graph.Leaves()...)
+		hops = append(topUp(without(targets, useless...), others, len(targets)), without(hops, others...)...)
 	}
 
 	if len(hops) > 0 && d.surrogates.fresh(m.Channel, m.Payload, now) {

@@ -28,6 +28,7 @@ type routing struct {
 	cost     time.Duration      // of the last refresh
 
 	restarts *restarts
+	uplink   uplink
 
 	dial    func(dial.Target)  // runs a connection; nil before Run
 	dialing map[peer.Name]bool // the peers that dialDirectPaths is connecting to
@@ -77,13 +78,14 @@ func (r *routing) topologyChanged(now time.Time) {
 
 // advertise writes the current connections into the local entry and announces it.
 func (r *routing) advertise(now time.Time) {
+	r.chooseUplink(now)
 	r.advertising.Cancel()
 	var list []byte
 	for _, name := range slices.Sorted(maps.Keys(r.neighbours)) {
 		n := r.neighbours[name]
 		list = topology.AppendConn(list, topology.Conn{
 			Remote: name, Outbound: n.Outbound, Address: topology.AddressOf(n.Remote),
-			Established: n.established && !n.loss.withdrawn && (n.failure == nil || r.isolated),
+			Established: n.established && !n.loss.withdrawn && !n.standby && (n.failure == nil || r.isolated),
 		})
 	}
 	r.topo.SetOwn(func(own *topology.Entry) { own.Conns, own.Details = topology.ConnList(list), r.members.details() })
@@ -121,6 +123,7 @@ func (r *routing) refresh() {
 	rerouted := r.topo.Rebuild(r.cfg.Switch != nil)
 	r.planner.Observe(start)
 	r.view.Store(&view{graph: r.topo.Graph(), neighbours: maps.Clone(r.neighbours)})
+	r.greetUplinks()
 	// The state goes out only now that the view includes the new neighbours. Otherwise a broadcast
 	// that a channel makes just after producing its state would miss them.
 	for _, n := range r.greeting {
@@ -138,6 +141,7 @@ func (r *routing) refresh() {
 	r.changed.Notify()
 	r.updateDataPlane(rerouted)
 	r.avoidLossyLinks(start)
+	r.chooseUplink(start)
 	if r.topo.Graph() != prev {
 		r.planner.Replan()
 		for _, c := range r.channels.all() {

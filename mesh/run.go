@@ -3,6 +3,7 @@ package mesh
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"slices"
 	"sync"
@@ -146,14 +147,22 @@ func (r *Router) serve(ctx context.Context, listener net.Listener, parentErr fun
 
 // tasks returns the loop's tasks. Each task comes after the tasks whose results it uses.
 func (r *Router) tasks() []*loop.Task {
-	antiEntropy := &loop.Task{}
+	antiEntropy, rounds := &loop.Task{}, 0
 	antiEntropy.Run = func(now time.Time) {
 		antiEntropy.Schedule(now.Add(r.cfg.GossipInterval))
 		r.channels.antiEntropy()
 		r.connector.dispatcher.surrogates.expire(now)
 		r.tree.AntiEntropy()
+
+		rounds++
+		if rounds%leafRounds == 0 {
+			r.routing.reconcileUplinks()
+		}
 	}
-	antiEntropy.Schedule(time.Now().Add(r.cfg.GossipInterval))
+
+	// Hosts that were started together must not all send their digests to a slow host in the same moment.
+	antiEntropy.Schedule(time.Now().Add(r.cfg.GossipInterval - rand.N(r.cfg.GossipInterval/2+1)))
+
 	return slices.Concat(
 		[]*loop.Task{r.routing.members.task(), &r.routing.advertising, &r.routing.collecting, &r.routing.refreshing, &r.routing.repeating, antiEntropy},
 		r.tree.Tasks(),

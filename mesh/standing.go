@@ -32,15 +32,13 @@ type standing struct {
 
 func (m *membership) standing() standing {
 	s, r := standing{sparse: m.planner.Sparse()}, m.roster()
+	s.leaves = r.graph.Leaves()
 	for i, e := range r.graph.Entries() {
 		if alive, _ := r.state(i); alive {
 			s.alive = append(s.alive, e.Name)
 		}
 		if e.Details.Sparse() {
 			s.onDemand = append(s.onDemand, e.Name)
-		}
-		if e.Details.Leaf() {
-			s.leaves = append(s.leaves, e.Name)
 		}
 	}
 	return s

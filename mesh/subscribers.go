@@ -31,8 +31,13 @@ func (c *channel) leadsToSubscribers(n *neighbour) bool {
 	return g.LeadsToSubscribers(c.key, c.cfg.Name, n.name())
 }
 
-// gossipTargets returns some random neighbours that lead to subscribers, leaving out except.
+// gossipTargets returns some random neighbours that lead to subscribers, leaving out except. The
+// connections of leaves take no part in that.
 func (c *channel) gossipTargets(v *view, except peer.Name) []peer.Name {
+	if c.cfg.Leaf {
+		return nil
+	}
+
 	self := c.cfg.Name
 	targets := v.gossipTargets(except)
 	useful := v.graph.TowardsSubscribers(c.key, self, targets)
@@ -40,7 +45,7 @@ func (c *channel) gossipTargets(v *view, except peer.Name) []peer.Name {
 		return targets
 	}
 
-	spares := v.graph.ChannelHops(c.key, self)
+	spares := without(v.graph.ChannelHops(c.key, self), v.graph.Leaves()...)
 	return topUp(useful, without(spares, except), len(targets))
 }
 

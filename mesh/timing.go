@@ -67,8 +67,9 @@ const drainTime = 2 * time.Second
 const ackInterval = 5 * time.Second
 
 // After a path has recovered, its TCP connection is examined stallChecks times, every stallInterval. On
-// a LAN three retransmissions take 1.4 s; the later checks cover longer round trips.
+// a LAN three retransmissions take 1.4 s. On a slow path, the interval is stallTrips round trips.
 const (
+	stallTrips    = 8
 	stallInterval = 2 * time.Second
 	stallChecks   = 5
 )
@@ -118,3 +119,20 @@ const (
 // rekeyTimeout is how long a connection may keep a password that has been removed. It leaves time for
 // a slow neighbour to receive the same change, and for the links to change their keys within a minute.
 const rekeyTimeout = 30 * time.Second
+
+const (
+	// leafBatch is how long gossip that can wait is collected for a leaf.
+	leafBatch = 15 * time.Second
+	// leafRounds is how many rounds of anti-entropy pass between two rounds on the uplink of a leaf. Updates
+	// always take that connection, so it rarely has anything to repair.
+	leafRounds = 10
+	// leafIdleHeartbeats is the result of idleHeartbeats for the connections of a leaf.
+	leafIdleHeartbeats = 6
+	// uplinkDelay is how long the standby connection of a leaf has to be better than its uplink. If the
+	// leaf's own line has stalled, the probes of the standby connection have failed too by then.
+	uplinkDelay = time.Second
+)
+
+// minCongestion is the delay in queues from which a connection sends less, and its deadlines grow. The
+// shortest deadline of the failure detector is three times as long by default.
+const minCongestion = 250 * time.Millisecond

@@ -35,6 +35,8 @@ type Conn interface {
 	SendHeartbeat()
 	// Stats returns the round-trip time, among other figures.
 	Stats() (sent, received uint64, rtt time.Duration)
+	// Congestion returns how long packets wait in the queues of a congested line, and otherwise zero.
+	Congestion() time.Duration
 }
 
 // Config connects a Detector to its router. The functions are called on the loop.
@@ -83,11 +85,12 @@ type Detector struct {
 type link struct {
 	Conn
 	timeout time.Duration // the neighbour's failure timeout
-	watched bool          // the neighbour has promised heartbeats
-	busy    time.Time     // when a message was sent that has to be followed up; zero if there is none
-	asked   time.Time     // when the unanswered ping was sent; zero if there is none
-	stalled bool          // the ping has timed out
-	shunned time.Time     // when the neighbour last suspected the local peer
+	leaf    bool
+	watched bool      // the neighbour has promised heartbeats
+	busy    time.Time // when a message was sent that has to be followed up; zero if there is none
+	asked   time.Time // when the unanswered ping was sent; zero if there is none
+	stalled bool      // the ping has timed out
+	shunned time.Time // when the neighbour last suspected the local peer
 }
 
 // An accusation is a suspicion that the local peer has raised.
@@ -106,9 +109,9 @@ func New(c Config, topo *topology.Topology) *Detector {
 	return d
 }
 
-// Add starts using a connection. timeout is the neighbour's failure timeout.
-func (d *Detector) Add(name peer.Name, c Conn, timeout time.Duration) {
-	d.links[name] = &link{Conn: c, timeout: timeout}
+// Add starts using a connection. timeout is the neighbour's failure timeout. leaf tells whether it is a leaf.
+func (d *Detector) Add(name peer.Name, c Conn, timeout time.Duration, leaf bool) {
+	d.links[name] = &link{Conn: c, timeout: timeout, leaf: leaf}
 	if len(d.watchers) < watchers {
 		d.beatAt = time.Time{}
 	}
@@ -200,11 +203,12 @@ func (d *Detector) sendHeartbeats(now time.Time) {
 // and treats the responses as heartbeats. A deadline for each ping would be the shortest deadline in the
 // mesh, and so be the first to raise false alarms under load.
 func (d *Detector) requestHeartbeat(now time.Time) {
-	l := d.links[d.watchers[0]]
-	if d.watching() || l.timeout == 0 {
+	if len(d.watchers) == 0 || d.watching() || d.links[d.watchers[0]].timeout == 0 {
 		d.polled = nil
 		return
 	}
+
+	l := d.links[d.watchers[0]]
 	if d.polled != l {
 		d.polled, d.polledSince = l, now
 	}
@@ -222,7 +226,7 @@ func (d *Detector) lastHeartbeat(l *link) (at time.Time, ok bool) {
 
 func (d *Detector) watching() bool {
 	for _, l := range d.links {
-		if l.watched {
+		if l.watched && !l.leaf { // the heartbeats of a leaf are too rare
 			return true
 		}
 	}
@@ -242,7 +246,12 @@ func (d *Detector) chooseWatchers(now time.Time) []peer.Name {
 		return v
 	}
 	var best []peer.Name
-	for name := range d.links {
+	for name, l := range d.links {
+		// Two leaves have long timeouts, and can afford to watch each other.
+		if l.leaf && d.cfg.Timeout < l.timeout {
+			continue
+		}
+
 		best = append(best, name)
 		slices.SortFunc(best, func(a, b peer.Name) int { return cmp.Compare(distance(a), distance(b)) })
 		best = best[:min(len(best), watchers)]
@@ -269,7 +278,7 @@ func (d *Detector) checkHeartbeats(now time.Time) {
 			l.busy = time.Time{}
 		}
 		last, expected := d.lastHeartbeat(l)
-		if expected && l.asked.IsZero() && d.expired(last, heartbeatTimeout(l.timeout), now) {
+		if expected && l.asked.IsZero() && d.expired(last, heartbeatTimeout(l.timeout)+l.Congestion(), now) {
 			l.ping(now)
 			d.sweep(now, l.timeout)
 		}
@@ -306,7 +315,7 @@ func (d *Detector) checkPings(now time.Time) (changed bool) {
 		if !l.asked.IsZero() && l.Heard().Before(l.asked) {
 			_, _, rtt := l.Stats()
 			d.poll(now, l.timeout)
-			if !l.stalled && d.expired(l.asked, pingTimeout(l.timeout, rtt), now) {
+			if !l.stalled && d.expired(l.asked, pingTimeout(l.timeout, rtt)+congestionFactor*l.Congestion(), now) {
 				l.stalled = true
 				d.cfg.Stalled(name, true)
 				d.sweep(now, l.timeout)

@@ -66,7 +66,7 @@ func newRig(t *testing.T) *rig {
 		Timeout: timeout, SendAlive: func(peer.Name, bool) {}, Stalled: func(peer.Name, bool) {},
 		Announce: func() { r.alarms++ }, Changed: func() {}, Repeat: func([]peer.Name) {},
 	}, topo)
-	r.Add(2, &r.neighbour, timeout)
+	r.Add(2, &r.neighbour, timeout, false)
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	running.Go(func() { r.loop.Run(ctx, &r.Task) })
@@ -114,3 +114,5 @@ func TestPatienceOutlastsBurst(t *testing.T) {
 		require.True(t, r.alarmed(), "the patience must end")
 	})
 }
+
+func (*slowNeighbour) Congestion() time.Duration { return 0 }

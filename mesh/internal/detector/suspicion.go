@@ -193,3 +193,6 @@ func (d *Detector) Failed() (names []peer.Name) {
 	}
 	return names
 }
+
+// HasFailed reports whether a peer has been declared failed.
+func (d *Detector) HasFailed(name peer.Name) bool { return slices.Contains(d.Failed(), name) }

@@ -9,6 +9,10 @@ const (
 	// watchers is how many neighbours receive a peer's heartbeats. With the default timeout, each
 	// watcher costs 85 bytes per second on the wire.
 	watchers = 2
+	// congestionFactor converts the delay of a full queue into an extension of a ping's deadline. Such a queue
+	// also drops segments, and each retransmission takes two round trips or more. A false accusation would
+	// send further messages through the same queue.
+	congestionFactor = 6
 	// shunTime is how long a neighbour that has suspected the local peer is avoided as a watcher. If
 	// the connection to it is broken, the connection has timed out by then.
 	shunTime = time.Minute

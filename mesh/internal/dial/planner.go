@@ -28,6 +28,7 @@ type Config struct {
 	ConnLimit int    // zero or less means no limit
 	FullMesh  int    // the size above which the mesh is sparse; zero or less means never
 	Discovery bool   // dial discovered peers and former neighbours
+	Leaf      bool   // keep only LeafConns connections
 	Log       *slog.Logger
 	Lag       func() time.Duration // how late the process has been running
 	Changed   func()               // called after each pass, which may have changed the state of targets
@@ -142,7 +143,8 @@ func (p *Planner) Disconnected(name peer.Name, cutOff bool) {
 	}
 	c.others = p.dialable(details, c.addr)
 
-	if _, forgotten := p.forgotten[name]; !forgotten && p.wasMember(name) {
+	// A leaf finds its own way back.
+	if _, forgotten := p.forgotten[name]; !forgotten && p.wasMember(name) && !details.Leaf() {
 		p.lost.add(c, time.Now())
 	}
 	delete(p.conns, name)
@@ -193,14 +195,21 @@ func (p *Planner) pass(now time.Time) {
 	if at := p.history.shrunkAt.Add(fullDelay); at.After(now) {
 		p.Task.Schedule(at)
 	}
-	s := situation{paused: p.paused(now), reachable: p.topo.Graph().Reaches, members: p.directory()}
+	if p.cfg.Leaf && p.leafIsDone() {
+		p.targets.suspendAll()
+		p.recount()
+		p.cfg.Changed()
+		return
+	}
+
+	s := situation{paused: p.paused(now), reachable: p.topo.Graph().Reaches, isLeaf: p.isLeaf, members: p.directory()}
 	if p.cfg.Discovery {
 		p.discover(&s)
 	}
 	s.conns = p.connList()
 	s.satisfied = s.satisfied || p.cfg.ConnLimit > 0 && len(p.conns) >= p.cfg.ConnLimit
 	p.targets.eager = 0
-	if p.partitioned(now) {
+	if p.partitioned(now) && !p.cfg.Leaf {
 		p.targets.eager = p.targets.spareEager()
 	}
 	for _, t := range p.targets.pass(s, now) {
@@ -234,6 +243,11 @@ func (p *Planner) paused(now time.Time) bool {
 // discover adds the addresses of the peers to connect to, and closes surplus connections.
 func (p *Planner) discover(s *situation) {
 	s.lost = p.lostAddresses
+	if p.cfg.Leaf {
+		p.discoverForLeaf(s)
+		return
+	}
+
 	// A list of all hosts, as Kubernetes provides, must not make a full mesh out of a sparse mesh.
 	s.entryPoints = p.cfg.FullMesh > 0 && p.Live() > p.cfg.FullMesh
 	if s.entryPoints && p.Sparse() {
@@ -257,11 +271,13 @@ func (p *Planner) discover(s *situation) {
 	}
 }
 
-// everybody returns the addresses of all unconnected peers, in random order.
+// everybody returns the addresses of all unconnected peers that are not leaves, in random order.
 func (p *Planner) everybody() []candidate {
 	var list []candidate
-	for _, observed := range byPeer(learn(p.topo, p.connected, p.cfg.Port)) {
-		list = append(list, p.withPublished(observed)...)
+	for name, observed := range byPeer(learn(p.topo, p.connected, p.cfg.Port)) {
+		if !p.isLeaf(name) {
+			list = append(list, p.withPublished(observed)...)
+		}
 	}
 
 	for i := range list {

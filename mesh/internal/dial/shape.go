@@ -146,7 +146,7 @@ func (p *Planner) chooseNeighbours() (wanted []peer.Name, missing []candidate) {
 	if !p.overLimit() && p.topo.HasOlderPeers() {
 		for _, e := range g.Entries() {
 			// An older peer needs a connection for its direct path, and may be unable to dial this peer.
-			if e.Conns != "" && !e.Details.Sparse() && !p.connected(e.Name) {
+			if e.Conns != "" && !e.Details.Sparse() && !p.connected(e.Name) && !g.IsLeaf(e.Name) {
 				for _, c := range p.withPublished(locate(g, e.Name, p.cfg.Port)) {
 					c.wait = yieldDelay(p.topo.Size())
 					wanted, missing = append(wanted, e.Name), append(missing, c)

@@ -131,7 +131,8 @@ type situation struct {
 	entryPoints   bool               // there are too many configured targets to dial all of them at once
 	lost          func() []candidate // returns unreachable former neighbours; nil disables redialling them
 	reachable     func(peer.Name) bool
-	members       directory // needed only for host names
+	isLeaf        func(peer.Name) bool // may be nil
+	members       directory            // needed only for host names
 }
 
 // Conn describes an open connection.
@@ -230,6 +231,10 @@ func (d *targetSet) pass(s situation, now time.Time) (dial []*Target) {
 // needsConnection reports whether a configured address has to be dialled.
 func (d *targetSet) needsConnection(t *Target, s situation) bool {
 	if d.neighbourAt(t, s.conns) != 0 {
+		return false
+	}
+	// A leaf keeps its own connections.
+	if s.isLeaf != nil && s.isLeaf(t.answered) && s.reachable(t.answered) {
 		return false
 	}
 	// A target that is full or surplus is unnecessary while other peers lead to it.

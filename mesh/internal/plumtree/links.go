@@ -28,11 +28,15 @@ const (
 
 // A Link is Plumtree's state for one connection.
 type Link struct {
+	// Congestion returns how long packets wait in the queues of a congested line. The default returns 0.
+	Congestion func() time.Duration
+
 	name    peer.Name
 	out     *sendq.Outbox
 	delta   bool // false for a neighbour that speaks only Weave Net's protocol
 	details bool // the neighbour supports the details of entries
 	patches bool // the neighbour supports patches
+	leaf    bool // the neighbour is a leaf, so the link is always eager, and leads to no further peer
 
 	eager       atomic.Bool       // written on the loop
 	comparisons ratelimit.Limiter // of version lists received; belongs to the connection's reader
@@ -40,6 +44,7 @@ type Link struct {
 	// The remaining fields belong to the loop.
 	stalled    bool      // the neighbour is not responding
 	redundant  int       // redundant entries received, less the new entries
+	flushedAt  time.Time // when queued entries were last released
 	versionsAt time.Time // when a version list was last sent
 }
 
@@ -48,12 +53,17 @@ type Link struct {
 func NewLink(remote *wire.Features, out *sendq.Outbox, delta bool) *Link {
 	return &Link{
 		name: remote.Name, out: out, delta: delta, details: delta && remote.Details != "", patches: delta && remote.Patches,
+		Congestion:  func() time.Duration { return 0 },
+		leaf:        delta && remote.Details.Leaf(),
 		comparisons: ratelimit.Limiter{Interval: versionsPause, Burst: comparisonBurst},
 	}
 }
 
 // Eager reports whether new entries are pushed over the link. It may be called from any goroutine.
 func (l *Link) Eager() bool { return l.eager.Load() }
+
+// spreads reports whether the neighbour passes deltas on to other peers.
+func (l *Link) spreads() bool { return l.delta && !l.stalled && !l.leaf }
 
 func (l *Link) setEager() {
 	l.eager.Store(true)
@@ -74,7 +84,7 @@ type linkSet map[peer.Name]*Link
 
 func (s linkSet) countEager() (n int) {
 	for _, l := range s {
-		if l.delta && l.Eager() && !l.stalled {
+		if l.spreads() && l.Eager() {
 			n++
 		}
 	}
@@ -85,7 +95,7 @@ func (s linkSet) countEager() (n int) {
 // enough other links are eager.
 func (s linkSet) prune(l *Link, fresh, redundant int) {
 	l.redundant = max(0, l.redundant+redundant-fresh)
-	if l.Eager() && l.redundant >= redundantLimit && s.countEager() > MinEager+1 {
+	if l.Eager() && !l.leaf && l.redundant >= redundantLimit && s.countEager() > MinEager+1 {
 		l.eager.Store(false)
 		l.send([]byte{wire.TagDelta, wire.DeltaLazy})
 	}
@@ -98,7 +108,7 @@ func (s linkSet) replace(lost *Link) {
 		return
 	}
 	for _, l := range s {
-		if l.delta && !l.Eager() && !l.stalled && l != lost {
+		if l.spreads() && !l.Eager() && l != lost {
 			l.graft()
 			return
 		}
@@ -115,10 +125,10 @@ func (s linkSet) hasLegacy() bool {
 	return false
 }
 
-// sampleDelta returns up to n random links that support deltas.
+// sampleDelta returns up to n random links that spread deltas.
 func (s linkSet) sampleDelta(n int) (links []*Link) {
 	for _, l := range s {
-		if l.delta && !l.stalled {
+		if l.spreads() {
 			links = append(links, l)
 		}
 	}

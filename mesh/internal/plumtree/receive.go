@@ -126,12 +126,14 @@ func (t *Tree) merge(l *Link, entries []*topology.Entry, old []topology.Stamp, n
 		return
 	}
 	for _, e := range m.Accepted {
-		if t.Urgent(e, now) && t.rushes.Allow(now) {
+		if t.Urgent(e, now) && !t.leaf && t.rushes.Allow(now) {
 			t.forwardUrgent(l, e)
 		}
 	}
-	t.push(l.name, m.Changes)
-	t.digestSoon(now)
+	if !t.leaf {
+		t.push(l.name, m.Changes)
+		t.digestSoon(now)
+	}
 	t.OnChange(m, l.name, now)
 }
 
@@ -159,7 +161,7 @@ func (t *Tree) forwardUrgent(from *Link, e *topology.Entry) {
 // always differ and most newer versions are already on their way. In that case only the names of the
 // known peers are sent, and a full version list follows at most once per anti-entropy interval.
 func (t *Tree) sendVersions(l *Link, now time.Time) {
-	if t.links[l.name] != l || now.Sub(l.versionsAt) < versionsPause {
+	if t.links[l.name] != l || now.Sub(l.versionsAt) < versionsPause+congestedPause*l.Congestion() {
 		return
 	}
 	l.versionsAt = now

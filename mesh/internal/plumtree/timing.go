@@ -14,6 +14,8 @@ const (
 	// versionsPause is the minimum time between two version lists on one connection. A list has a line
 	// for every peer, and the small digest that triggers it must not become an amplifier.
 	versionsPause = time.Second
+	// congestedPause is the pause between two batches on a congested link, as a multiple of its delay.
+	congestedPause = 8
 	// rushInterval and rushBurst limit how many urgent entries are forwarded in messages of their own.
 	// Beyond that, as during a partition, batches are more efficient.
 	rushInterval = 500 * time.Millisecond

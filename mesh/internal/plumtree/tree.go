@@ -13,6 +13,8 @@
 // An entry that replaces an earlier version travels as a patch, which holds only the connections that
 // have changed. A neighbour to whose version the patch does not apply requests the whole entry.
 //
+// A leaf gets all updates from both of its neighbours, forwards none of them, and rarely compares digests.
+//
 // Neighbours that speak only Weave Net's protocol get its updates instead: new entries and,
 // periodically, the whole topology go to a random subset of them.
 package plumtree
@@ -47,6 +49,7 @@ type Tree struct {
 	loop     *loop.Loop
 	topo     *topology.Topology
 	self     peer.Name
+	leaf     bool          // the local peer is a leaf
 	interval time.Duration // of anti-entropy
 	links    linkSet
 
@@ -64,7 +67,7 @@ type Tree struct {
 // New returns a Tree without links. interval is how often the caller will call AntiEntropy.
 func New(l *loop.Loop, topo *topology.Topology, interval time.Duration) *Tree {
 	t := &Tree{
-		loop: l, topo: topo, self: topo.Own().Name, interval: interval, links: linkSet{},
+		loop: l, topo: topo, self: topo.Own().Name, leaf: topo.Own().Details.Leaf(), interval: interval, links: linkSet{},
 		pending: map[peer.Name]struct{}{}, limiter: ratelimit.Limiter{Burst: announceBurst},
 		rushes: ratelimit.Limiter{Interval: rushInterval, Burst: rushBurst},
 		Lag:    func() time.Duration { return 0 },
@@ -81,7 +84,7 @@ func (t *Tree) Tasks() []*loop.Task { return []*loop.Task{&t.announcing, &t.dige
 func (t *Tree) Add(l *Link, fresh bool) {
 	t.links[l.name] = l
 	switch {
-	case l.delta && fresh:
+	case l.delta && (fresh || l.leaf || t.leaf):
 		l.graft()
 		if t.topo.Size() >= topology.LargeMesh { // tells the newcomer at once that it must be patient
 			t.rush(t.topo.Own(), func(to *Link) bool { return to == l })
@@ -99,7 +102,7 @@ func (t *Tree) Add(l *Link, fresh bool) {
 // mesh that is starting. Those peers are the first to be overloaded, so updates need other ways too.
 func (t *Tree) eagerHubs() (n int) {
 	for name, l := range t.links {
-		if l.Eager() && t.topo.Entry(name).Conns.Len() > max(topology.LargeMesh, 4*len(t.links)) {
+		if l.Eager() && !l.leaf && t.topo.Entry(name).Conns.Len() > max(topology.LargeMesh, 4*len(t.links)) {
 			n++
 		}
 	}
@@ -209,14 +212,24 @@ func (t *Tree) backoff() time.Duration {
 	return t.Lag()
 }
 
-func (t *Tree) flush(time.Time) {
+// flush releases the queued entries. A congested link gets them less often, so that newer versions replace
+// older versions in the queue. Otherwise the news of paths that congestion takes down would keep them down.
+func (t *Tree) flush(now time.Time) {
 	for _, l := range t.links {
-		l.out.FlushTopology()
+		if due := l.flushedAt.Add(congestedPause * l.Congestion()); due.After(now) {
+			t.flushing.Schedule(now.Add(min(due.Sub(now), time.Second)))
+		} else if l.out.FlushTopology() {
+			l.flushedAt = now
+		}
 	}
 }
 
 // AntiEntropy sends a digest to some neighbours, and the whole topology to some legacy neighbours.
 func (t *Tree) AntiEntropy() {
+	if t.leaf {
+		return
+	}
+
 	t.sendDigests()
 	for _, name := range t.legacyTargets(t.self) {
 		if l := t.links[name]; l != nil && !l.delta {
@@ -248,10 +261,21 @@ func (t *Tree) sendDigests() {
 	// Older peers relay entries without their details, and digests do not reveal the difference.
 	missing := t.topo.WithoutDetails()
 	for _, l := range t.links.sampleDelta(digestFanout) {
-		l.send(wire.DigestMessage(t.topo.Digest()))
-		if l.details && len(missing) > 0 {
-			l.send(wire.DetailsMessage(missing))
-		}
+		t.sendDigest(l, missing)
+	}
+}
+
+// Compare sends a digest over a link that AntiEntropy leaves out.
+func (t *Tree) Compare(l *Link) {
+	if l.delta {
+		t.sendDigest(l, t.topo.WithoutDetails())
+	}
+}
+
+func (t *Tree) sendDigest(l *Link, missing []peer.Name) {
+	l.send(wire.DigestMessage(t.topo.Digest()))
+	if l.details && len(missing) > 0 {
+		l.send(wire.DetailsMessage(missing))
 	}
 }
 

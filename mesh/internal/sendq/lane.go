@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -40,12 +41,12 @@ type Lane struct {
 	offer        func() bool
 	closed       atomic.Bool
 	needsUpdates atomic.Bool
+	busy         atomic.Bool // the lane is not idle; cleared with mu held
 
 	mu         sync.Mutex // held while merging, but not while encoding or writing
 	gossip     *Item
 	broadcasts map[peer.Name]*Item
 	order      []peer.Name // keys of broadcasts, oldest first
-	busy       bool        // the lane is not idle
 }
 
 // SetNeedsUpdates records whether the neighbour lacks a digest. It would then respond to an offer by pulling
@@ -54,9 +55,23 @@ func (l *Lane) SetNeedsUpdates(needs bool) { l.needsUpdates.Store(needs) }
 
 // Push adds a broadcast that originated at src, or gossip if src is zero.
 func (l *Lane) Push(src peer.Name, it *Item) {
+	l.add(src, it)
+	l.wake()
+	l.out.Release()
+}
+
+// PushLater is like Push, but the item waits for up to delay, or until other data is sent over the
+// connection. Items that arrive meanwhile are merged into it.
+func (l *Lane) PushLater(src peer.Name, it *Item, delay time.Duration) {
+	l.add(src, it)
+	l.out.hold(l, delay)
+}
+
+func (l *Lane) add(src peer.Name, it *Item) {
 	if l.closed.Load() {
 		return
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var err error
@@ -68,8 +83,12 @@ func (l *Lane) Push(src peer.Name, it *Item) {
 	if err != nil {
 		l.encoder.fault("merge", err)
 	}
-	if !l.busy {
-		l.busy = true
+}
+
+// wake hands an idle lane to its Encoder. It does not take l.mu, so that it never waits for an application
+// that is merging.
+func (l *Lane) wake() {
+	if !l.busy.Swap(true) {
 		l.enqueue()
 	}
 }
@@ -100,7 +119,7 @@ func (l *Lane) take(mayIdle bool) (src peer.Name, it *Item) {
 		return 0, it
 	}
 	if len(l.order) == 0 {
-		l.busy = !mayIdle
+		l.busy.Store(!mayIdle)
 		return 0, nil
 	}
 	src = l.order[0]

@@ -52,6 +52,7 @@ type Outbox struct {
 	closed  bool          // further messages are refused
 	room    chan struct{} // closed when the urgent queue is emptied; nil while nobody waits
 
+	batch   batch
 	dropped atomic.Uint64
 }
 
@@ -277,6 +278,8 @@ func (o *Outbox) signalRoomLocked() {
 
 // Close drops all queued messages and refuses further messages.
 func (o *Outbox) Close() {
+	o.batch.take()
+
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.closed, o.flush, o.topoAll, o.topo, o.ready = true, false, false, nil, nil

@@ -75,11 +75,11 @@ func TestOutboxKeepsNothing(t *testing.T) {
 	var o Outbox
 	sent := func() weak.Pointer[Lane] {
 		l := &Lane{}
-		o.pushData([][]byte{make([]byte, 1<<20)}, func() { l.busy = true })
+		o.pushData([][]byte{make([]byte, 1<<20)}, func() { l.busy.Store(true) })
 		w, ok := o.Next()
 		require.True(t, ok)
 		w.Done()
-		require.True(t, l.busy)
+		require.True(t, l.busy.Load())
 		return weak.Make(l)
 	}()
 	runtime.GC()

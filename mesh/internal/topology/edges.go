@@ -112,18 +112,18 @@ func (l *edges) read(g *Graph, e *Entry, scratch []number) []number {
 	return scratch
 }
 
-// buildGraph builds a graph from entries that are sorted by name. prev is the previous graph, or nil.
-func buildGraph(self peer.Name, names []peer.Name, entries []*Entry, prev *Graph) *Graph {
-	g := &Graph{names: names, entries: entries}
+// buildGraph builds a graph from entries that are sorted by name, as leaves are. prev is the previous graph, or nil.
+func buildGraph(self peer.Name, names []peer.Name, entries []*Entry, leaves []peer.Name, prev *Graph) *Graph {
+	g := &Graph{names: names, entries: entries, leaves: leaves}
 	g.self, _ = g.number(self)
 	if prev != nil {
 		g.base.Store(prev.base.Load())
 	}
 	samePeers := prev != nil && slices.Equal(names, prev.names)
-	if samePeers {
+	if samePeers && slices.Equal(leaves, prev.leaves) {
 		g.places = prev.places
 	} else {
-		g.places = sync.OnceValue(func() [Rings]RingPlace { return findPlaces(self, names) })
+		g.places = sync.OnceValue(func() [Rings]RingPlace { return findPlaces(self, withoutLeaves(names, leaves)) })
 	}
 	// Suspicions and metadata change only the details of entries.
 	if samePeers && slices.EqualFunc(entries, prev.entries, func(a, b *Entry) bool { return a == b || a.Conns == b.Conns }) {

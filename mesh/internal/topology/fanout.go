@@ -18,14 +18,15 @@ func (g *Graph) countDestinations() map[number]int {
 	return count
 }
 
-// weights returns all neighbours but except, the number of destinations routed via each, and the
+// weights returns all neighbours but except and the leaves, the number of destinations routed via each, and the
 // number of reachable peers.
 func (g *Graph) weights(except peer.Name) (names []peer.Name, weight []int, size int) {
 	count := g.destinations()
 	size = 1 // the local peer
 	hops := make([]number, 0, len(count))
 	for hop, n := range count {
-		if size += n; g.names[hop] != except {
+		size += n
+		if g.names[hop] != except && !g.IsLeaf(g.names[hop]) {
 			hops = append(hops, hop)
 		}
 	}

@@ -75,7 +75,7 @@ func BenchmarkChannelHops(b *testing.B) {
 		entries = append(entries, &Entry{Name: name(i), Conns: ConnList(conns), Details: Profile{Channels: NewChannelFilter(keys)}.Encode()})
 	}
 
-	g := buildGraph(name(0), names, entries, nil)
+	g := buildGraph(name(0), names, entries, nil, nil)
 	require.Len(b, g.ChannelHops(rare, name(0)), 1)
 	for subscribers, key := range map[string]ChannelKey{"all": common, "one": rare} {
 		b.Run(subscribers, func(b *testing.B) {

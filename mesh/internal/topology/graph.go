@@ -16,6 +16,7 @@ type Graph struct {
 	self    number
 	names   []peer.Name // by number
 	entries []*Entry    // by number
+	leaves  []peer.Name // sorted
 
 	impaired []peer.Name // as in Topology; saves reading all entries
 

@@ -11,7 +11,7 @@ import (
 // their names. Every peer connects to its successor on each ring. One ring is enough to connect the
 // mesh, and a union of random rings is an expander (Law and Siu, "Distributed Construction of Random
 // Expander Networks", 2003), so paths are short. A peer that joins or leaves affects only its
-// neighbours on the rings.
+// neighbours on the rings. A leaf has successors, but is on no other peer's ring.
 
 const (
 	// Rings is the number of rings. Each gives a peer one outbound and one inbound connection.

@@ -31,6 +31,7 @@ type Topology struct {
 	shared   bool               // a Graph refers to names, so copy before writing
 	refs     map[peer.Name]int  // the number of local connections to each peer
 	impaired map[peer.Name]bool // peers that list silent connections or fallbacks
+	leaves   map[peer.Name]bool
 	short    *shortTable
 	digest   uint64
 	detailed int  // the number of entries for which HasDetails holds
@@ -44,7 +45,7 @@ type Topology struct {
 
 // New returns a topology that contains only self. pick must return a random number in [0, n).
 func New(self *Entry, pick func(n int) int) *Topology {
-	t := &Topology{self: self.Name, refs: map[peer.Name]int{}, impaired: map[peer.Name]bool{}}
+	t := &Topology{self: self.Name, refs: map[peer.Name]int{}, impaired: map[peer.Name]bool{}, leaves: map[peer.Name]bool{}}
 	t.quota = quota{soleReporter: map[peer.Name]peer.Name{}, count: map[peer.Name]int{}}
 	t.short = newShortTable(pick)
 	t.Put(self)
@@ -190,6 +191,12 @@ func (t *Topology) count(e *Entry, n int) {
 	if delete(t.impaired, e.Name); n > 0 && e.Details.has(detailsSilent|detailsFallbacks) {
 		t.impaired[e.Name] = true
 	}
+
+	delete(t.leaves, e.Name)
+	if n > 0 && e.Details.Leaf() {
+		t.leaves[e.Name] = true
+	}
+
 	if e.Conns == "" {
 		t.unlisted += n
 	} else if !e.Details.Sparse() {
@@ -262,7 +269,7 @@ func (t *Topology) Collect(g *Graph) (gone []*Entry) {
 
 // newGraph returns a snapshot of t. prev is an earlier snapshot or nil.
 func newGraph(t *Topology, prev *Graph) *Graph {
-	g := buildGraph(t.self, t.shareNames(), slices.Clone(t.entries), prev)
+	g := buildGraph(t.self, t.shareNames(), slices.Clone(t.entries), slices.Sorted(maps.Keys(t.leaves)), prev)
 	g.impaired = slices.Collect(maps.Keys(t.impaired))
 	return g
 }

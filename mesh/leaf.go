@@ -1,0 +1,167 @@
+package mesh
+
+import (
+	"time"
+
+	"github.com/overweave/overweave/internal/link/optional"
+	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/internal/sendq"
+	"github.com/overweave/overweave/mesh/internal/transport"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// A leaf uses one connection, its uplink, for gossip, broadcasts and relayed frames, and keeps the other
+// connections on standby. Section 14.8 of docs/protocol/weavenet-mesh.md has the rules.
+
+// uplink is the state of a leaf's choice. It belongs to the loop.
+type uplink struct {
+	current  *neighbour
+	changeAt time.Time // when a better connection takes over, if it is still better then; otherwise zero
+}
+
+// A grade tells how well a connection would serve as the uplink. Higher is better.
+type grade int
+
+const (
+	gradeDead    grade = iota
+	gradePending       // frames have not passed yet, or the neighbour says that they do not
+	gradeTCP           // only the connection itself carries frames
+	gradeDeadEnd       // the neighbour reaches no further peers, apart from leaves
+	gradeGood
+)
+
+func (r *routing) grade(n *neighbour) grade {
+	toSelf, onwards := r.topo.Graph().Carries(n.name())
+	switch {
+	case n.unresponsive() || r.detector.HasFailed(n.name()):
+		return gradeDead
+	case n.overTCP && !onwards:
+		return gradePending
+	case n.overTCP:
+		return gradeTCP
+	case !n.established || !toSelf:
+		return gradePending
+	case !onwards:
+		return gradeDeadEnd
+	}
+	return gradeGood
+}
+
+// chooseUplink moves a leaf to another connection if its uplink has closed or stays worse. Neither loss nor
+// delay is a reason, because they usually arise on the leaf's own line, and unicast frames find their own paths.
+func (r *routing) chooseUplink(now time.Time) {
+	if !r.cfg.Leaf || len(r.neighbours) == 0 {
+		return
+	}
+
+	u := &r.uplink
+	closed := u.current == nil || r.neighbours[u.current.name()] != u.current
+	if closed {
+		u.current = nil
+	}
+
+	best := u.current
+	for _, n := range r.neighbours {
+		if best == nil || r.grade(n) > r.grade(best) {
+			best = n
+		}
+	}
+
+	switch {
+	case best == u.current:
+		u.changeAt = time.Time{}
+	case closed || !u.current.established || (!u.changeAt.IsZero() && !now.Before(u.changeAt)):
+		u.current, u.changeAt = best, time.Time{}
+		r.cfg.Log.Debug("uplink changed", "peer", best.name())
+	default:
+		r.testStandby(best, now)
+	}
+
+	for _, n := range r.neighbours {
+		if standby := n != u.current; standby != n.standby {
+			n.standby = standby
+			r.reroute(n)
+			r.neighboursChanged()
+		}
+	}
+}
+
+// testStandby schedules the change to a connection, whose idle link has to prove meanwhile that it works.
+func (r *routing) testStandby(n *neighbour, now time.Time) {
+	u := &r.uplink
+	if u.changeAt.IsZero() {
+		u.changeAt = now.Add(uplinkDelay)
+		if sw := r.cfg.Switch; sw != nil {
+			sw.Forwarder().KeepBusy(n.name())
+		}
+	}
+	r.refreshing.Schedule(u.changeAt)
+}
+
+// slowDownForLeaf sets the timers of a new connection if either end is a leaf.
+func (c *core) slowDownForLeaf(n *neighbour) {
+	timeout := n.timeout
+	switch {
+	case c.cfg.Leaf:
+		timeout = c.cfg.FailureTimeout
+	case !n.leaf:
+		return
+	}
+
+	if c.cfg.Leaf && n.timeout > 0 {
+		n.timeout = max(n.timeout, timeout)
+	}
+
+	// The heartbeats of the failure detector make pings unnecessary, if there are enough of them.
+	if timeout > 0 && timeout <= transport.ReadTimeout {
+		n.IdleHeartbeats = func() int { return leafIdleHeartbeats }
+	}
+}
+
+// uplinks returns the neighbours, other than except, whose connection is the uplink of either end.
+func (v *view) uplinks(except peer.Name) (names []peer.Name) {
+	if len(v.graph.Leaves()) == 0 {
+		return nil
+	}
+
+	self := v.graph.IsLeaf(v.graph.Own().Name)
+	for name, n := range v.neighbours {
+		if (self || n.leaf) && name != except && !v.graph.Silent(name) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// greetUplinks sends the state over the connections that have just become an uplink, at either end. Gossip
+// may have been lost with the previous uplink.
+func (r *routing) greetUplinks() {
+	for name, n := range r.neighbours {
+		serving := (r.cfg.Leaf || n.leaf) && !r.topo.Graph().Silent(name)
+		if serving && !n.serving {
+			r.greeting = append(r.greeting, n)
+		}
+		n.serving = serving
+	}
+}
+
+// reconcileUplinks runs a round of anti-entropy on the uplinks.
+func (r *routing) reconcileUplinks() {
+	for _, n := range r.neighbours {
+		if n.serving {
+			r.channels.sendState(n)
+			r.tree.Compare(n.tree)
+		}
+	}
+}
+
+// canWait reports whether data may wait for a leaf's next batch.
+func canWait(data gossip.Data) (wait bool) {
+	if d, ok := data.(optional.DeferrableData); ok {
+		_ = sendq.Guard(func() error { // the encoder reports an application that panics
+			wait = d.CanWait()
+			return nil
+		})
+	}
+	return wait
+}
