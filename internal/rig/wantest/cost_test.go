@@ -1,0 +1,226 @@
+package wantest
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/lab/labtest"
+)
+
+const (
+	ms   = time.Millisecond
+	fast = 50 * ms // between pings
+)
+
+func between(from, to, a, b int) bool { return (from == a && to == b) || (from == b && to == a) }
+
+// office has the branch 15 ms away from the other hosts, which are in one data centre.
+func office(from, to int) line {
+	if from == branch || to == branch {
+		return line{delay: 15 * ms, jitter: 2 * ms}
+	}
+	return line{delay: ms / 2}
+}
+
+// lossy returns the office with loss on the lines that are selected.
+func lossy(loss float64, selected func(from, to int) bool) func(from, to int) line {
+	return func(from, to int) line {
+		l := office(from, to)
+		if selected(from, to) {
+			l.loss = loss
+		}
+		return l
+	}
+}
+
+func direct(from, to int) bool   { return between(from, to, 1, 2) }
+func uplinkOf(from, to int) bool { return from == branch || to == branch }
+
+func TestLossyPathIsLeftAndResumed(t *testing.T) {
+	simulate(t, layout{size: 3, lines: office}, func(t *testing.T, c *cluster) {
+		a, b, relay := c.hosts[1], c.hosts[2], c.hosts[3]
+		a.ping(b, fast, time.Minute)
+
+		c.setLines(lossy(0.1, direct))
+		a.ping(b, fast, 12*time.Second)
+		relay.exposed.Store(0)
+		r := a.ping(b, fast, time.Minute)
+		require.Zero(t, r.lost+r.duplicated)
+		require.Zero(t, relay.exposed.Load(), "the relay cannot read the frames")
+
+		status := a.Switch.Forwarder().Path(b.name)
+		require.Equal(t, "costlier", status.Reason)
+		require.InDelta(t, 32*ms, status.Best.RTT, float64(2*ms))
+		require.Zero(t, status.Best.Loss)
+		require.InDelta(t, 0.19, status.Alternate.Loss, 0.08)
+
+		c.setLines(office)
+		require.Zero(t, a.ping(b, fast, 40*time.Second).lost)
+		require.Zero(t, a.path(b).Via)
+		require.Zero(t, b.path(a).Via)
+	})
+}
+
+func TestDetourInOneDirection(t *testing.T) {
+	simulate(t, layout{size: 3, lines: office}, func(t *testing.T, c *cluster) {
+		a, b, relay := c.hosts[1], c.hosts[2], c.hosts[3]
+		a.ping(b, fast, time.Second)
+		c.setLines(lossy(0.1, direct))
+
+		// Frames to an address that is known at host 2, but does not answer.
+		silent := nameOf(99)
+		require.NoError(t, b.port.Inject(ping{to: broadcast, from: silent}.frame(pingLength)))
+		for i := range time.Minute / fast {
+			if i == 20*time.Second/fast {
+				relay.exposed.Store(0)
+			}
+			a.send(silent, pingLength)
+			time.Sleep(fast)
+		}
+
+		require.Equal(t, relay.name, a.path(b).Via)
+		require.Zero(t, relay.exposed.Load(), "the relay cannot read the frames")
+	})
+}
+
+func TestNearestRelayIsChosen(t *testing.T) {
+	lines := func(from, to int) line {
+		far := func(host int) bool { return host == 3 || host == 5 }
+		switch {
+		case between(from, to, 1, 2):
+			return line{loss: 1}
+		case far(from) != far(to):
+			return line{delay: 80 * ms}
+		}
+		return line{delay: 5 * ms}
+	}
+
+	simulate(t, layout{size: 5, lines: lines}, func(t *testing.T, c *cluster) {
+		a, b := c.hosts[1], c.hosts[2]
+		a.ping(b, fast, 5*time.Second)
+		require.Equal(t, result{median: 20 * ms}, a.ping(b, fast, time.Minute))
+		require.Equal(t, 20*ms, a.path(b).RTT)
+
+		c.hosts[4].stop()
+		require.Less(t, a.ping(b, fast, 10*time.Second).longestGap, time.Second, "a far relay takes over")
+	})
+}
+
+func TestLongDirectPathIsLeft(t *testing.T) {
+	long := func(from, to int) line {
+		l := office(from, to)
+		if direct(from, to) {
+			l.delay = 100 * ms
+		}
+		return l
+	}
+
+	simulate(t, layout{size: 3, lines: long}, func(t *testing.T, c *cluster) {
+		a, b := c.hosts[1], c.hosts[2]
+		a.ping(b, fast, 15*time.Second)
+		require.Less(t, a.ping(b, fast, time.Minute).median, 40*ms)
+
+		c.setLines(office)
+		a.ping(b, fast, 5*time.Second)
+		require.Zero(t, a.path(b).Via)
+	})
+}
+
+func TestNoReasonToMove(t *testing.T) {
+	bottleneck := func(selected func(from, to int) bool) func(from, to int) line {
+		q := &queue{rate: 400e3, buffer: time.Second}
+		return func(from, to int) line {
+			l := office(from, to)
+			if from == branch && selected(from, to) {
+				l.queue = q
+			}
+			return l
+		}
+	}
+
+	for name, s := range map[string]struct {
+		lines  func(from, to int) line
+		length int // of 20 frames a second
+		lasts  time.Duration
+	}{
+		"loss on the own uplink":   {lossy(0.1, uplinkOf), pingLength, time.Hour},
+		"a burst of losses":        {lossy(0.15, direct), pingLength, 3 * time.Second},
+		"a little loss":            {lossy(0.003, direct), pingLength, time.Hour},
+		"a full uplink":            {bottleneck(uplinkOf), 1376, time.Hour},
+		"a full queue on one path": {bottleneck(direct), 1376, time.Hour},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, layout{size: 3, lines: office}, func(t *testing.T, c *cluster) {
+				a, b := c.hosts[1], c.hosts[2]
+				a.ping(b, fast, time.Minute)
+				there, back := a.watch(b), b.watch(a)
+
+				c.setLines(s.lines)
+				defer time.AfterFunc(s.lasts, func() { c.setLines(office) }).Stop()
+				a.stream(b, s.length, 25*ms, 3*time.Minute)
+				require.Empty(t, there())
+				require.Empty(t, back())
+			})
+		})
+	}
+}
+
+// A rate limit without a queue looks like loss until the frames have left the path.
+func TestRateLimitIsTriedRarely(t *testing.T) {
+	simulate(t, layout{size: 3, lines: office}, func(t *testing.T, c *cluster) {
+		a, b := c.hosts[1], c.hosts[2]
+		c.setLines(lossy(0.2, func(from, to int) bool { return from == 1 && to == 2 && a.path(b).Via == 0 }))
+
+		changes := a.watch(b)
+		a.ping(b, 200*ms, 25*time.Minute)
+		require.Len(t, changes(), 2)
+	})
+}
+
+func TestIdleBytes(t *testing.T) {
+	simulate(t, layout{size: 10, lines: office}, func(t *testing.T, c *cluster) {
+		c.hosts[1].ping(c.hosts[2], fast, time.Second)
+		time.Sleep(time.Minute)
+
+		used := c.megabytesADay(func() { time.Sleep(5 * time.Minute) })
+		t.Logf("%.0f MB a day", used)
+		require.Less(t, used, 250.0)
+	})
+}
+
+func TestOwnTrafficBacksOff(t *testing.T) {
+	for name, s := range map[string]struct {
+		size int
+		rate float64
+	}{
+		"10 hosts at 64 kbit/s": {10, 64e3},
+		"10 hosts at 24 kbit/s": {10, 24e3},
+		"32 hosts at 64 kbit/s": {32, 64e3},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if s.size > 10 {
+				labtest.Heavy(t)
+			}
+
+			simulate(t, layout{size: s.size, lines: office}, func(t *testing.T, c *cluster) {
+				up, down := &queue{rate: s.rate, buffer: 2 * time.Second}, &queue{rate: s.rate, buffer: 2 * time.Second}
+				c.setLines(func(from, to int) line {
+					l := office(from, to)
+					if from == branch {
+						l.queue = up
+					} else if to == branch {
+						l.queue = down
+					}
+					return l
+				})
+
+				time.Sleep(time.Minute)
+				r := c.hosts[1].ping(c.hosts[2], 500*ms, 2*time.Minute)
+				t.Logf("%+v", r)
+				require.Zero(t, r.lost)
+			})
+		})
+	}
+}

@@ -1,0 +1,213 @@
+package wantest
+
+import (
+	"context"
+	"math/rand/v2"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/rig/nattest"
+	"github.com/overweave/overweave/mesh"
+)
+
+const (
+	// branch is the host whose uplink is metered, and whose connections feel the conditions too.
+	branch = 1
+
+	natTimeout = 30 * time.Second // for TCP; package udpsim has the same timeout for UDP
+	tcpHeaders = 52               // IPv4 and TCP, with timestamps
+	tcpSegment = 536 - 12
+	tcpResend  = 200 * time.Millisecond
+)
+
+// A line describes one direction of the path between two hosts.
+type line struct {
+	delay, jitter time.Duration
+	loss          float64
+	queue         *queue // the bottleneck, if there is one
+}
+
+// A queue is a bottleneck, which several lines may share.
+type queue struct {
+	rate   float64       // bits per second
+	buffer time.Duration // the longest wait; further packets are dropped
+	free   time.Time     // when the backlog has been sent
+}
+
+// A network applies lines to the simulated Internet, and counts the IP bytes of the branch.
+type network struct {
+	*nattest.Network
+
+	mu       sync.Mutex
+	random   *rand.Rand
+	hosts    map[netip.Addr]int // by public address
+	lines    func(from, to int) line
+	up, down int
+	forgets  bool // the NAT of the branch forgets idle TCP connections
+}
+
+func newNetwork(seed uint64) *network {
+	n := &network{Network: nattest.New(), random: rand.New(rand.NewPCG(seed, 1)), hosts: map[netip.Addr]int{}}
+	n.lines = func(int, int) line { return line{delay: nattest.WANDelay} }
+	n.Shape(func(from, to netip.AddrPort, size int) time.Duration {
+		return n.carry(n.number(from.Addr()), n.number(to.Addr()), size)
+	})
+	return n
+}
+
+func (n *network) number(addr netip.Addr) int {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.hosts[addr]
+}
+
+func (n *network) setLines(lines func(from, to int) line) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.lines = lines
+}
+
+// bytes returns what the branch has sent and received so far.
+func (n *network) bytes() (up, down int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.up, n.down
+}
+
+// carry returns the delay of a packet, or a negative value if the packet is lost.
+func (n *network) carry(from, to, size int) time.Duration {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+
+	if from == branch {
+		n.up += size
+	}
+	if to == branch {
+		n.down += size
+	}
+
+	l := n.lines(from, to)
+	delay := l.delay + time.Duration(n.random.Float64()*float64(l.jitter))
+	if q := l.queue; q != nil {
+		wait := max(0, time.Until(q.free)) + time.Duration(float64(8*size)/q.rate*float64(time.Second))
+		if wait > q.buffer {
+			return -1
+		}
+		q.free = time.Now().Add(wait)
+		delay += wait
+	}
+
+	if n.random.Float64() < l.loss {
+		return -1
+	}
+	return delay
+}
+
+// A tcpStack is the mesh.Network of a host. It applies the lines to the connections of the branch.
+type tcpStack struct {
+	*nattest.TCP
+	net  *network
+	host int
+}
+
+var _ mesh.Network = tcpStack{}
+
+func (s tcpStack) Dial(ctx context.Context, from netip.Addr, to netip.AddrPort) (net.Conn, error) {
+	c, err := s.TCP.Dial(ctx, from, to)
+	if err != nil {
+		return nil, err
+	}
+	return s.shape(c), nil
+}
+
+func (s tcpStack) Listen(ctx context.Context, addr netip.AddrPort) (net.Listener, error) {
+	l, err := s.TCP.Listen(ctx, addr)
+	return tcpListener{l, s}, err
+}
+
+type tcpListener struct {
+	net.Listener
+	stack tcpStack
+}
+
+func (l tcpListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return l.stack.shape(c), nil
+}
+
+func (s tcpStack) shape(c net.Conn) net.Conn {
+	remote := s.net.number(c.RemoteAddr().(*net.TCPAddr).AddrPort().Addr())
+	if s.host != branch && remote != branch {
+		return c
+	}
+
+	open, cancel := context.WithCancel(context.Background())
+	return &tcpConn{Conn: c, net: s.net, from: s.host, to: remote, open: open, cancel: cancel, used: time.Now()}
+}
+
+// A tcpConn charges each segment and its acknowledgement to the lines.
+type tcpConn struct {
+	net.Conn
+	net      *network
+	from, to int
+	open     context.Context
+	cancel   context.CancelFunc
+
+	mu   sync.Mutex
+	used time.Time
+	dead bool
+}
+
+// touch reports whether the NAT still knows the connection.
+func (c *tcpConn) touch() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	c.dead = c.dead || (c.net.forgets && time.Since(c.used) > natTimeout)
+	c.used = time.Now()
+	return !c.dead
+}
+
+func (c *tcpConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	c.touch()
+	return n, err
+}
+
+func (c *tcpConn) Close() error {
+	c.cancel()
+	return c.Conn.Close()
+}
+
+// Write blocks for as long as the data takes beyond the delay of the underlying pipe.
+func (c *tcpConn) Write(b []byte) (int, error) {
+	if !c.touch() {
+		return len(b), nil
+	}
+
+	var arrival time.Time
+	for segment := range slices.Chunk(b, tcpSegment) {
+		delay := c.net.carry(c.from, c.to, tcpHeaders+len(segment))
+		for timeout := tcpResend; delay < 0; timeout *= 2 {
+			if backoff.Sleep(c.open, timeout) != nil {
+				return 0, net.ErrClosed
+			}
+			delay = c.net.carry(c.from, c.to, tcpHeaders+len(segment))
+		}
+
+		c.net.carry(c.to, c.from, tcpHeaders)
+		arrival = time.Now().Add(delay)
+	}
+
+	if backoff.Sleep(c.open, time.Until(arrival)-nattest.WANDelay) != nil {
+		return 0, net.ErrClosed
+	}
+	return c.Conn.Write(b)
+}
