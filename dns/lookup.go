@@ -4,12 +4,16 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
+
+	"github.com/overweave/overweave/internal/engine/near"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
-// Lookup returns the addresses of name, sorted and without duplicates. The name is
-// case-insensitive, its trailing dot is optional, and wildcards apply. The result ok is false if
-// the name does not exist. A name that only has names below it exists but has no addresses. The
-// caller may modify the slice.
+// Lookup returns the addresses of name, without duplicates. They are sorted by address, unless
+// [Config.Distance] is set. The name is case-insensitive, its trailing dot is optional, and
+// wildcards apply. The result ok is false if the name does not exist. A name that only has names
+// below it exists but has no addresses. The caller may modify the slice.
 func (t *Table) Lookup(name string) (addrs []netip.Addr, ok bool) { return t.LookupFunc(name, nil) }
 
 // LookupFunc is like [Table.Lookup], but considers only the addresses for which usable returns
@@ -63,7 +67,48 @@ func (r *records) lookup(name string, usable func(netip.Addr) bool) (addrs []net
 	}
 	addrs = r.answering(recs)
 	slices.SortFunc(addrs, netip.Addr.Compare)
-	return slices.Compact(addrs), true
+	addrs = slices.Compact(addrs)
+
+	if r.distance != nil && len(addrs) > 1 {
+		addrs = r.nearestFirst(addrs, recs)
+	}
+	return addrs, true
+}
+
+// nearestFirst reorders the sorted addresses that a lookup has selected from recs. Most clients use
+// the first address, so an address that is not healthy comes last, however near it is.
+func (r *records) nearestFirst(addrs []netip.Addr, recs []*record) []netip.Addr {
+	origins := make(map[netip.Addr]peer.Name, len(addrs))
+	var healthy, other []netip.Addr
+	for _, rec := range recs {
+		_, selected := slices.BinarySearchFunc(addrs, rec.Addr, netip.Addr.Compare)
+		_, seen := origins[rec.Addr]
+		if !selected || (seen && r.left[rec.Origin]) {
+			continue
+		}
+
+		origins[rec.Addr] = rec.Origin
+		switch {
+		case seen:
+		case r.health(rec) == Healthy:
+			healthy = append(healthy, rec.Addr)
+		default:
+			other = append(other, rec.Addr)
+		}
+	}
+
+	// The caller may measure each peer that we ask about, which is pointless without a choice.
+	shared := slices.ContainsFunc(addrs, func(addr netip.Addr) bool { return origins[addr] != origins[addrs[0]] })
+	distance := func(addr netip.Addr) time.Duration {
+		if !shared {
+			return 0
+		}
+		return r.distance(origins[addr])
+	}
+
+	near.Sort(healthy, distance)
+	near.Sort(other, distance)
+	return append(healthy, other...)
 }
 
 // An originState ranks the origins of a name. Lower is better.

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -25,6 +26,8 @@ type records struct {
 	suspect  func(peer.Name) bool // see Config.Suspect
 	forwards func(peer.Name) bool // see Config.Forwards
 	changed  func(name string)    // see Config.OnName
+
+	distance func(peer.Name) time.Duration // see Config.Distance; may be nil
 
 	remembered    map[peer.Name]int // the number of remembered records of each origin that has any
 	allRemembered int

@@ -73,6 +73,12 @@ type Config struct {
 	// The function is called during lookups, only for names that several peers have registered. It
 	// must not block or call the table. If nil, no peer is suspect.
 	Suspect func(peer.Name) bool
+	// Distance returns the round-trip time to a peer, which may be this peer. If it is set, lookups list
+	// healthy addresses first, in the order of their peers' distances, and shuffle the addresses that
+	// are at about the same distance. Set dnsserver.Config.Shuffle to a function that does nothing, so
+	// that the server keeps this order. Distance is called during lookups, only for names that several
+	// peers have registered. It must not block or call the table, and should not follow jitter.
+	Distance func(peer.Name) time.Duration
 	// OnChange is called after Register or Unregister has changed entries of this peer, in the
 	// caller's goroutine and without locks. Removed entries are passed as tombstones. Use it to store
 	// names across restarts. It may be nil.
@@ -148,6 +154,7 @@ func New(c Config) (*Table, error) {
 	if c.Suspect != nil {
 		t.recs.suspect = func(p peer.Name) bool { return p != t.self && c.Suspect(p) }
 	}
+	t.recs.distance = c.Distance
 	if c.Forwards != nil {
 		t.recs.forwards = c.Forwards
 	}
