@@ -48,6 +48,9 @@ type Client struct {
 	Services  Services
 	Routes    []Route
 	LAN       []netip.Prefix
+	// Distant lists further backends of Services. They get no new connections, but unlike removed backends
+	// they keep their UDP flows and their TCP handshakes.
+	Distant Services
 	// KeepServices leaves the table of a previous run alone, because the services are not known yet.
 	KeepServices bool
 }
@@ -151,13 +154,14 @@ func combine(clients []Client) map[namespace.Identity]desired {
 	for _, c := range clients {
 		d := all[c.Namespace.Identity]
 		if !d.listed {
-			d = desired{listed: true, services: Services{}}
+			d = desired{listed: true, services: Services{}, distant: Services{}}
 		}
 		if !slices.Contains(d.paths, c.Namespace.Path) {
 			d.paths = append(d.paths, c.Namespace.Path)
 		}
 		d.keepServices = d.keepServices || c.KeepServices
 		maps.Copy(d.services, c.Services)
+		maps.Copy(d.distant, c.Distant)
 		d.routing.add(c)
 		all[c.Namespace.Identity] = d
 	}

@@ -131,6 +131,32 @@ func TestListedFlowsNeedNoDump(t *testing.T) {
 	})
 }
 
+func TestDistantBackendsKeepTheirFlows(t *testing.T) {
+	forEachVersion(t, func(r *flowRig) {
+		r.set([]int{100, 1})
+		r.send(100, 3)
+
+		virtual := r.addr(100)
+		client := Client{Namespace: r.ref, Services: Services{virtual: {r.addr(2)}}, Distant: Services{virtual: {r.addr(1)}}}
+		r.e.Update(r.ref.Identity, []Client{client})
+		require.NoError(r, r.e.Wait(r.Context(), r.ref.Identity))
+		r.send(100, 3)
+		r.expect(1, 2)
+
+		// A restarted daemon reviews all flows.
+		r.allowDumps()
+		r.e.Forget(r.ref.Identity)
+		client.Services = Services{virtual: {r.addr(2), r.addr(3)}}
+		r.e.Update(r.ref.Identity, []Client{client})
+		require.NoError(r, r.e.Wait(r.Context(), r.ref.Identity))
+		r.expect(1, 2)
+
+		// The distant backend fails, which changes no rule.
+		r.set([]int{100, 2, 3})
+		r.expect(2)
+	})
+}
+
 func TestUnlistedFlowsNeedDump(t *testing.T) {
 	for name, start := range map[string]func(*flowRig){
 		"full list": func(r *flowRig) { r.send(201, maxListed); r.send(100, 1) },

@@ -137,6 +137,8 @@ func (f staleFlows) contradicts(rules translation, e *conntrack.Entry) bool {
 		return f.exit && isQuery && !byClient && reached != dialed // it leads to a former exit gateway
 	case reached == dialed, udp && reached.Port() == 0: // it is older than the rules, or was refused
 		return true
+	case slices.Contains(rules.distant[dialed.Addr()], reached.Addr()):
+		return false
 	}
 	return !byClient && !slices.Contains(backends, reached.Addr()) && (f.unknown || slices.Contains(former, reached.Addr()))
 }

@@ -20,6 +20,7 @@ type desired struct {
 	keepExit     bool // the namespace is not listed, and had an exit gateway when it last was
 	keepServices bool // see Client.KeepServices
 	services     Services
+	distant      Services // see Client.Distant
 	routing      routing
 }
 
@@ -41,7 +42,7 @@ func (d desired) features() (list []prereq.Feature) {
 
 func (d desired) equal(other desired) bool {
 	return d.listed == other.listed && d.keepServices == other.keepServices && slices.Equal(d.paths, other.paths) &&
-		d.services.equal(other.services) && d.routing.equal(other.routing)
+		d.services.equal(other.services) && d.distant.equal(other.distant) && d.routing.equal(other.routing)
 }
 
 // space is the state of one namespace. Engine.mu guards all fields except kernel and history, which belong to the running

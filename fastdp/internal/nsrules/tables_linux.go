@@ -72,10 +72,12 @@ func (k *kernelState) writeTables(ns *namespace.Handle, want translation, d desi
 		}
 		err = errors.Join(err, failed)
 	}
-	if services, exit := results[0], results[1]; services != unchanged || exit != unchanged {
-		stale = staleFlows{exit: exit != unchanged, former: old.services.without(want.services), unknown: !trusted, unlisted: services == replaced, last: last}
+	former := old.usable().without(want.usable()) // the loss of a distant backend changes no table
+	if services, exit := results[0], results[1]; services != unchanged || exit != unchanged || len(former) > 0 {
+		stale = staleFlows{exit: exit != unchanged, former: former, unknown: !trusted, unlisted: services == replaced, last: last}
 		// A further backend does not affect any flow.
-		stale.services = services != unchanged && (stale.unknown || stale.unlisted || len(stale.former) > 0 || old.services.gains(want.services))
+		suspect := stale.unknown || stale.unlisted || old.services.gains(want.services)
+		stale.services = len(former) > 0 || (services != unchanged && suspect)
 	}
 	if slices.Contains(results[:], replaced) && !prepareConntrack(ns) {
 		stale = staleFlows{}
