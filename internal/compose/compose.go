@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/dns"
+	"github.com/overweave/overweave/internal/compose/distance"
 	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/ipam"
@@ -55,6 +56,8 @@ type Engines struct {
 	IPAM6    *ipam.BlockAllocator // nil without IPv6
 	Networks *network.Registry    // nil without IPv4
 	Names    *dns.Table
+
+	Distances *distance.Meter // nil without Config.PreferNear
 
 	groups        membershipState
 	groupsChanged chan struct{}        // wakes followGroups
@@ -138,6 +141,12 @@ func (e *Engines) buildAllocators(c Config) (err error) {
 }
 
 func (e *Engines) buildRegistries(c Config) (err error) {
+	if c.PreferNear {
+		e.Distances = distance.New(c.Self, e.Switch.Forwarder(), c.Mesh.Leaf)
+		c.Networks.OnBackends = e.Distances.SetBackends
+		c.Names.Distance = e.Distances.Distance
+	}
+
 	suspect := func(p peer.Name) bool { return !e.Switch.Forwarder().Reachable(p) }
 	if e.IPAM != nil {
 		n := c.Networks
@@ -167,6 +176,9 @@ func (e *Engines) Start(start func(name string, run func(context.Context) error)
 	start("mesh", e.runMesh)
 	start("multicast groups", e.followGroups)
 	start("names", e.Names.Run)
+	if e.Distances != nil {
+		start("distances", e.Distances.Run)
+	}
 	if e.Mapper != nil {
 		start("port mapping", e.Mapper.Run)
 	}

@@ -24,6 +24,8 @@ type services struct {
 	stale    *staleFlag
 	onChange func([]Service) // Config.OnServices
 
+	onBackends func(map[netip.Addr]peer.Name) // Config.OnBackends
+
 	current  atomic.Pointer[serviceTable] // nil until the first update
 	orphaned chan struct{}                // signals that this peer holds an address in a removed network
 	updating chan struct{}                // has an element while the table is rebuilt; taken before mu
@@ -60,7 +62,7 @@ func (s *services) visible() serviceTable {
 
 // build combines the records of all peers. The caller holds mu.
 func (s *services) build(networks *networkTable, old serviceTable) *serviceTable {
-	self := peerState{peerRecord: peerRecord{Backends: s.backends, Held: s.held}, announcing: true}
+	self := peerState{name: s.own.cluster.self(), peerRecord: peerRecord{Backends: s.backends, Held: s.held}, announcing: true}
 	return buildServices(append(s.roster.all(), self), networks, old)
 }
 
@@ -89,6 +91,9 @@ func (s *services) update() serviceTable {
 	}
 	if s.current.CompareAndSwap(nil, table) { // after a restart, the clients still have their rules
 		s.leases.setHeld(table.held)
+	}
+	if s.onBackends != nil && !maps.Equal(table.hosts, old.hosts) {
+		s.onBackends(table.hosts)
 	}
 	// The callback comes first, so that DNS returns a new address only when the clients translate it.
 	if s.onChange != nil && !slices.EqualFunc(table.list, old.list, Service.equal) {

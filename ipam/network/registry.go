@@ -81,6 +81,10 @@ type Config struct {
 	// address that is no longer in the list may then be reused, so OnServices must stop the
 	// translation of that address before it returns. It must not call [Registry.ServiceAddr].
 	OnServices func([]Service)
+	// OnBackends, if not nil, is called with the peer of each backend whenever that mapping changes, for
+	// programs that prefer some peers to others. The call precedes the call of OnServices that lists
+	// a new backend. OnBackends may keep the map, but must not modify it, block or call the Registry.
+	OnBackends func(map[netip.Addr]peer.Name)
 	// Probe, if not nil, reports whether the direct path to a peer works, and requests frequent
 	// probes of that path, as overlay.Forwarder.KeepBusy does. A standby gateway calls it for the
 	// active gateway 40 times a second, so that it can take over before Suspect reports the
@@ -185,7 +189,7 @@ func assemble(c Config, cluster *cluster, stored state) *Registry {
 	}
 	leases := &leases{cluster: cluster, granted: map[serviceKey]lease{}}
 	services := &services{
-		catalog: catalog, roster: roster, own: own, leases: leases, stale: stale, onChange: c.OnServices,
+		catalog: catalog, roster: roster, own: own, leases: leases, stale: stale, onChange: c.OnServices, onBackends: c.OnBackends,
 		orphaned: make(chan struct{}, 1), updating: make(chan struct{}, 1), changed: make(chan struct{}),
 		held: heldBy(c.IPAM, stored.Expiring), wanted: map[serviceKey]time.Time{}, retiring: map[serviceKey]bool{},
 	}

@@ -8,6 +8,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 // Backend is an address that accepts the connections of a service.
@@ -79,6 +81,8 @@ type serviceTable struct {
 	byAddr map[netip.Addr]*Service // by virtual address and by backend
 	// held has the services whose IPv4 address some peer holds. The value is false if that peer has left the mesh.
 	held map[serviceKey]bool
+	// hosts has the peer of each backend.
+	hosts map[netip.Addr]peer.Name
 }
 
 func newServiceTable(list []Service) *serviceTable {
@@ -160,6 +164,7 @@ func buildServices(peers []peerState, networks *networkTable, old serviceTable) 
 		}
 		return all[k]
 	}
+	hosts := make(map[netip.Addr]peer.Name, len(old.hosts))
 	for _, p := range peers {
 		for _, h := range p.Held {
 			k := h.key()
@@ -174,6 +179,11 @@ func buildServices(peers []peerState, networks *networkTable, old serviceTable) 
 				rank = rankSuspect
 			}
 			s.backends[rank] = append(s.backends[rank], b.Addr.Addr())
+
+			// A workload that was recovered from a failed host is in the records of both hosts.
+			if _, listed := hosts[b.Addr.Addr()]; !listed || rank == rankReady {
+				hosts[b.Addr.Addr()] = p.name
+			}
 		}
 	}
 	keys := slices.SortedFunc(maps.Keys(all), func(a, b serviceKey) int {
@@ -201,6 +211,7 @@ func buildServices(peers []peerState, networks *networkTable, old serviceTable) 
 	}
 	table := newServiceTable(list)
 	table.held = held
+	table.hosts = hosts
 	return table
 }
 

@@ -125,7 +125,8 @@ func (n *Node) full(label string) string {
 }
 
 // Resolve returns the addresses of a host in the overlay network. The domain is optional. For a
-// service, it returns the backends that accept new connections, in random order.
+// service, it returns the backends that accept new connections, in random order. With
+// [Config.PreferNear], the nearest backends or addresses come first.
 //
 // For any other name with a dot, Resolve asks the DNS servers of the gateways of [Node.Routes], and returns
 // the addresses that are within those routes. It never uses the resolver of this machine.

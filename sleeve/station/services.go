@@ -40,8 +40,8 @@ func (n *Node) checkBackends(address string) error {
 	return nil
 }
 
-// balance replaces each virtual address with the backends of its service, in random order. A station has
-// no kernel that could translate the address.
+// balance replaces each virtual address with the backends of its service. A station has no kernel that
+// could translate the address.
 func (n *Node) balance(addrs ...netip.Addr) (list []netip.Addr) {
 	for _, addr := range addrs {
 		s, _ := n.networks.ServiceOf(addr)
@@ -49,9 +49,19 @@ func (n *Node) balance(addrs ...netip.Addr) (list []netip.Addr) {
 			list = append(list, addr)
 			continue
 		}
-		for _, i := range rand.Perm(len(s.Backends)) {
-			list = append(list, s.Backends[i])
-		}
+		list = append(list, n.dialOrder(s.Backends)...)
 	}
 	return list
+}
+
+// dialOrder returns the backends of a service in the order in which a connection tries them.
+func (n *Node) dialOrder(backends []netip.Addr) []netip.Addr {
+	if meter := n.engines.Distances; meter != nil {
+		sorted, _ := meter.Sort(backends)
+		return sorted
+	}
+
+	shuffled := slices.Clone(backends)
+	rand.Shuffle(len(shuffled), func(i, j int) { shuffled[i], shuffled[j] = shuffled[j], shuffled[i] })
+	return shuffled
 }

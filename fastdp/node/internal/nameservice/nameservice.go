@@ -133,6 +133,9 @@ func (n *Service) Open(e *compose.Engines, pools overlayip.Pools) (err error) {
 	n.Table, n.networks, n.pools = e.Names, e.Networks, pools
 	n.defaultView = clientView{Names: n.networks.View(n.Table, netip.Prefix{})}
 	n.all = zone{n.Table, n.cfg.Targets, e.Router, pools, n.hadPeers()}
+	if e.Distances != nil {
+		n.cfg.Server.Shuffle = func(int, func(i, j int)) {} // the table lists the nearest addresses first
+	}
 	if err := n.validate(); err != nil {
 		return err
 	}

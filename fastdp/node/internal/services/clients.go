@@ -15,6 +15,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/nsrules"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
+	"github.com/overweave/overweave/internal/compose/distance"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/engine/index"
@@ -48,6 +49,8 @@ type Clients struct {
 	services map[netip.Prefix]nsrules.Services // by subnet; nil until the registry has reported the services
 	routes   map[string][]network.Route        // by network ID
 	lan      []netip.Prefix                    // the last result of readLAN
+	meter    *distance.Meter                   // nil unless clients prefer near backends
+	choices  map[netip.Prefix]choice           // by subnet; see choiceIn
 
 	clients     map[string]workload.Record // the records for which isClient is true, by ID
 	backends    map[string][]network.Backend
@@ -61,6 +64,7 @@ func NewClients(c ClientsConfig) *Clients {
 		cfg:         c,
 		registry:    c.Registry,
 		rules:       c.Machine.Rules,
+		choices:     map[netip.Prefix]choice{},
 		clients:     map[string]workload.Record{},
 		backends:    map[string][]network.Backend{},
 		bySubnet:    index.Index[netip.Prefix]{},
@@ -86,6 +90,7 @@ func (s *Clients) Load(records []workload.Record) {
 	// file may have been lost, so the namespaces keep their rules until the registry reports a service.
 	if stored := s.registry.Services(); len(stored) > 0 {
 		s.services = groupBySubnet(stored)
+		clear(s.choices)
 	}
 	for id := range s.byNamespace {
 		s.apply(id)
@@ -110,18 +115,11 @@ func groupBySubnet(list []network.Service) map[netip.Prefix]nsrules.Services {
 func (s *Clients) SetServices(list []network.Service) {
 	services := groupBySubnet(list)
 	s.mu.Lock()
-	before := s.services
+	first := s.services == nil
 	s.services = services
-	var changed []namespace.Identity
-	for subnet, ids := range s.bySubnet {
-		if before == nil || !maps.EqualFunc(before[subnet], services[subnet], slices.Equal) {
-			for _, id := range ids {
-				changed = append(changed, s.clients[id].Namespace)
-				s.apply(s.clients[id].Namespace)
-			}
-		}
-	}
+	changed := s.chooseAgain(first)
 	s.mu.Unlock()
+
 	s.rules.Settle(changed...)
 }
 
@@ -203,13 +201,15 @@ func (s *Clients) apply(ns namespace.Identity) {
 			continue
 		}
 		// A client without routes loses the routes of an earlier attachment.
-		client := nsrules.Client{Namespace: att.Ref(), KeepServices: s.services == nil, Services: nsrules.Services{}}
+		client := nsrules.Client{Namespace: att.Ref(), KeepServices: s.services == nil, Services: nsrules.Services{}, Distant: nsrules.Services{}}
 		client.Routes = s.routesOf(att, s.routes[att.NetworkID])
 		if len(client.Routes) > 0 {
 			client.LAN = s.lan
 		}
 		for _, addr := range att.Addresses {
-			maps.Copy(client.Services, s.services[addr.Masked()])
+			chosen := s.choiceIn(addr.Masked())
+			maps.Copy(client.Services, chosen.used)
+			maps.Copy(client.Distant, chosen.distant)
 		}
 		clients = append(clients, client)
 	}
