@@ -121,18 +121,27 @@ type linkHealth struct {
 // describePath fills in how frames reach a neighbour, from its table of paths.
 func (c *core) describePath(st *ConnStatus, h linkHealth, v *view) {
 	st.State = "pending"
-	if h.established && h.failure == nil {
+	healthy := h.established && h.failure == nil
+	if healthy {
 		st.State = "established"
-		return
 	}
 	if c.cfg.Switch == nil {
 		return
 	}
-	best := c.cfg.Switch.Forwarder().Path(st.Name).Best
+
+	path := c.cfg.Switch.Forwarder().Path(st.Name)
+	costlier := path.Reason == "costlier"
+	if healthy && !costlier {
+		return
+	}
+
+	best := path.Best
 	if via := v.neighbours[best.Via]; via != nil && best.Works {
 		st.Via, st.ViaNickname = via.name(), via.Session.Remote.Nickname
 	}
+
 	switch {
+	case healthy: // scripts and alerts must not mistake a better relay for a failure
 	case best.Kind == "session":
 		sessions := c.cfg.Switch.Sessions()
 		if i := slices.IndexFunc(sessions, func(s overlay.SessionStatus) bool { return s.Peer == st.Name }); i >= 0 {
@@ -175,6 +184,7 @@ func peerStatuses(g *topology.Graph) []PeerStatus {
 	for _, e := range g.Entries() {
 		st := PeerStatus{
 			Name: e.Name, Nickname: e.Nickname, UID: e.UID, ShortID: e.ShortID, HasShortID: e.HasShortID, Version: e.Version,
+			Leaf: e.Details.Leaf(),
 		}
 		for c := range e.Conns.All() {
 			pc := PeerConnection{Name: c.Remote, Address: c.Address.String(), Outbound: c.Outbound, Established: c.Established}

@@ -64,6 +64,9 @@ type PeerStatus struct {
 	HasShortID  bool             `json:"has_short_id"`
 	Version     uint64           `json:"version"` // increases whenever the peer changes its topology entry
 	Connections []PeerConnection `json:"connections"`
+	// Leaf reports that the peer has set Config.Leaf. A leaf lists its standby connection as not
+	// established, although that connection works.
+	Leaf bool `json:"leaf,omitempty"`
 }
 
 // PeerConnection describes a connection as one of its ends reports it.
@@ -80,7 +83,7 @@ type ConnStatus struct {
 	Address  netip.AddrPort `json:"address"`
 	Outbound bool           `json:"outbound"`
 	// State tells how frames reach the peer:
-	//   - "established": directly.
+	//   - "established": the direct path works. Frames take it, unless the relay Via is much better.
 	//   - "pending": the direct path has not worked yet.
 	//   - "relayed": the direct path has failed, and frames are sent to Via instead.
 	//   - "tcp": the direct path has failed and there is no relay, so frames use the connection itself.

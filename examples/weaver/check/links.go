@@ -147,7 +147,8 @@ func checkLinks(_ context.Context, c *Config, o observation) (list []Result) {
 	}
 	indirect := len(r.Router.Peers) - 1 - len(r.Router.Connections)
 	for _, p := range paths.Of(r) {
-		if r.Router.Sparse && !p.Connected && p.Kind == paths.Unreachable {
+		list = append(list, checkCost(p)...)
+		if p.OnDemand && !p.Connected && p.Kind == paths.Unreachable {
 			indirect--
 			list = append(list, Result{Check: "links", State: Warning, Text: fmt.Sprintf("%s is unreachable: %s; check that the host is running", p.Host(), p.Reason)})
 		}
@@ -156,6 +157,26 @@ func checkLinks(_ context.Context, c *Config, o observation) (list []Result) {
 		list = append(list, note("links", fmt.Sprintf("peers without a direct connection, reached via other peers: %d", indirect)))
 	}
 	return list
+}
+
+// lossWarning is the loss of a direct path that deserves a warning. It is more than one lost probe on an
+// idle path, and TCP crawls at this level.
+const lossWarning = 0.05
+
+// checkCost reports a direct path that works, but poorly. That is never a failure, because frames get through.
+func checkCost(p paths.Path) []Result {
+	const remedy = "; check the network between both hosts"
+	lossy := p.DirectCost().Loss >= lossWarning
+
+	switch {
+	case p.Costlier() && lossy:
+		return []Result{{Check: "links", State: Warning, Text: fmt.Sprintf("traffic to %s is %s: %s", p.Host(), p, p.Reason) + remedy}}
+	case p.Costlier():
+		return []Result{note("links", fmt.Sprintf("traffic to %s is %s: %s", p.Host(), p, p.Reason))}
+	case lossy:
+		return []Result{{Check: "links", State: Warning, Text: fmt.Sprintf("the direct path to %s loses packets (%s)", p.Host(), p.Cost()) + remedy}}
+	}
+	return nil
 }
 
 func checkLink(c *Config, r api.Report, conn mesh.ConnStatus) Result {

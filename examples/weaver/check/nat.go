@@ -24,7 +24,7 @@ func checkNAT(_ context.Context, c *Config, r api.Report) (list []Result) {
 		list = append(list, Result{Check: "nat", State: OK, Text: fmt.Sprintf("%s maps %s to this host with %s", m.Gateway, m.External, m.Protocol)})
 	}
 	for _, p := range paths.Of(r) {
-		if p.Session && !p.Connected && p.Kind == paths.Relayed {
+		if p.Session && !p.Connected && p.Kind == paths.Relayed && !p.Costlier() {
 			list = append(list, Result{Check: "nat", State: OK, Text: fmt.Sprintf("traffic to %s is %s: %s", p.Host(), p, p.Reason)})
 		}
 	}

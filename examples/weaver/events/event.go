@@ -80,6 +80,9 @@ func (l Link) describe() string {
 	if l.Encrypted {
 		in = "encrypted"
 	}
+	if strings.HasPrefix(l.Detour, "relayed") {
+		return fmt.Sprintf("link to %s works, but frames are %s, which is faster or loses less", l.Host, l.Detour)
+	}
 	return fmt.Sprintf("link to %s uses %s, %s%s", l.Host, l.Overlay, in, because(l.Reason))
 }
 

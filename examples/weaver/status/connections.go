@@ -8,8 +8,10 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
+	"github.com/overweave/overweave/examples/weaver/internal/paths"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 func targetsText(r api.Report) string {
@@ -22,10 +24,11 @@ func targetsText(r api.Report) string {
 
 func connectionsText(r api.Report) string { return connectionLines(r, true) }
 
-// connectionLines returns a line for each connection and target. With reasons, further lines say why a connection does not use a
-// better overlay.
+// connectionLines returns a line for each connection and target. With reasons, further lines say why a connection does not use
+// its direct path or a better overlay.
 func connectionLines(r api.Report, reasons bool) string {
 	var b strings.Builder
+	byPeer := paths.ByPeer(r)
 	for _, c := range Connections(r) {
 		state := c.State
 		if reasons {
@@ -43,6 +46,9 @@ func connectionLines(r api.Report, reasons bool) string {
 			line += " " + attributes
 		}
 		fmt.Fprintln(&b, OneLine(line))
+		if path := byPeer[c.peer]; reasons && path.Costlier() {
+			fmt.Fprintf(&b, "   %s: %s\n", OneLine(path.String()), path.Reason)
+		}
 		if reasons {
 			b.WriteString(c.better)
 		}
@@ -59,6 +65,7 @@ type Connection struct {
 	Address, State, Info string
 	Outbound             bool
 	Link                 *overlay.LinkStatus // nil for a target that is not connected
+	peer                 peer.Name           // zero for a target that is not connected
 	failed               string              // "relayed", "tcp" or "unreachable", which Weave Net does not have
 	better               string              // lines about better overlays
 }
@@ -72,7 +79,7 @@ func Connections(r api.Report) (list []Connection) {
 		}
 		link := c.Link
 		link.Encrypted = c.Encrypted
-		conn := Connection{Address: c.Address.String(), State: c.State, Info: info, Outbound: c.Outbound, Link: &link, better: betterLinks(c)}
+		conn := Connection{Address: c.Address.String(), State: c.State, Info: info, Outbound: c.Outbound, Link: &link, peer: c.Name, better: betterLinks(c)}
 		if c.Reason != "" {
 			conn.State, conn.failed, conn.better = "pending", c.State, "   "+WhyNotBetter(c)+"\n"
 		}
@@ -89,8 +96,8 @@ func Connections(r api.Report) (list []Connection) {
 	return list
 }
 
-// Detour returns "unreachable", "relayed via HOST" or "over TCP" if frames cannot take the direct path to
-// a connected peer, and "" if they can or nothing is known yet.
+// Detour returns "unreachable", "relayed via HOST" or "over TCP" if frames do not take the direct path to
+// a connected peer, and "" if they do or nothing is known yet.
 func Detour(c mesh.ConnStatus) string {
 	switch {
 	case c.Via != 0:

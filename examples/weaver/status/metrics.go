@@ -63,6 +63,10 @@ var (
 	descPortQueue    = describe("weaver_port_congestion_total", "Frames from containers that waited too long for a CPU or the uplink, by signal: marked, dropped or overflow.", "signal")
 	descLinkUp       = describe("weaver_link_up", "1 if frames to a neighbour go over this overlay.", "peer", "host", "overlay")
 	descPathState    = describe("weaver_path_state", "1 for the state of the path to a neighbour, or to a peer with recent traffic: established, pending, relayed, tcp or unreachable.", "peer", "host", "state", "via")
+	descPathReason   = describe("weaver_path_reason", "1 for the reason why that path was chosen: preferred, no_direct_path, pending, unanswered, costlier or nothing_works.", "peer", "host", "reason")
+	descPathRTT      = describe("weaver_path_rtt_seconds", "Round-trip time of a measured path to a peer, without queueing, by role: active or alternate.", "peer", "host", "role")
+	descPathLoss     = describe("weaver_path_loss_ratio", "Share of the recent probes of a measured path that got no answer, from 0 to 1, by role: active or alternate.", "peer", "host", "role")
+	descLeaf         = describe("weaver_leaf", "1 if this host is a leaf.")
 	descLinkRTT      = describe("weaver_link_rtt_seconds", "Last round-trip time of a data path.", "peer", "host", "overlay")
 	descLinkMTU      = describe("weaver_link_mtu_bytes", "Largest container packet that a data path can carry.", "peer", "host", "overlay")
 	descNAT          = describe("weaver_nat_type", "1 for the type of NAT in front of this host: none, cone, symmetric or unknown.", "type")
@@ -104,6 +108,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		collectLinks(out, conn)
 	}
 	collectNAT(out, r)
+	collectPaths(out, r)
 	counter(out, descTerminations, float64(r.Router.Terminations))
 	counter(out, descRepairs, float64(r.Bridge.Repairs))
 	gauge(out, descFaults, float64(len(r.Bridge.Faults)))
@@ -189,11 +194,15 @@ func collectQueue(out chan<- prometheus.Metric, desc *prometheus.Desc, q overlay
 
 // collectLinks writes the series of the overlays that a connection uses or has used.
 func collectLinks(out chan<- prometheus.Metric, c mesh.ConnStatus) {
-	via := ""
+	state, via := c.State, ""
 	if c.Via != 0 {
 		via = cmp.Or(c.ViaNickname, c.Via.String())
 	}
-	gauge(out, descPathState, 1, c.Name.String(), c.Nickname, c.State, via)
+	if c.Via != 0 && state == "established" { // the relay is better than the direct path
+		state = paths.Relayed
+	}
+	gauge(out, descPathState, 1, c.Name.String(), c.Nickname, state, via)
+
 	for _, l := range c.Links {
 		used := l.Overlay == c.Link.Overlay && (c.State == "established" || c.State == "tcp")
 		if !used && l.Sent.Frames+l.Received.Frames == 0 {
@@ -234,6 +243,26 @@ func collectNAT(out chan<- prometheus.Metric, r api.Report) {
 		}
 		c.Links = append(c.Links, p.Link)
 		collectLinks(out, c)
+	}
+}
+
+// collectPaths writes the costs of the paths to neighbours and to peers with recent traffic. Series for all
+// peers would grow with the square of the cluster's size.
+func collectPaths(out chan<- prometheus.Metric, r api.Report) {
+	gauge(out, descLeaf, float64(btoi(paths.IsLeaf(r))))
+
+	for _, p := range paths.Of(r) {
+		if p.Choice.Reason == "" || (!p.Connected && !p.Session) {
+			continue
+		}
+
+		gauge(out, descPathReason, 1, p.Peer.String(), p.Nickname, p.Choice.Reason)
+		for role, path := range map[string]overlay.Path{"active": p.Choice.Best, "alternate": p.Choice.Alternate} {
+			if path.RTT > 0 {
+				gauge(out, descPathRTT, path.RTT.Seconds(), p.Peer.String(), p.Nickname, role)
+				gauge(out, descPathLoss, path.Loss, p.Peer.String(), p.Nickname, role)
+			}
+		}
 	}
 }
 

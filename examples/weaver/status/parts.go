@@ -21,12 +21,20 @@ var Parts = map[string]func(api.Report) string{
 	"problems":    problemsText,
 }
 
-func peersText(r api.Report) string {
+func peersText(r api.Report) string { return peerLines(r, true) }
+
+// peerLines lists the peers with their connections. With leaves, it marks the leaves and their standby connections.
+func peerLines(r api.Report, leaves bool) string {
 	var b strings.Builder
 	for _, p := range r.Router.Peers {
-		fmt.Fprintln(&b, named(p.Name, p.Nickname))
+		title, notEstablished := named(p.Name, p.Nickname), "pending"
+		if leaves && p.Leaf {
+			title, notEstablished = title+" leaf", "standby"
+		}
+		fmt.Fprintln(&b, title)
+
 		for _, c := range p.Connections {
-			state := "pending"
+			state := notEstablished
 			if c.Established {
 				state = "established"
 			}

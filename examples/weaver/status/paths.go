@@ -10,19 +10,22 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/paths"
 )
 
-// pathsText returns a table that says how frames reach each peer, and why if the path is not direct.
+// pathsText returns a table that says how frames reach each peer, how good that path is, and why it was chosen.
 func pathsText(r api.Report) string {
 	var b strings.Builder
 	table := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "PEER\tPATH\tENCRYPTION\tDETAILS")
+	fmt.Fprintln(table, "PEER\tPATH\tRTT\tLOSS\tENCRYPTION\tDETAILS")
 	for _, p := range paths.Of(r) {
 		details := cmp.Or(p.Reason, "-")
 		if p.Kind == paths.Direct {
-			details = fmt.Sprintf("%s to %s", p.Link.Overlay, p.Link.Remote)
+			details = strings.TrimSuffix(fmt.Sprintf("%s to %s; %s", p.Link.Overlay, p.Link.Remote, p.Why()), "; ")
 		} else if p.Kind == paths.Relayed && !p.EndToEnd {
 			details = strings.TrimSuffix(exposure(r, p)+"; "+p.Reason, "; ")
 		}
-		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", OneLine(p.Host()), OneLine(p.String()), pathEncryption(r, p), OneLine(details))
+
+		cost := p.Cost()
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\n", OneLine(p.Label()), OneLine(p.String()),
+			cmp.Or(cost.RTTText(), "-"), cmp.Or(cost.LossText(), "-"), pathEncryption(r, p), OneLine(details))
 	}
 	_ = table.Flush() // a Builder does not fail
 	return b.String()

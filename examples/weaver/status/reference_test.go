@@ -33,6 +33,8 @@ dashboard and alert rules.
 func TestReference(t *testing.T) {
 	var r api.Report
 	fill(reflect.ValueOf(&r).Elem())
+	r.Router.Name++ // fill gives all peers the same name, and there is no path to this host itself
+	r.Switch.Paths[0].Best.RTT = 1
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collector{func() api.Report { return r }})
 	families, err := registry.Gather()

@@ -215,7 +215,7 @@ func countPeers(m mesh.Status) string {
 	var established, pending int
 	for _, p := range m.Peers {
 		for _, c := range p.Connections {
-			if c.Established {
+			if c.Established || p.Leaf { // a leaf does not announce its standby connection as established
 				established++
 			} else {
 				pending++

@@ -37,6 +37,8 @@ func WeaveNetPart(r api.Report, part string) (text string, service, known bool) 
 	switch part {
 	case "connections":
 		return connectionLines(r, false), true, true
+	case "peers":
+		return peerLines(r, false), true, true
 	case "ipam":
 		if r.IPAM == nil {
 			return "", false, true

@@ -144,13 +144,23 @@ func (c *Collector) poll(ctx context.Context) {
 				if c.due(ctx, m.Name, time.Now(), MinInterval) {
 					go c.ask(ctx, m)
 				}
-			} else if part > 0 && c.due(ctx, m.Name, time.Now(), interval) {
+			} else if part > 0 && c.due(ctx, m.Name, time.Now(), intervalOf(m, interval)) {
 				part--
 				go c.ask(ctx, m)
 			}
 		}
 		_ = backoff.Sleep(ctx, flushPause)
 	}
+}
+
+// leafInterval is the time between two descriptions of a leaf, which pays for each of them.
+const leafInterval = 30 * time.Second
+
+func intervalOf(m gossip.Member, usual time.Duration) time.Duration {
+	if m.Leaf {
+		return max(usual, leafInterval)
+	}
+	return usual
 }
 
 // due reports whether a host is to be asked now, and notes that it is. After ctx has ended, hosts are those of the next watcher.
@@ -222,7 +232,7 @@ func (c *Collector) ask(ctx context.Context, m gossip.Member) {
 
 // describeSilent returns a description of a host that does not describe itself.
 func (c *Collector) describeSilent(m gossip.Member, err error) []byte {
-	h := Host{Peer: m.Name, Nickname: m.Nickname, Silent: rpc.Silence(err)}
+	h := Host{Peer: m.Name, Nickname: m.Nickname, Leaf: m.Leaf, Silent: rpc.Silence(err)}
 	for _, p := range c.router() {
 		if p.Name != m.Name {
 			continue

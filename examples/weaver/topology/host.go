@@ -24,6 +24,7 @@ import (
 type Host struct {
 	Peer       peer.Name      `json:"peer"`
 	Nickname   string         `json:"nickname,omitempty"`
+	Leaf       bool           `json:"leaf,omitempty"`
 	Version    string         `json:"version,omitempty"`
 	Mode       string         `json:"mode,omitempty"`
 	MTU        int            `json:"mtu,omitempty"`
@@ -65,10 +66,11 @@ type Link struct {
 	Encrypted bool      `json:"encrypted,omitempty"`
 	Works     bool      `json:"works,omitempty"`
 	MTU       int       `json:"mtu,omitempty"`
-	RTT       float64   `json:"rtt,omitempty"`  // in ms
-	Loss      float64   `json:"loss,omitempty"` // share of the datagrams from the neighbour that did not arrive, in percent
+	RTT       float64   `json:"rtt,omitempty"`  // of the path that frames take, in ms
+	Loss      float64   `json:"loss,omitempty"` // of its probes, or of the datagrams from the neighbour if that is higher, in percent
 	Reason    string    `json:"reason,omitempty"`
-	Detour    string    `json:"detour,omitempty"` // "unreachable", "relayed via HOST" or "over TCP" if the direct path does not work
+	Detour    string    `json:"detour,omitempty"` // "unreachable", "relayed via HOST" or "over TCP" if frames do not take the direct path
+	Why       string    `json:"why,omitempty"`    // why frames take this path
 	traffic.Rate
 }
 
@@ -86,7 +88,7 @@ func NewDescriber(talks *traffic.Talks) *Describer { return &Describer{talks: ta
 func (d *Describer) Describe(now time.Time, r api.Report) Host {
 	h := Host{
 		Peer: r.Router.Name, Nickname: r.Router.Nickname, Version: r.Version, Mode: r.Bridge.Mode, MTU: r.Bridge.MTU,
-		Addresses: r.Bridge.Addresses, Problems: status.Problems(r), Range: rangeOf(r),
+		Addresses: r.Bridge.Addresses, Problems: status.Problems(r), Range: rangeOf(r), Leaf: paths.IsLeaf(r),
 	}
 	counters, err := traffic.Devices()
 	if err != nil {
@@ -113,6 +115,12 @@ func (d *Describer) Describe(now time.Time, r api.Report) Host {
 	}
 	h.Talks = d.talks.Rates(now, ports)
 	h.Links, h.Relayed = Links(direct, rates), Links(relayed, rates)
+	byPeer := paths.ByPeer(r)
+	for _, list := range [][]Link{h.Links, h.Relayed} {
+		for i := range list {
+			list[i].setPath(byPeer[list[i].Peer])
+		}
+	}
 	for _, g := range r.Switch.Groups {
 		if name := groupName(g.Group); name != "" && slices.Contains(g.Members, h.Peer) {
 			h.Groups = append(h.Groups, name)
@@ -177,6 +185,22 @@ func link(c mesh.ConnStatus, rates map[string]traffic.Rate) Link {
 		l.Loss = math.Round(digits*100*float64(loss.Received)/float64(loss.Received+loss.Sent)) / digits
 	}
 	return l
+}
+
+// setPath adds the cost of the path that frames take. The figures are rounded, because every change
+// sends the host's description to the browsers again.
+func (l *Link) setPath(p paths.Path) {
+	l.Why = p.Why()
+
+	cost := p.Cost()
+	switch {
+	case p.Kind != paths.Direct && p.Kind != paths.TCP: // the link's own figures describe another path
+		l.RTT = cost.Milliseconds()
+		l.Loss = cost.Percent()
+	case cost.Measured():
+		l.RTT = max(math.Round(10*cost.Milliseconds()), 1) / 10
+		l.Loss = max(l.Loss, cost.Percent())
+	}
 }
 
 func rangeOf(r api.Report) *Range {

@@ -19,11 +19,18 @@ func (h Host) WriteRates(out io.Writer) error {
 	table := tabwriter.NewWriter(out, 10, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "LINK\tOVERLAY\tSENT\tRECEIVED\tLOSS\tROUND TRIP")
 	for _, l := range sorted(slices.Concat(h.Links, h.Relayed), func(l Link) traffic.Rate { return l.Rate }) {
-		if l.Detour != "" && !l.Works {
-			fmt.Fprintf(table, "%s\t%s\t-\t-\t-\t-\n", cmp.Or(l.Nickname, l.Peer.String()), l.Detour)
-			continue
+		name := cmp.Or(l.Nickname, l.Peer.String())
+		cost := fmt.Sprintf("%.1f %%\t%.1f ms", l.Loss, l.RTT)
+
+		// Relayed frames are counted on the link to the relay.
+		switch {
+		case strings.HasPrefix(l.Detour, "relayed") && l.RTT > 0:
+			fmt.Fprintf(table, "%s\t%s\t-\t-\t%s\n", name, l.Detour, cost)
+		case l.Detour != "" && !l.Works:
+			fmt.Fprintf(table, "%s\t%s\t-\t-\t-\t-\n", name, l.Detour)
+		default:
+			fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\n", name, cmp.Or(l.Overlay, "none"), bits(l.Sent), bits(l.Received), cost)
 		}
-		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%.1f %%\t%.1f ms\n", cmp.Or(l.Nickname, l.Peer.String()), cmp.Or(l.Overlay, "none"), bits(l.Sent), bits(l.Received), l.Loss, l.RTT)
 	}
 	fmt.Fprintln(table, "\nCONTAINER\tADDRESS\tSENT\tRECEIVED")
 	for _, c := range sorted(h.Containers, func(c Container) traffic.Rate { return c.Rate }) {

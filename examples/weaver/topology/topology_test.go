@@ -206,3 +206,27 @@ func TestDescribe(t *testing.T) {
 	r.Attachments[0].Pod = &api.Pod{Namespace: "shop", Name: "web"}
 	require.Equal(t, "shop/web", d.Describe(now.Add(20*time.Second), r).Containers[0].Label())
 }
+
+func TestDescribeCostlierPath(t *testing.T) {
+	describe := func(jitter time.Duration) topology.Link {
+		var r api.Report
+		r.Router.Connections = []mesh.ConnStatus{{
+			Name: 2, State: "established", Via: 3, Link: overlay.LinkStatus{Overlay: "sleeve2", Established: true, RTT: 30*time.Millisecond + jitter},
+		}}
+		r.Router.Peers = []mesh.PeerStatus{{Name: 3, Nickname: "hub"}}
+		r.Switch.Paths = []overlay.PathStatus{{
+			Peer: 2, Reason: "costlier",
+			Best:      overlay.Path{Kind: "relay", Via: 3, RTT: 32*time.Millisecond + jitter},
+			Alternate: overlay.Path{Kind: "direct", RTT: 30*time.Millisecond + jitter, Loss: 0.19},
+		}}
+		return topology.NewDescriber(traffic.NewTalks(slog.New(slog.DiscardHandler))).Describe(time.Now(), r).Links[0]
+	}
+
+	l := describe(0)
+	require.True(t, l.Works)
+	require.Empty(t, l.Reason, "the page lists a reason as a problem")
+	require.Contains(t, l.Detour, "relayed via")
+	require.Equal(t, 32.0, l.RTT)
+	require.Contains(t, l.Why, "the direct path (30 ms, 19 % loss) works")
+	require.Equal(t, l, describe(300*time.Microsecond), "jitter does not refresh the page")
+}

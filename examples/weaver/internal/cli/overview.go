@@ -20,8 +20,10 @@ import (
 
 // A peerRow is one line of the peer table.
 type peerRow struct {
-	name, address, path, overlay, rtt string
-	colour                            colour // of the path; red means that the peer cannot be reached
+	name, address, path, overlay string
+	leaf                         bool
+	cost                         paths.Cost
+	colour                       colour // of the path; red means that the peer cannot be reached
 }
 
 // overview formats the status for a person at a terminal: one line of health, the problems if there
@@ -55,8 +57,10 @@ func overview(r api.Report, p painter) string {
 		encryption = "encrypted"
 	}
 
+	self := paths.Path{Peer: r.Router.Name, Nickname: r.Router.Nickname, Leaf: paths.IsLeaf(r)}
+
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s: %s, %s, %s, %s\n", health, displayName(r.Router.Name, r.Router.Nickname), peers, count(len(r.Attachments), "container"), encryption)
+	fmt.Fprintf(&b, "%s: %s, %s, %s, %s\n", health, self.Label(), peers, count(len(r.Attachments), "container"), encryption)
 	b.WriteString(problemLines(list, false, p.paint(red, "!")) + problemLines(list, true, p.paint(yellow, "!")))
 	if len(rows) > 0 {
 		b.WriteString("\n" + peerTable(rows, p))
@@ -80,10 +84,10 @@ func problemLines(list []problem.Problem, warnings bool, mark string) (text stri
 	return text
 }
 
-// detours returns a line for each peer whose traffic takes TCP or has found no direct path.
+// detours returns a line for each peer whose traffic takes TCP, has found no direct path, or has left it for a better relay.
 func detours(r api.Report) (text string) {
 	for _, p := range paths.Of(r) {
-		if p.Kind == paths.TCP || p.Kind == paths.Relayed && p.Session {
+		if p.Kind == paths.TCP || p.Costlier() || (p.Kind == paths.Relayed && p.Session) {
 			text += fmt.Sprintf("%s: %s (%s)\n", p.Host(), p, p.Reason)
 		}
 	}
@@ -121,14 +125,19 @@ func peerRows(r api.Report) (rows []peerRow) {
 		byPeer[c.Name] = connectionRow(c)
 	}
 	for _, p := range paths.Of(r) {
-		if row := byPeer[p.Peer]; p.Kind == paths.Relayed {
-			row.path, row.colour = p.String(), yellow
-			byPeer[p.Peer] = row
-		} else if p.Kind == paths.Idle {
-			byPeer[p.Peer] = peerRow{name: row.name, address: row.address, path: p.Kind, colour: green}
-		} else if p.Kind == paths.Direct && !p.Connected {
-			byPeer[p.Peer] = connectionRow(mesh.ConnStatus{Name: p.Peer, Nickname: p.Nickname, Address: p.Link.Remote, State: "established", Link: p.Link})
+		row := byPeer[p.Peer]
+		switch {
+		case p.Kind == paths.Relayed:
+			row = peerRow{name: row.name, address: row.address, path: p.String(), colour: yellow}
+		case p.Kind == paths.Idle:
+			row = peerRow{name: row.name, address: row.address, path: p.Kind, colour: green}
+		case p.Kind == paths.Direct && !p.Connected:
+			row = connectionRow(mesh.ConnStatus{Name: p.Peer, Nickname: p.Nickname, Address: p.Link.Remote, State: "established", Link: p.Link})
 		}
+
+		row.leaf = p.Leaf
+		row.cost = cmp.Or(p.Cost(), row.cost)
+		byPeer[p.Peer] = row
 	}
 	delete(byPeer, r.Router.Name)
 
@@ -136,6 +145,9 @@ func peerRows(r api.Report) (rows []peerRow) {
 	for name, row := range byPeer {
 		if shared[row.name] {
 			row.name += " (" + name.String() + ")"
+		}
+		if row.leaf {
+			row.name += " (leaf)"
 		}
 		rows = append(rows, row)
 	}
@@ -157,9 +169,7 @@ func connectionRow(c mesh.ConnStatus) peerRow {
 		if c.State == "tcp" {
 			row.path, row.colour = status.Detour(c), yellow
 		}
-		if rtt := cmp.Or(c.Link.RTT, c.RTT); rtt > 0 {
-			row.rtt = fmt.Sprintf("%.2f ms", rtt.Seconds()*1000)
-		}
+		row.cost.RTT = c.RTT // for a link that does not measure itself
 	case c.State == "pending" && time.Since(c.Since) < linkSetupTime:
 		row.path, row.colour = pathConnecting, yellow
 	default:
@@ -171,9 +181,9 @@ func connectionRow(c mesh.ConnStatus) peerRow {
 func peerTable(rows []peerRow, p painter) string {
 	var cells [][]cell
 	for _, r := range rows {
-		cells = append(cells, []cell{{text: r.name}, {text: r.address}, {r.path, r.colour}, {text: r.overlay}, {text: r.rtt}})
+		cells = append(cells, []cell{{text: r.name}, {text: r.address}, {r.path, r.colour}, {text: r.overlay}, {text: r.cost.RTTText()}, {text: r.cost.LossText()}})
 	}
-	return table([]string{"NAME", "ADDRESS", "PATH", "OVERLAY", "RTT"}, cells, p)
+	return table([]string{"NAME", "ADDRESS", "PATH", "OVERLAY", "RTT", "LOSS"}, cells, p)
 }
 
 // sharedNicknames returns the nicknames that several peers have, such as the former and the present

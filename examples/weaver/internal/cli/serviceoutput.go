@@ -143,7 +143,7 @@ func writeHealth(out io.Writer, r api.Report) {
 		rows = append(rows, t.Address+"\t"+targetState(t, all))
 	}
 	for _, p := range paths.Of(r) {
-		if p.Connected && p.Kind != paths.Direct {
+		if p.Connected && p.Kind != paths.Direct && !p.Costlier() {
 			rows = append(rows, fmt.Sprintf("%s\tconnected, but without a direct path yet (%s); check the UDP ports", p.Host(), p))
 		}
 	}

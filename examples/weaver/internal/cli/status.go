@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -16,6 +17,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/examples/weaver/status"
+	"github.com/overweave/overweave/mesh"
 )
 
 func newStatus() *cobra.Command {
@@ -42,7 +44,11 @@ that scripts can rely on. An argument selects one part of the status.`,
 
 		// The problems are formatted here, because a daemon of release 0.5 does not have that part.
 		if !*asJSON && !forPerson && part != "problems" {
-			return printStatusText(cmd, client, part)
+			err := printStatusText(cmd, client, part)
+			if err == nil && part == "connections" && (*details || isTerminal(os.Stdout)) {
+				return printConnectionPaths(ctx, client, out)
+			}
+			return err
 		}
 
 		report, err := client.Report(ctx)
@@ -88,5 +94,20 @@ func printStatusText(cmd *cobra.Command, client *api.Client, part string) error 
 	if err == nil && strings.EqualFold(part, "ipam") && isTerminal(os.Stdout) {
 		return printReplacedPeers(cmd.Context(), client, cmd.OutOrStdout())
 	}
+	return err
+}
+
+// printConnectionPaths adds the paths of the connected peers to the list of connections. The figures
+// are not part of that list, because scripts parse its lines.
+func printConnectionPaths(ctx context.Context, client *api.Client, out io.Writer) error {
+	r, err := client.Report(ctx)
+	if err != nil || len(r.Router.Connections) == 0 {
+		return err
+	}
+
+	r.Router.Peers = slices.DeleteFunc(r.Router.Peers, func(p mesh.PeerStatus) bool {
+		return !slices.ContainsFunc(r.Router.Connections, func(c mesh.ConnStatus) bool { return c.Name == p.Name })
+	})
+	_, err = io.WriteString(out, "\n"+status.Parts["paths"](r))
 	return err
 }

@@ -15,7 +15,7 @@ import (
 // The kinds of paths. Apart from Direct and Idle, they are also states of a mesh.ConnStatus.
 const (
 	Direct      = "direct"
-	Idle        = "idle" // the mesh is sparse, and the first frame will open a path
+	Idle        = "idle" // the mesh is sparse or one end is a leaf, and the first frame will open a path
 	Relayed     = "relayed"
 	TCP         = "tcp"
 	Pending     = "pending"
@@ -26,6 +26,7 @@ const (
 type Path struct {
 	Peer     peer.Name
 	Nickname string
+	Leaf     bool // the peer is a leaf
 	Kind     string
 	Relay    peer.Name // the first relay, if Kind is Relayed or Idle
 	Via      string    // its nickname or name
@@ -36,10 +37,24 @@ type Path struct {
 	Session   bool               // there is a session with the peer
 	EndToEnd  bool               // relays cannot decrypt unicast frames
 	Link      overlay.LinkStatus // of the connection or session; zero if there is neither
+
+	// Choice has the measurements of the path in use and of its alternate. It is zero in the report of a
+	// daemon without a table of paths.
+	Choice overlay.PathStatus
+	// OnDemand is true if it is normal to have no connection to the peer.
+	OnDemand bool
 }
 
 // Host returns the peer's nickname or, if it has none, its name.
 func (p Path) Host() string { return cmp.Or(p.Nickname, p.Peer.String()) }
+
+// Label is like Host, but also says whether the peer is a leaf.
+func (p Path) Label() string {
+	if p.Leaf {
+		return p.Host() + " (leaf)"
+	}
+	return p.Host()
+}
 
 // String returns the kind of the path in words, such as "relayed via hub".
 func (p Path) String() string {
@@ -58,8 +73,10 @@ func (p Path) String() string {
 func Of(r api.Report) (list []Path) {
 	nicknames, hops := map[peer.Name]string{}, map[peer.Name]peer.Name{}
 	conns, sessions := map[peer.Name]*mesh.ConnStatus{}, map[peer.Name]*overlay.SessionStatus{}
+	leaves := map[peer.Name]bool{}
 	for _, p := range r.Router.Peers {
 		nicknames[p.Name] = p.Nickname
+		leaves[p.Name] = p.Leaf
 	}
 	for _, route := range r.Router.UnicastRoutes {
 		hops[route.Dest] = route.Via
@@ -70,26 +87,55 @@ func Of(r api.Report) (list []Path) {
 	for i, s := range r.Switch.Sessions {
 		sessions[s.Peer] = &r.Switch.Sessions[i]
 	}
-	failed := map[peer.Name]bool{} // idle paths and routes do not notice that a peer has failed
+	choices := map[peer.Name]overlay.PathStatus{}
 	for _, p := range r.Switch.Paths {
-		failed[p.Peer] = r.Router.Sparse && p.Reason == "nothing_works"
+		choices[p.Peer] = p
 	}
 	delete(nicknames, r.Router.Name)
+
 	for name, nickname := range nicknames {
 		p, via := describe(conns[name], sessions[name], hops[name])
-		if failed[name] && !p.Connected {
+		p.Peer = name
+		p.Nickname = nickname
+		p.Leaf = leaves[name]
+		p.Choice = choices[name]
+		p.OnDemand = r.Router.Sparse || p.Leaf || leaves[r.Router.Name]
+
+		switch {
+		case p.Costlier():
+			p.Kind, p.Reason = Relayed, p.comparison()
+		case p.OnDemand && !p.Connected && p.Choice.Reason == reasonNothingWorks:
+			// Idle paths and routes do not notice that a peer has failed.
 			p.Kind, p.Reason = Unreachable, "the peer does not respond"
 		}
-		if p.Peer, p.Nickname = name, nickname; p.Kind == Relayed {
-			p.Relay, p.Via, p.ViaTCP = via, cmp.Or(nicknames[via], via.String()), conns[via] != nil && conns[via].State == TCP
+
+		if p.Kind == Relayed {
+			p.Relay = cmp.Or(p.Choice.Best.Via, via) // the best relay need not be on the shared route
+			p.Via = cmp.Or(nicknames[p.Relay], p.Relay.String())
+			p.ViaTCP = conns[p.Relay] != nil && conns[p.Relay].State == TCP
 		}
-		if r.Router.Sparse && p.Kind == Relayed && !p.Connected && !p.Session {
+		if p.OnDemand && p.Kind == Relayed && !p.Connected && !p.Session {
 			p.Kind, p.Reason = Idle, "a direct path opens with the first frame"
 		}
 		list = append(list, p)
 	}
+
 	slices.SortFunc(list, func(a, b Path) int { return cmp.Or(cmp.Compare(a.Host(), b.Host()), cmp.Compare(a.Peer, b.Peer)) })
 	return list
+}
+
+// IsLeaf reports whether the host of a report is a leaf.
+func IsLeaf(r api.Report) bool {
+	return slices.ContainsFunc(r.Router.Peers, func(p mesh.PeerStatus) bool { return p.Name == r.Router.Name && p.Leaf })
+}
+
+// ByPeer is like Of, but returns a map.
+func ByPeer(r api.Report) map[peer.Name]Path {
+	all := map[peer.Name]Path{}
+	for _, p := range Of(r) {
+		all[p.Peer] = p
+	}
+	return all
 }
 
 // describe returns the path to a peer and its first relay. c and s may be nil, and hop may be zero.
@@ -100,7 +146,7 @@ func describe(c *mesh.ConnStatus, s *overlay.SessionStatus, hop peer.Name) (p Pa
 	switch {
 	case c != nil:
 		p.Connected, p.Kind, p.Reason, p.Link = true, c.State, c.Reason, c.Link
-		if p.Link.Encrypted = c.Encrypted; c.State == "established" {
+		if p.Link.Encrypted = c.Encrypted; c.State == "established" && c.Via == 0 {
 			p.Kind = Direct
 		} else if c.Via != 0 {
 			p.Kind = Relayed

@@ -2,6 +2,7 @@ package paths
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -47,4 +48,33 @@ func TestOf(t *testing.T) {
 	}
 	require.Equal(t, []string{Direct, TCP, Relayed, Unreachable, Relayed, Idle, Unreachable}, got)
 	require.True(t, Of(r)[3].Session, "the metrics report the open path to a failed peer as down")
+}
+
+func TestLeavesOpenPathsOnDemand(t *testing.T) {
+	for _, leaf := range []int{0, 2} {
+		var r api.Report
+		r.Router.Name = 1
+		r.Router.Peers = []mesh.PeerStatus{{Name: 1}, {Name: 2}, {Name: 3}}
+		r.Router.UnicastRoutes = []mesh.UnicastRoute{{Dest: 3, Via: 2}}
+		require.Equal(t, Relayed, ByPeer(r)[3].Kind)
+
+		r.Router.Peers[leaf].Leaf = true
+		require.Equal(t, Idle, ByPeer(r)[3].Kind)
+		require.Equal(t, leaf == 0, IsLeaf(r))
+
+		r.Switch.Paths = []overlay.PathStatus{{Peer: 3, Reason: "nothing_works"}}
+		require.Equal(t, Unreachable, ByPeer(r)[3].Kind)
+	}
+}
+
+func TestCostText(t *testing.T) {
+	for cost, text := range map[Cost]string{
+		{}:                                "not measured",
+		{253 * time.Microsecond, 0}:       "0.25 ms, 0 % loss",
+		{1234 * time.Microsecond, 0.004}:  "1.2 ms, 0 % loss",
+		{31400 * time.Microsecond, 0.188}: "31 ms, 19 % loss",
+		{1612 * time.Millisecond, 1}:      "1600 ms, 100 % loss",
+	} {
+		require.Equal(t, text, cost.String())
+	}
 }

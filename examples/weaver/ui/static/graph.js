@@ -151,7 +151,7 @@ function drawHosts(points, selected, found) {
     path.arc(x, y, radius, 0, 2 * Math.PI);
     if (peer !== selected && hosts.size > fewHosts && !(found.has(peer) && found.size <= fewHosts)) continue;
     context.fillStyle = colours[host.gone ? "bad" : "text"];
-    context.fillText(nameOf(peer) + (host.gone ? " (gone)" : ""), x, y + radius + 26);
+    context.fillText(nameOf(peer) + (host.gone ? " (gone)" : host.leaf ? " (leaf)" : ""), x, y + radius + 26);
   }
   for (const [name, path] of Object.entries(groups)) {
     context.fillStyle = colours[name === "bad" ? "panel" : name];

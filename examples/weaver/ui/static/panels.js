@@ -69,9 +69,13 @@ function addressName(address) {
 }
 
 function describeLink(link) {
-  if (link.detour) return link.reason || link.detour; // the reason begins with the detour
+  const cost = [link.rtt && `${link.rtt} ms`, link.loss && `${link.loss} % lost`];
+  if (link.detour) {
+    const path = [link.detour, ...cost].filter(Boolean).join(", ");
+    return link.why ? `${path}: ${link.why}` : link.reason || path; // the reason begins with the detour
+  }
   if (!link.overlay) return link.works ? "unknown" : "down";
-  return [link.overlay, link.encrypted ? "encrypted" : "unencrypted", link.rtt && `${link.rtt} ms`, link.loss && `${link.loss} % lost`].filter(Boolean).join(", ");
+  return [link.overlay, link.encrypted ? "encrypted" : "unencrypted", ...cost, link.why].filter(Boolean).join(", ");
 }
 
 export function showDetails(peer) {
@@ -80,7 +84,7 @@ export function showDetails(peer) {
     byId("details").replaceChildren(element("p", { className: "note" }, "Select a host in the list or the graph."));
     return;
   }
-  const facts = [host.gone ? `left at ${new Date(host.gone).toLocaleTimeString()}` : host.version && `weaver ${host.version}`, host.mode && `mode ${host.mode}`,
+  const facts = [host.gone ? `left at ${new Date(host.gone).toLocaleTimeString()}` : host.version && `weaver ${host.version}`, host.leaf && "leaf", host.mode && `mode ${host.mode}`,
     host.mtu && `MTU ${host.mtu}`, host.addresses?.join(" "), host.range && `${(100 * host.range.owned / host.range.size).toFixed(1)} % of the address range`];
   const wrong = problems(host);
   replace(byId("details"),

@@ -1,0 +1,39 @@
+package check
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/overlay"
+)
+
+func TestPoorPathsAreNoFailure(t *testing.T) {
+	lossy := overlay.Path{Kind: "direct", RTT: 30 * time.Millisecond, Loss: 0.19}
+	slow := overlay.Path{Kind: "direct", RTT: 300 * time.Millisecond}
+	relay := overlay.Path{Kind: "relay", Via: 3, RTT: 32 * time.Millisecond}
+
+	for text, test := range map[string]struct {
+		path  overlay.PathStatus
+		state State
+	}{
+		"the direct path to b loses packets (30 ms, 19 % loss)": {overlay.PathStatus{Reason: "preferred", Best: lossy}, Warning},
+		"the direct path (30 ms, 19 % loss) works":              {overlay.PathStatus{Reason: "costlier", Best: relay, Alternate: lossy}, Warning},
+		"the direct path (300 ms, 0 % loss) works":              {overlay.PathStatus{Reason: "costlier", Best: relay, Alternate: slow}, OK},
+	} {
+		conn := mesh.ConnStatus{Name: 2, Nickname: "b", State: "established", Via: test.path.Best.Via, Link: overlay.LinkStatus{Established: true}}
+		test.path.Peer = conn.Name
+		var o observation
+		o.Router.Connections = []mesh.ConnStatus{conn}
+		o.Switch.Paths = []overlay.PathStatus{test.path}
+
+		results := checkLinks(t.Context(), &Config{}, o)
+		require.Len(t, results, 2)
+		require.Equal(t, "1 of 1 up", results[0].Text)
+		require.Contains(t, results[1].Text, text)
+		require.Equal(t, test.state, results[1].State)
+		require.False(t, troubled(&Config{}, o.Report, conn), "the check need not wait for the link")
+	}
+}
