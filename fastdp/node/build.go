@@ -375,6 +375,7 @@ func (b *builder) buildAttachments() (err error) {
 	if err != nil {
 		return err
 	}
+	b.attachments.Clients.PreferNear(b.engines.Distances)
 	b.attachments.Observe(b.watchers.markWorkload)
 	if err := b.dns.Restore(b.attachments, b.rules); err != nil {
 		return err

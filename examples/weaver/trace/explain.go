@@ -99,7 +99,11 @@ func (a *Agent) explainOverlay(e *explanation, report api.Report, r watchRequest
 	}
 	for _, c := range report.Router.Connections {
 		if c.Name == hop && c.Via != 0 { // the switch fails over before the routes change
-			hop, why = c.Via, "relayed, because the direct path to "+a.name(hop)+" is down"
+			state := " is down"
+			if c.State == "established" {
+				state = " is slower or loses more packets"
+			}
+			hop, why = c.Via, "relayed, because the direct path to "+a.name(hop)+state
 			break
 		}
 		if c.Name == hop && c.State == "tcp" {
@@ -108,7 +112,7 @@ func (a *Agent) explainOverlay(e *explanation, report api.Report, r watchRequest
 	}
 	if path := pathTo(report, r.To.Peer); r.From.Peer == a.Bus.Self().Name {
 		switch {
-		case path.Kind == paths.Direct && !path.Connected && report.Router.Sparse:
+		case path.Kind == paths.Direct && !path.Connected && path.OnDemand:
 			hop, why = r.To.Peer, "direct path to "+path.Link.Remote.String()
 		case path.Kind == paths.Direct && !path.Connected:
 			hop, why = r.To.Peer, "direct path through NAT to "+path.Link.Remote.String()

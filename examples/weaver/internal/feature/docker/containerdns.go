@@ -37,10 +37,15 @@ type containerDNS struct {
 
 func newContainerDNS(s Daemon, c client, describeBy time.Time) (*containerDNS, error) {
 	zone := containerZone{s, c}
-	server, err := dnsserver.New(dnsserver.Config{
+	config := dnsserver.Config{
 		Zone: zone, Domain: s.Config().DNSDomain, TTL: s.Config().DNSTTL, Partial: true,
 		Addresses: func() ([]netip.AddrPort, error) { return nil, nil },
-	})
+	}
+	if s.Config().PreferNear {
+		config.Shuffle = func(int, func(i, j int)) {} // the table lists the nearest addresses first
+	}
+
+	server, err := dnsserver.New(config)
 	return &containerDNS{zone, server, describeBy}, err
 }
 
