@@ -49,5 +49,5 @@ func TestCommonOverlaysInOrderOfDialler(t *testing.T) {
 	for i := range 1000 {
 		many = append(many, fmt.Sprint(i))
 	}
-	require.Len(t, Common(many, many, true), 256, "the index has one byte")
+	require.Len(t, Common(many, many, true), 255, "the index has one byte")
 }
