@@ -111,10 +111,17 @@ func divide(size addr.Addr, n int) addr.Addr {
 // keepMajority shrinks a grant while votes are weighed by address space. The reachable peers, apart from the
 // recipient, must keep a majority of the universe, and one grant may use only half of their margin.
 func (tr *transfers) keepMajority(to peer.Name, grant addr.Range) addr.Range {
-	v := tr.view()
-	if tr.roster.Active() || tr.liveness.Delay(v) == 0 {
+	if tr.roster.Active() || !tr.liveness.Enabled() {
 		return grant
 	}
+
+	// Nothing is reclaimed while a peer lacks support. However, the request of a new peer can overtake
+	// the state in which that peer announces its support.
+	v := tr.view()
+	if p, found := tr.liveness.Unsupporting(v); found && (p != to || tr.ring.HasOwner(to)) {
+		return grant
+	}
+
 	have, _ := v.Weigh(func(p peer.Name) bool { return p != to && tr.known(p) })
 	half := tr.universe.Size().Half()
 	if !half.Less(have) {
