@@ -8,6 +8,9 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
+// routineField lets Map and State embed an [optional.Routine] without exporting it.
+type routineField = optional.Routine
+
 // leaveChannel closes a channel's sender. The error wraps errors.ErrUnsupported if the bus cannot leave channels.
 func leaveChannel(sender Sender, channel string) error {
 	if err := optional.LeaveChannel(sender); err != nil {

@@ -51,6 +51,8 @@ type MapConfig struct {
 //
 // A Map is safe for concurrent use.
 type Map struct {
+	routineField
+
 	config  MapConfig
 	topic   *Topic // the Topic whose messages the map holds, or nil
 	sender  Sender
@@ -178,6 +180,7 @@ func (m *Map) write(op string, r replica.Record, ephemeral bool) error {
 	if m.leaving || chans.IsClosed(m.stopped) || chans.IsClosed(m.channel.Stopped()) {
 		return fmt.Errorf("gossip: %s %.64q: %w", op, r.Key, errStopped)
 	}
+	canWait := m.isRoutine(&r)
 	span := m.replica.Write(r, ephemeral, time.Now())
 	if m.topic != nil {
 		m.repair.headStart.published(len(r.Value), time.Now())
@@ -188,7 +191,7 @@ func (m *Map) write(op string, r replica.Record, ephemeral bool) error {
 
 	// release broadcasts the held writes. An earlier broadcast could be encoded just afterwards, and overtake them.
 	if !m.replica.Holding() {
-		m.sender.Broadcast(mapUpdate{m, []replica.Span{span}})
+		m.sender.Broadcast(mapUpdate{m: m, spans: []replica.Span{span}, canWait: canWait})
 	}
 	return nil
 }

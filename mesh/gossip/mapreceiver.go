@@ -52,6 +52,7 @@ func (r mapReceiver) OnBroadcast(_ peer.Name, b []byte) (forward Data, err error
 		if msg.Type != replica.TypeUpdate {
 			return
 		}
+		canWait := m.areRoutine(msg.Sections)
 		m.replica.Merge(msg.Sections, time.Now())
 		chans.Wake(m.wake)
 		var spans []replica.Span
@@ -59,7 +60,7 @@ func (r mapReceiver) OnBroadcast(_ peer.Name, b []byte) (forward Data, err error
 			spans = addSpan(spans, s.Span())
 			m.repair.announce = m.repair.announce || !m.replica.Complete(s.Writer)
 		}
-		forward = mapUpdate{m, spans}
+		forward = mapUpdate{m: m, spans: spans, canWait: canWait}
 	})
 	return forward, err
 }
@@ -117,5 +118,5 @@ func (r mapReceiver) State() Data {
 		r.m.tick()
 		r.m.sendWithoutRun()
 	}
-	return mapDigest(r)
+	return mapState{mapDigest(r)}
 }

@@ -174,7 +174,7 @@ func (r *repair) enqueue(s source) {
 func (m *Map) release() {
 	if spans := m.replica.Release(); len(spans) > 0 {
 		m.repair.headStart.released(time.Now())
-		m.sender.Broadcast(mapUpdate{m, spans})
+		m.sender.Broadcast(mapUpdate{m: m, spans: spans})
 		m.sender.Gossip(mapDigest{m}) // peers whose pulls were cut short have to pull again
 	}
 }

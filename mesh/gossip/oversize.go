@@ -2,6 +2,8 @@ package gossip
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -33,6 +35,19 @@ type oversize struct {
 	size   uint64               // of the local value when last encoded; zero if it fit
 	told   map[Member]bool      // members that were sent a notice since size last changed from or to zero
 	remote map[peer.Name]uint64 // sizes that other peers have reported
+}
+
+// hash returns the digest of the complete local value. It returns nil if the value cannot be sent, so that
+// the bus keeps trying to send it, which repeats the notices and counts the fault.
+func (o *oversize) hash(value encoding.BinaryMarshaler) []byte {
+	b, err := value.MarshalBinary()
+	if err != nil || len(b) > MaxMessage {
+		return nil
+	}
+
+	o.encoded(len(b)) // the value may have shrunk, and may never be sent if the neighbours have it
+	sum := sha256.Sum256(b)
+	return sum[:hashSize]
 }
 
 // encoded records the size of the complete local value, and notifies other peers if necessary.

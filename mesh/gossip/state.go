@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -23,9 +24,12 @@ type Mergeable[T any] interface {
 // State replicates a value to every peer that has joined a channel. Changes are broadcast
 // immediately, and the bus's anti-entropy repairs lost updates. It is safe for concurrent use.
 //
-// Anti-entropy sends the complete value in one message. A value that grows beyond [MaxMessage] no
+// Anti-entropy compares hashes of the encoded value, so equal values should have equal encodings. If the
+// hashes differ, it sends the complete value in one message. A value that grows beyond [MaxMessage] no
 // longer reaches new peers, which [State.Err] reports on both sides. Use a [Map] for large data.
 type State[T Mergeable[T]] struct {
+	routineField
+
 	channel string
 	decode  func([]byte) (T, error)
 	changed func(T)
@@ -37,6 +41,7 @@ type State[T Mergeable[T]] struct {
 
 	mu      sync.Mutex
 	value   T
+	hash    func() []byte // of value; nil until the bus needs it
 	waiters map[*stateWaiter[T]]struct{}
 }
 
@@ -113,7 +118,7 @@ func (s *State[T]) Err() error {
 func (s *State[T]) Change(f func(T) T) {
 	delta, _, more := s.apply(f)
 	if more {
-		s.sender.Broadcast(stateData[T]{value: delta})
+		s.sender.Broadcast(s.update(delta))
 	}
 }
 
@@ -124,6 +129,9 @@ func (s *State[T]) apply(f func(T) T) (delta, value T, more bool) {
 	defer s.mu.Unlock()
 	delta = f(s.value)
 	s.value, more = s.value.Merge(delta)
+	if more {
+		s.hash = nil
+	}
 	return delta, s.value, more
 }
 
@@ -163,7 +171,7 @@ func (r *stateReceiver[T]) OnBroadcast(_ peer.Name, msg []byte) (Data, error) {
 	if err != nil {
 		return nil, err
 	}
-	return stateData[T]{value: delta}, nil
+	return (*State[T])(r).update(delta), nil
 }
 
 func (r *stateReceiver[T]) OnGossip(msg []byte) (Data, error) {
@@ -172,7 +180,7 @@ func (r *stateReceiver[T]) OnGossip(msg []byte) (Data, error) {
 	if err != nil || !more {
 		return nil, err
 	}
-	return stateData[T]{value: delta}, nil
+	return (*State[T])(r).update(delta), nil
 }
 
 func (r *stateReceiver[T]) OnPeerJoined(peer.Name) { r.large.notify(false) }
@@ -184,13 +192,47 @@ func (r *stateReceiver[T]) State() Data {
 	return (*State[T])(r).whole()
 }
 
-func (s *State[T]) whole() Data { return stateData[T]{s.Value(), &s.large} }
+// update returns the Data for a change.
+func (s *State[T]) update(delta T) Data {
+	return stateData[T]{value: delta, canWait: optional.IsRoutine(s, optional.Change{})}
+}
+
+// whole returns the Data for the complete value.
+func (s *State[T]) whole() Data {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	data := stateData[T]{value: s.value, large: &s.large}
+
+	// WaitSync needs the value of a peer, even if that value is equal to the initial value.
+	if !s.first.heard() {
+		return wholeState{data, func() []byte { return nil }}
+	}
+
+	if s.hash == nil {
+		s.hash = sync.OnceValue(func() []byte { return s.large.hash(data.value) })
+	}
+	return wholeState{data, s.hash}
+}
+
+// wholeState adds a digest to the stateData for a complete value.
+type wholeState struct {
+	Data
+	hash func() []byte
+}
+
+func (w wholeState) Digest() []byte                   { return w.hash() }
+func (w wholeState) Diff(digest []byte) (Data, error) { return unlessEqual(w, digest), nil }
 
 // stateData is a value to be sent.
 type stateData[T Mergeable[T]] struct {
-	value T
-	large *oversize // set if value is the complete state
+	value   T
+	large   *oversize // set if value is the complete state
+	canWait bool
 }
+
+// CanWait implements [optional.DeferrableData].
+func (d stateData[T]) CanWait() bool { return d.canWait }
 
 func (d stateData[T]) Encode() [][]byte {
 	b, err := d.value.MarshalBinary()
@@ -204,10 +246,14 @@ func (d stateData[T]) Encode() [][]byte {
 }
 
 func (d stateData[T]) Merge(other Data) Data {
+	if whole, ok := other.(wholeState); ok {
+		other = whole.Data
+	}
+
 	o, ok := other.(stateData[T])
 	if !ok {
 		return d
 	}
 	union, _ := d.value.Merge(o.value)
-	return stateData[T]{union, cmp.Or(d.large, o.large)}
+	return stateData[T]{value: union, large: cmp.Or(d.large, o.large), canWait: d.canWait && o.canWait}
 }

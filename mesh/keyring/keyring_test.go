@@ -343,3 +343,33 @@ func FuzzReport(f *testing.F) {
 		require.Error(t, err)
 	})
 }
+
+func TestIdleHostsCompareDigestsOfOrders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 2)
+		revoke := func(name peer.Name) []byte {
+			o := order{kind: kindRevoke, serial: 1, target: peer.Identity{Name: name, Key: publicKey(keyOf(byte(name)))}}
+			return o.sign(operatorKey)
+		}
+		received := func() (bytes uint64) {
+			for _, channel := range c.hosts[1].Status().Channels {
+				if channel.Name == ordersChannel {
+					bytes = channel.ReceivedBytes
+				}
+			}
+			return bytes
+		}
+
+		// These orders are not broadcast, so only anti-entropy can deliver them.
+		for _, name := range []peer.Name{8, 9} {
+			_, _, err := c.hosts[0].manager.receive(revoke(name))
+			require.NoError(t, err)
+			time.Sleep(time.Minute)
+		}
+		require.Len(t, receiver{c.hosts[1].manager}.State(), 2)
+
+		before := received()
+		time.Sleep(2 * time.Minute)
+		require.Less(t, received()-before, uint64(len(revoke(8))))
+	})
+}

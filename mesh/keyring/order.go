@@ -3,6 +3,7 @@ package keyring
 import (
 	"bytes"
 	"crypto/ed25519"
+	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"maps"
@@ -106,7 +107,7 @@ func parseOrder(raw []byte, operator peer.Key) (*order, error) {
 	return o, nil
 }
 
-// orders holds the latest order for each subject. It implements [gossip.Data].
+// orders holds the latest order for each subject. It implements [gossip.DigestData].
 type orders map[peer.Name]*order
 
 // Encode implements [gossip.Data].
@@ -127,4 +128,21 @@ func (s orders) Merge(other gossip.Data) gossip.Data {
 		}
 	}
 	return union
+}
+
+// Digest implements [gossip.DigestData]. A signature stands for its order.
+func (s orders) Digest() []byte {
+	hash := sha256.New()
+	for _, raw := range s.Encode() {
+		_, _ = hash.Write(raw[:ed25519.SignatureSize]) // never fails
+	}
+	return hash.Sum(nil)
+}
+
+// Diff implements [gossip.DigestData]. Orders are few and rarely change, so it returns all of them.
+func (s orders) Diff(digest []byte) (gossip.Data, error) {
+	if bytes.Equal(s.Digest(), digest) {
+		return nil, nil
+	}
+	return s, nil
 }

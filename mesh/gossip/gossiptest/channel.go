@@ -116,7 +116,7 @@ func (c *channel) Unicast(ctx context.Context, to peer.Name, msg []byte) error {
 	if c.node.state != up || c.node.view[to] == nil {
 		return fmt.Errorf("gossiptest: unicast from %s to %s: %w", from, to, gossip.ErrUnreachable)
 	}
-	c.transmit(to, msg, func(d *channel, m []byte) error { return d.receiver.OnUnicast(from, m) })
+	c.transmit(to, msg, 0, func(d *channel, m []byte) error { return d.receiver.OnUnicast(from, m) })
 	return nil
 }
 
@@ -126,7 +126,7 @@ func (c *channel) Broadcast(data gossip.Data) { c.spread(c.node.self.Name, data)
 // Gossip implements [gossip.Sender].
 func (c *channel) Gossip(data gossip.Data) {
 	if data != nil {
-		c.encode(func() [][]byte { return c.encodeUpdate(data) }, c.someNeighbours, (*channel).onGossip)
+		c.encode(func() [][]byte { return c.encodeUpdate(data) }, optional.CanWait(data), c.someNeighbours, (*channel).onGossip)
 	}
 }
 
@@ -135,7 +135,7 @@ func (c *channel) spread(source peer.Name, data gossip.Data) {
 	if data == nil {
 		return
 	}
-	c.encode(data.Encode, func() []peer.Name { return c.children(source) }, func(d *channel, m []byte) error {
+	c.encode(data.Encode, optional.CanWait(data), func() []peer.Name { return c.children(source) }, func(d *channel, m []byte) error {
 		result, err := d.receiver.OnBroadcast(source, m)
 		d.spread(source, result)
 		return err
@@ -149,8 +149,9 @@ func (c *channel) onGossip(m []byte) error {
 }
 
 // encode schedules the encoding and sending of data. It cannot encode immediately, because the
-// Sender's caller may hold locks that Encode needs. It calls to with bus.mu held.
-func (c *channel) encode(encode func() [][]byte, to func() []peer.Name, deliver func(*channel, []byte) error) {
+// Sender's caller may hold locks that Encode needs. It calls to with bus.mu held. If canWait is set,
+// leaves get the data late.
+func (c *channel) encode(encode func() [][]byte, canWait bool, to func() []peer.Name, deliver func(*channel, []byte) error) {
 	b := c.node.bus
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -163,19 +164,24 @@ func (c *channel) encode(encode func() [][]byte, to func() []peer.Name, deliver 
 			return
 		}
 		for _, name := range to() {
+			var held time.Duration
+			if canWait && c.node.isLeaf(name) {
+				held = leafDelay
+			}
+
 			for _, m := range messages {
 				if len(m) > gossip.MaxMessage {
 					b.stats.Oversized++
 					continue
 				}
-				c.transmit(name, m, deliver)
+				c.transmit(name, m, held, deliver)
 			}
 		}
 	})
 }
 
-// transmit sends a copy of a message, which may be lost or duplicated. The caller holds bus.mu.
-func (c *channel) transmit(to peer.Name, msg []byte, deliver func(*channel, []byte) error) {
+// transmit sends a copy of a message after the time held. It may be lost or duplicated. The caller holds bus.mu.
+func (c *channel) transmit(to peer.Name, msg []byte, held time.Duration, deliver func(*channel, []byte) error) {
 	b := c.node.bus
 	b.stats.Sent++
 	copies := 1
@@ -190,7 +196,7 @@ func (c *channel) transmit(to peer.Name, msg []byte, deliver func(*channel, []by
 		}
 		msg, run := bytes.Clone(msg), b.runOf(to)
 		delay := b.config.Delay/2 + time.Duration(c.rand.Int64N(int64(b.config.Delay)+1))
-		b.at(time.Now().Add(max(delay, 1)), c, func() { c.arrive(to, run, func(d *channel) error { return deliver(d, msg) }) })
+		b.at(time.Now().Add(held+max(delay, 1)), c, func() { c.arrive(to, run, func(d *channel) error { return deliver(d, msg) }) })
 	}
 }
 
@@ -236,9 +242,9 @@ func (c *channel) sendState(to func() []peer.Name) {
 		switch state := c.receiver.State().(type) {
 		case gossip.DigestData:
 			c.digests.Store(len(c.digestOf(state)) > 0)
-			c.encode(encodeOffer, to, func(d *channel, _ []byte) error { return d.pull(c, state) })
+			c.encode(encodeOffer, false, to, func(d *channel, _ []byte) error { return d.pull(c, state) })
 		case gossip.Data:
-			c.encode(state.Encode, to, (*channel).onGossip)
+			c.encode(state.Encode, false, to, (*channel).onGossip)
 		}
 		return nil
 	})
@@ -278,8 +284,10 @@ func (c *channel) guard(do func() error) {
 }
 
 // someNeighbours selects about log2 of the number of reachable peers at random. The caller holds bus.mu.
-func (c *channel) someNeighbours() []peer.Name {
-	names := c.neighbours()
+func (c *channel) someNeighbours() []peer.Name { return c.some(c.neighbours()) }
+
+// some selects about log2 of the names at random, in place. The caller holds bus.mu.
+func (c *channel) some(names []peer.Name) []peer.Name {
 	c.rand.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
 	return names[:min(len(names), bits.Len(uint(len(names))))]
 }

@@ -11,6 +11,9 @@
 // they depend on the data that OnBroadcast returns, as they do in a real mesh. Delays vary, so
 // messages can be reordered.
 //
+// A node whose [gossip.Member] is a leaf forwards no broadcasts, and takes part in anti-entropy only in every
+// tenth interval. It gets the SDK's routine updates, such as new DNS names, 15 seconds late.
+//
 // A Node does not implement [gossip.SizedBus], so a node without other members appears to be a
 // cluster of one. Give an address allocator an explicit ipam.Config.Bootstrap.
 //

@@ -62,14 +62,19 @@ func (b *Bus) startChannel(c *channel) {
 // catchUp reports the members to a channel that a running node has joined, and exchanges states with
 // them. The caller holds bus.mu.
 func (c *channel) catchUp() {
-	b, n := c.node.bus, c.node
-	for _, name := range slices.Sorted(maps.Keys(n.view)) {
+	for _, name := range slices.Sorted(maps.Keys(c.node.view)) {
 		c.tellJoined(name)
-		if other := b.nodes[name]; other != nil && b.reach(n, other) && other.channels[c.name] != nil {
-			other.channels[c.name].sendState(func() []peer.Name { return []peer.Name{n.self.Name} })
-		}
+		c.fetchState(name)
 	}
 	c.sendState(c.neighbours)
+}
+
+// fetchState makes another peer send its state to this node, if it can. The caller holds bus.mu.
+func (c *channel) fetchState(name peer.Name) {
+	b, n := c.node.bus, c.node
+	if other := b.nodes[name]; other != nil && b.reach(n, other) && other.channels[c.name] != nil {
+		other.channels[c.name].sendState(func() []peer.Name { return []peer.Name{n.self.Name} })
+	}
 }
 
 // round sends the complete state to some neighbours after wait, and then once each interval. The caller holds mu.
@@ -77,8 +82,13 @@ func (b *Bus) round(c *channel, wait time.Duration) {
 	b.at(time.Now().Add(wait), c, func() {
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		if c.active() {
-			c.sendState(c.someNeighbours)
+		switch {
+		case !c.active():
+		case c.node.self.Leaf:
+			c.leafRound()
+			b.round(c, leafRounds*b.config.Interval)
+		default:
+			c.sendState(c.roundTargets)
 			b.round(c, b.config.Interval)
 		}
 	})
@@ -152,19 +162,31 @@ func (c *channel) neighbours() []peer.Name {
 }
 
 // children lists the peers to which c forwards a broadcast of source. The members, sorted and rotated so that source is the first,
-// form a binary heap. The caller holds mu.
+// form a binary heap. Leaves are not part of the heap, and get the broadcast from its source. The caller holds mu.
 func (c *channel) children(source peer.Name) []peer.Name {
 	n := c.node
 	if source != n.self.Name && n.view[source] == nil {
 		return nil // source has left: its broadcast is not forwarded any more
 	}
-	names := append(c.neighbours(), n.self.Name, source) // source may have closed the channel since
+	if source != n.self.Name && n.self.Leaf {
+		return nil
+	}
+
+	var out []peer.Name
+	names := []peer.Name{n.self.Name, source} // source may have closed the channel since
+	for _, name := range c.neighbours() {
+		if !n.isLeaf(name) {
+			names = append(names, name)
+		} else if source == n.self.Name {
+			out = append(out, name)
+		}
+	}
+
 	slices.Sort(names)
 	names = slices.Compact(names)
 	first, _ := slices.BinarySearch(names, source)
 	own, _ := slices.BinarySearch(names, n.self.Name)
 	place := (own - first + len(names)) % len(names)
-	var out []peer.Name
 	for _, child := range []int{2*place + 1, 2*place + 2} {
 		if child < len(names) {
 			out = append(out, names[(first+child)%len(names)])

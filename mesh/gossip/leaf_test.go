@@ -1,0 +1,158 @@
+package gossip_test
+
+import (
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/link/optional"
+	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/gossip/gossiptest"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// A spy is a peer's bus for one channel. It shows what the component receives and forwards.
+type spy struct {
+	*gossiptest.Node
+	gossip.JoinReceiver
+
+	gossiped  atomic.Int64
+	forwarded atomic.Pointer[gossip.Data]
+}
+
+func (s *spy) Join(channel string, r gossip.Receiver) (gossip.Sender, error) {
+	s.JoinReceiver = r.(gossip.JoinReceiver)
+	return s.Node.Join(channel, s)
+}
+
+func (s *spy) OnGossip(msg []byte) (gossip.Data, error) {
+	s.gossiped.Add(1)
+	return s.JoinReceiver.OnGossip(msg)
+}
+
+func (s *spy) OnBroadcast(from peer.Name, msg []byte) (gossip.Data, error) {
+	data, err := s.JoinReceiver.OnBroadcast(from, msg)
+	s.forwarded.Store(&data)
+	return data, err
+}
+
+// spies returns the buses of two ordinary peers and a leaf.
+func (c *cluster) spies() (list []*spy) {
+	for name := peer.Name(1); name <= 3; name++ {
+		list = append(list, &spy{Node: c.Node(gossip.Member{Name: name, UID: 1, Leaf: name == 3})})
+	}
+	return list
+}
+
+func requireNoGossip(t *testing.T, spies []*spy) {
+	t.Helper()
+
+	time.Sleep(time.Minute)
+	for _, s := range spies {
+		s.gossiped.Store(0)
+	}
+
+	time.Sleep(11 * time.Minute)
+	for _, s := range spies {
+		require.Zero(t, s.gossiped.Load())
+	}
+}
+
+func TestMapOnALeaf(t *testing.T) {
+	simulate(t, gossiptest.Config{Seed: 1}, func(t *testing.T, c *cluster) {
+		spies := c.spies()
+		var maps []*gossip.Map
+		for _, s := range spies {
+			m, err := gossip.NewMap(gossip.MapConfig{Bus: s, Channel: "kv"})
+			require.NoError(t, err)
+			c.running.Go(func() { _ = m.Run(t.Context()) })
+			s.Start()
+			maps = append(maps, m)
+		}
+		writer, leaf := maps[0], maps[2]
+		time.Sleep(time.Minute)
+
+		// write returns the data that the other ordinary peer would forward to a leaf. An empty value deletes.
+		write := func(key, value string, canWait bool) gossip.Data {
+			t.Helper()
+			if value == "" {
+				require.NoError(t, writer.Delete(key))
+			} else {
+				require.NoError(t, writer.Set(key, []byte(value)))
+			}
+
+			time.Sleep(time.Second)
+			got, _ := leaf.Get(key)
+			require.Equal(t, canWait, string(got) != value)
+
+			time.Sleep(15 * time.Second)
+			got, _ = leaf.Get(key)
+			require.Equal(t, value, string(got))
+
+			forwarded := *spies[1].forwarded.Load()
+			require.Equal(t, canWait, optional.CanWait(forwarded))
+			return forwarded
+		}
+
+		write("users", "have no rule", false)
+
+		for _, m := range maps {
+			optional.SetRoutine(m, optional.NewKey)
+		}
+		added := write("a", "new", true)
+		replaced := write("a", "replaced", false)
+		write("a", "", false)
+
+		require.True(t, optional.CanWait(added.Merge(added)))
+		require.False(t, optional.CanWait(added.Merge(replaced)))
+		require.False(t, optional.CanWait(replaced.Merge(added)))
+		require.False(t, optional.CanWait(spies[1].State()))
+
+		requireNoGossip(t, spies)
+	})
+}
+
+func TestStateOnALeaf(t *testing.T) {
+	simulate(t, gossiptest.Config{Seed: 1}, func(t *testing.T, c *cluster) {
+		spies := c.spies()
+		var states []*gossip.State[natural]
+		for _, s := range spies {
+			state, err := gossip.NewState(s, "n", natural(0), decodeNatural, nil)
+			require.NoError(t, err)
+			s.Start()
+			states = append(states, state)
+		}
+		writer, leaf := states[0], states[2]
+		requireNoGossip(t, spies)
+
+		writer.Change(func(natural) natural { return 1 })
+		time.Sleep(time.Second)
+		require.EqualValues(t, 1, leaf.Value(), "a user's state never waits")
+		urgent := *spies[1].forwarded.Load()
+
+		for _, state := range states {
+			optional.SetRoutine(state, optional.AnyChange)
+		}
+		writer.Change(func(natural) natural { return 2 })
+		time.Sleep(time.Second)
+		require.EqualValues(t, 1, leaf.Value())
+		time.Sleep(15 * time.Second)
+		require.EqualValues(t, 2, leaf.Value())
+
+		routine := *spies[1].forwarded.Load()
+		require.True(t, optional.CanWait(routine.Merge(routine)))
+		require.False(t, optional.CanWait(routine.Merge(urgent)))
+		require.False(t, optional.CanWait(urgent.Merge(routine)))
+		require.False(t, optional.CanWait(routine.Merge(spies[1].State())))
+
+		// The broadcast is lost, so the hashes differ.
+		c.Partition([]peer.Name{3})
+		writer.Change(func(natural) natural { return 3 })
+		time.Sleep(time.Minute)
+		c.Heal()
+		requireNoGossip(t, spies)
+		require.EqualValues(t, 3, leaf.Value())
+	})
+}
