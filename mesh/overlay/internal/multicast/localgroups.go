@@ -11,8 +11,10 @@ const (
 	// MaxGroups limits the number of groups that a peer announces.
 	MaxGroups = 512
 
-	// refreshInterval is how often a peer repeats an unchanged announcement. A full table drops its oldest
-	// announcements, and those should belong to peers that have left.
+	// A full table drops its oldest announcements, and those should belong to peers that have left. A peer
+	// therefore repeats an unchanged announcement once refreshRank announcements are more recent, but at
+	// most once in each refreshInterval.
+	refreshRank     = MaxAnnouncers * 3 / 4
 	refreshInterval = time.Hour
 )
 
@@ -131,12 +133,27 @@ func (g *localGroups) tend(now time.Time) (queries [][]byte) {
 // that they keep rising across restarts.
 func (g *localGroups) announce(now time.Time) (a Announcement, due bool) {
 	a = g.current(now)
-	if same := sameGroups(a, g.last); same && !g.lastAt.IsZero() && !g.again && now.Sub(g.lastAt) < refreshInterval {
+	if same := sameGroups(a, g.last); same && !g.lastAt.IsZero() && !g.again {
 		return a, false
 	}
 	a.Version = max(g.last.Version, min(g.last.Version, math.MaxUint64-1)+1, uint64(max(now.UnixMilli(), 0)))
 	g.last, g.lastAt, g.again = a, now, false
 	return a, true
+}
+
+// refreshIfOld makes the announcement due if it is in danger of being dropped from a table.
+func (g *localGroups) refreshIfOld(known Memberships, now time.Time) {
+	if len(known) < refreshRank || now.Sub(g.lastAt) < refreshInterval {
+		return
+	}
+
+	newer := 0
+	for _, a := range known {
+		if a.Version > g.last.Version {
+			newer++
+		}
+	}
+	g.again = g.again || newer >= refreshRank
 }
 
 func (g *localGroups) current(now time.Time) (a Announcement) {

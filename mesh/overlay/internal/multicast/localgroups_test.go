@@ -200,8 +200,21 @@ func TestAnnouncing(t *testing.T) {
 	}(), "what others have heard is not what we say")
 	hour := epoch.Add(settleTime + time.Hour)
 	g.hears(hour, linuxFrame("IGMPv2 join"))
-	require.Equal(t, fmt.Sprint("false 1 ", hour.Sub(epoch).Milliseconds()), say(hour), "again each hour")
-	require.Empty(t, say(hour.Add(time.Minute)))
+	known := Memberships{}
+	for i := range refreshRank {
+		known[peer.Name(100+i)] = Announcement{Version: 1}
+	}
+	g.refreshIfOld(known, hour)
+	require.Empty(t, say(hour), "the other announcements would be dropped first")
+
+	for name := range known {
+		known[name] = Announcement{Version: math.MaxUint64}
+	}
+	g.refreshIfOld(known, hour)
+	require.Equal(t, fmt.Sprint("false 1 ", hour.Sub(epoch).Milliseconds()), say(hour))
+
+	g.refreshIfOld(known, hour.Add(time.Minute))
+	require.Empty(t, say(hour.Add(time.Minute)), "at most once an hour")
 }
 
 // TestPreviousRun: the network remembers announcements of a peer that was started again with another clock.

@@ -123,6 +123,7 @@ func (s *Snooper) Disable() {
 func (s *Snooper) tend(now time.Time) (queries [][]byte, news Memberships) {
 	s.update(func(known Memberships) Memberships {
 		queries, news = s.local.tend(now), s.departed(known)
+		s.local.refreshIfOld(known, now)
 		if a, due := s.local.announce(now); due {
 			news = news.with(s.self, a)
 		}
