@@ -15,6 +15,7 @@ type delta struct {
 	at      int64   // Unix seconds
 	entries []Entry // in wire order, with unique keys
 	encoded func() [][]byte
+	canWait bool
 }
 
 // newDelta returns a delta, or nil if entries is empty. It takes ownership of the slice.
@@ -22,7 +23,10 @@ type delta struct {
 // Weave Net 2.8 can crash on a message that has the same entry twice. If several entries have the
 // same key, newDelta therefore keeps only the newest version, with the name spelled as in the first
 // occurrence.
-func newDelta(at int64, entries []Entry) gossip.Data {
+func newDelta(at int64, entries []Entry) gossip.Data { return newDeferrableDelta(at, entries, false) }
+
+// newDeferrableDelta is like newDelta, and sets the result of CanWait.
+func newDeferrableDelta(at int64, entries []Entry, canWait bool) gossip.Data {
 	if len(entries) == 0 {
 		return nil
 	}
@@ -40,7 +44,7 @@ func newDelta(at int64, entries []Entry) gossip.Data {
 		}
 	}
 	slices.SortFunc(unique, wireCompare)
-	d := &delta{at: at, entries: unique}
+	d := &delta{at: at, entries: unique, canWait: canWait}
 	d.encoded = sync.OnceValue(func() [][]byte { return encode(d.at, d.entries) })
 	return d
 }
@@ -48,11 +52,14 @@ func newDelta(at int64, entries []Entry) gossip.Data {
 // Encode implements [gossip.Data].
 func (d *delta) Encode() [][]byte { return d.encoded() }
 
+// CanWait implements optional.DeferrableData.
+func (d *delta) CanWait() bool { return d.canWait }
+
 // Merge implements [gossip.Data].
 func (d *delta) Merge(other gossip.Data) gossip.Data {
 	switch o := other.(type) {
 	case *delta:
-		return newDelta(max(d.at, o.at), slices.Concat(d.entries, o.entries))
+		return newDeferrableDelta(max(d.at, o.at), slices.Concat(d.entries, o.entries), d.canWait && o.canWait)
 	case *state:
 		return o
 	}
@@ -99,7 +106,7 @@ func (s *state) onGossip(msg []byte) (gossip.Data, error) {
 		return nil, err
 	}
 	s.heard.Store(true)
-	return newDelta(s.t.cfg.Now().Unix(), got.fresh), nil
+	return s.t.newUpdate(s.t.cfg.Now().Unix(), got.fresh), nil
 }
 
 // Encode implements [gossip.Data].

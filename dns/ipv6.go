@@ -21,7 +21,7 @@ func (r receiver6) State() gossip.Data              { return r.t.state6 }
 
 func (r receiver6) OnBroadcast(_ peer.Name, msg []byte) (gossip.Data, error) {
 	got, err := r.t.receive(msg, decode6)
-	return newDelta(got.at, got.kept), err
+	return r.t.newUpdate(got.at, got.kept), err
 }
 
 func (r receiver6) OnGossip(msg []byte) (gossip.Data, error) {

@@ -135,5 +135,5 @@ func (t *Table) mergePending(now time.Time) {
 	got := t.mergeAll(found, now.Unix())
 	t.membership.Unlock()
 	t.counts.unknown.Add(uint64(dropped))
-	t.byFamily(got.fresh, func(s *state, entries []Entry) { s.sender.Gossip(newDelta(now.Unix(), entries)) })
+	t.byFamily(got.fresh, func(s *state, entries []Entry) { s.sender.Gossip(t.newUpdate(now.Unix(), entries)) })
 }

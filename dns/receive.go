@@ -20,7 +20,7 @@ func (r receiver) OnUnicast(from peer.Name, msg []byte) error { return r.t.onUni
 // OnBroadcast merges a message, and forwards all accepted entries, even if they were already known.
 func (r receiver) OnBroadcast(_ peer.Name, msg []byte) (gossip.Data, error) {
 	got, err := r.t.receive(msg, decode)
-	return newDelta(got.at, got.kept), err
+	return r.t.newUpdate(got.at, got.kept), err
 }
 
 // OnGossip merges a message, and forwards only the entries that changed the table.

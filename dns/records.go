@@ -29,6 +29,8 @@ type records struct {
 
 	distance func(peer.Name) time.Duration // see Config.Distance; may be nil
 
+	tombstones map[string]int // the number of tombstones of each lower-case name that has any
+
 	remembered    map[peer.Name]int // the number of remembered records of each origin that has any
 	allRemembered int
 	touched       func(origin peer.Name) // called when an origin gains or loses a live record
@@ -64,6 +66,7 @@ func newRecords(domain string, self peer.Name) *records {
 		forwards: func(peer.Name) bool { return false },
 		changed:  func(string) {},
 
+		tombstones: map[string]int{},
 		remembered: map[peer.Name]int{},
 		touched:    func(peer.Name) {},
 	}
@@ -95,11 +98,14 @@ func (r *records) store(e Entry) *record {
 	rec, ok := r.all[k]
 	wasLive := ok && rec.Live()
 	if ok {
+		r.countTombstone(rec, -1)
 		rec.Entry = e
 	} else {
 		rec = &record{Entry: e, key: k}
 		r.add(rec)
 	}
+	r.countTombstone(rec, 1)
+
 	switch {
 	case e.Live() && !wasLive:
 		r.index(rec)
@@ -134,6 +140,7 @@ func (r *records) drop(rec *record) {
 	if rec.Live() {
 		r.unindex(rec)
 	}
+	r.countTombstone(rec, -1)
 	r.setRemembered(rec, false)
 	delete(r.all, rec.key)
 	if isAnnotation(rec.key.name) {

@@ -386,7 +386,7 @@ func (t *Table) markRemoved(m Match, which func(key) bool, now int64) (removed [
 
 // broadcast sends entries to all peers.
 func (t *Table) broadcast(entries []Entry) {
-	t.byFamily(entries, func(s *state, entries []Entry) { s.sender.Broadcast(newDelta(t.cfg.Now().Unix(), entries)) })
+	t.byFamily(entries, func(s *state, entries []Entry) { s.sender.Broadcast(t.newUpdate(t.cfg.Now().Unix(), entries)) })
 }
 
 // byFamily splits entries into IPv4 and IPv6, and calls f with the state and the entries of each
