@@ -175,8 +175,10 @@ func (c *cluster) isAlone() bool {
 
 // leaders returns the first few members that have a Registry of the current format and seem to respond. They
 // do the work that one peer can do for all. The list is never empty, because this peer qualifies.
+//
+// Leaves come last. Earlier releases go by the names alone, which is safe because any number of peers may lead.
 func (c *cluster) leaders() (names []peer.Name) {
-	for _, m := range c.bus.Members() {
+	for _, m := range leavesLast(c.bus.Members()) {
 		if m.Name == c.self() || c.responds(m.Name) && c.hasRecord(m.Name) && !c.isLegacy(m.Name) {
 			names = append(names, m.Name)
 		}
@@ -188,6 +190,19 @@ func (c *cluster) leaders() (names []peer.Name) {
 		return []peer.Name{c.self()}
 	}
 	return names
+}
+
+// leavesLast returns a copy of members in which the leaves follow the other members. It keeps the order otherwise.
+func leavesLast(members []gossip.Member) []gossip.Member {
+	sorted := make([]gossip.Member, 0, len(members))
+	for _, leaf := range []bool{false, true} {
+		for _, m := range members {
+			if m.Leaf == leaf {
+				sorted = append(sorted, m)
+			}
+		}
+	}
+	return sorted
 }
 
 // isLegacy reports whether a member has a Registry of release 0.6 or earlier.

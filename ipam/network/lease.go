@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -63,12 +64,22 @@ func (l *leases) acquire(ctx context.Context, k serviceKey) (release func(), gra
 // arbiters returns the members in the order in which all peers ask them for the lease of a service. This is
 // rendezvous hashing, so peers almost always agree on the first, even if their lists of members differ slightly.
 func (l *leases) arbiters(k serviceKey) (names []peer.Name) {
+	members := slices.Clone(l.cluster.bus.Members())
 	weight := map[peer.Name]uint64{}
-	for _, m := range l.cluster.bus.Members() {
+	for _, m := range members {
 		hash := sha256.Sum256(fmt.Appendf(nil, "%s %s", k.name, m.Name))
-		names, weight[m.Name] = append(names, m.Name), binary.BigEndian.Uint64(hash[:])
+		weight[m.Name] = binary.BigEndian.Uint64(hash[:])
 	}
-	slices.SortFunc(names, func(a, b peer.Name) int { return cmp.Compare(weight[a], weight[b]) })
+	slices.SortFunc(members, func(a, b gossip.Member) int { return cmp.Compare(weight[a.Name], weight[b.Name]) })
+
+	// Earlier releases do not know who is a leaf, and all peers must ask in the same order.
+	if !slices.ContainsFunc(members, func(m gossip.Member) bool { return l.cluster.isOlder(m.Name) }) {
+		members = leavesLast(members)
+	}
+
+	for _, m := range members {
+		names = append(names, m.Name)
+	}
 	return names
 }
 

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/internal/inspect"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -151,6 +152,8 @@ func New(c Config) (*Registry, error) {
 	if cluster.records, err = gossip.NewMap(gossip.MapConfig{Bus: c.Bus, Channel: mapChannel}); err != nil {
 		return nil, fmt.Errorf("network: %w", err)
 	}
+	optional.SetRoutine(cluster.records, isRoutine)
+
 	// Every host of a cluster may ask the coordinator for the same network at once.
 	if cluster.calls, err = rpc.New(rpc.Config{Bus: c.Bus, Channel: rpcChannel, Timeout: coordinatorTimeout, MaxHandlers: 1024}); err != nil {
 		return nil, fmt.Errorf("network: %w", err)

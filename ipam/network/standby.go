@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -156,11 +157,14 @@ func (w *watch) isRestarting(instance gossip.Member) bool {
 
 func (f *failover) reachesDirectly(gateway peer.Name) bool { return f.probe != nil && f.probe(gateway) }
 
-// witnesses returns a few random peers that have a Registry, other than this peer and the gateway.
+// witnesses returns a few random peers that have a Registry, other than this peer and the gateway. It
+// avoids leaves, which respond slowly and may have failed unnoticed.
 func (f *failover) witnesses(gateway peer.Name) (list []peer.Name) {
-	members := f.cluster.bus.Members()
-	for _, i := range rand.Perm(len(members)) {
-		name := members[i].Name
+	members := slices.Clone(f.cluster.bus.Members())
+	rand.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
+
+	for _, m := range leavesLast(members) {
+		name := m.Name
 		if name == gateway || name == f.cluster.self() || len(list) == maxWitnesses {
 			continue
 		}

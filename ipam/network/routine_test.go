@@ -1,0 +1,93 @@
+package network
+
+import (
+	"encoding/json"
+	"net/netip"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/link/optional"
+	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/gossip/gossiptest"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+func TestWhichWritesCanWait(t *testing.T) {
+	const key = peerKey + "00:00:00:00:00:01"
+	first := Backend{Service: "web", Addr: netip.MustParsePrefix("10.32.0.1/12")}
+	second := Backend{Service: "web", Addr: netip.MustParsePrefix("10.32.0.2/12")}
+	held := heldAddr{Service: "web", Addr: netip.MustParsePrefix("10.32.0.9/12")}
+
+	edited := func(edit func(*peerRecord)) optional.Change {
+		record := peerRecord{Run: "m1", Backends: []Backend{first}, Held: []heldAddr{held}}
+		old, _ := json.Marshal(record)
+		edit(&record)
+		value, _ := json.Marshal(record)
+		return optional.Change{Key: key, Value: string(value), Replaces: true, Old: string(old)}
+	}
+	add := func(r *peerRecord) { r.Backends = append(r.Backends, second) }
+
+	require.True(t, isRoutine(edited(add)))
+
+	for what, change := range map[string]optional.Change{
+		"a removed backend":         edited(func(r *peerRecord) { r.Backends = nil }),
+		"a replaced backend":        edited(func(r *peerRecord) { r.Backends[0] = second }),
+		"an unhealthy backend":      edited(func(r *peerRecord) { r.Backends[0].NotReady = true }),
+		"a removed virtual address": edited(func(r *peerRecord) { add(r); r.Held = nil }),
+		"a route":                   edited(func(r *peerRecord) { add(r); r.Routes = []offerRecord{{}} }),
+		"no enforcement":            edited(func(r *peerRecord) { add(r); r.Unenforced = "no nftables" }),
+		"another run":               edited(func(r *peerRecord) { add(r); r.Run = "m2" }),
+		"the first record":          {Key: key, Value: edited(add).Value},
+		"a malformed record":        {Key: key, Value: edited(add).Value, Replaces: true, Old: "{"},
+		"a new virtual address":     {Key: key + "/m1/10.32.0.9", Value: "{}"},
+		"a changed virtual address": {Key: key + "/m1/10.32.0.9", Value: "{}", Replaces: true, Old: "{}"},
+		"a network":                 {Key: networkKey + "x", Value: "{}"},
+		"a removal":                 {Key: removedKey + "x", Value: string(removedByUser)},
+		"a gateway":                 {Key: gatewayKey + "x", Value: "{}"},
+	} {
+		require.False(t, isRoutine(change), what)
+	}
+}
+
+// fixedBus has a constant list of members.
+type fixedBus struct {
+	gossip.Bus
+	members []gossip.Member
+}
+
+func (b fixedBus) Members() []gossip.Member { return b.members }
+
+func (b fixedBus) Member(name peer.Name) (gossip.Member, bool) { return b.members[name-1], true }
+
+func TestLeavesTakeRolesLast(t *testing.T) {
+	bus := fixedBus{Bus: gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: 1, Leaf: true})}
+	records, err := gossip.NewMap(gossip.MapConfig{Bus: bus.Bus, Channel: mapChannel})
+	require.NoError(t, err)
+
+	c := &cluster{records: records, suspect: func(peer.Name) bool { return false }}
+	for name := peer.Name(1); name <= 9; name++ {
+		bus.members = append(bus.members, gossip.Member{Name: name, Leaf: name <= 7})
+		c.set(peerKey+name.String(), peerRecord{Run: runPrefix + "1"})
+	}
+	c.bus = bus
+
+	servers := []peer.Name{8, 9}
+	require.Equal(t, []peer.Name{8, 9, 1}, c.leaders())
+	require.ElementsMatch(t, servers, (&failover{cluster: c}).witnesses(2)[:2])
+
+	service := keyOf("web", netip.MustParsePrefix("10.32.0.0/12"))
+	require.ElementsMatch(t, servers, (&leases{cluster: c}).arbiters(service)[:2])
+
+	// Beside release 0.7, the order is the same as without leaves.
+	c.set(peerKey+peer.Name(9).String(), peerRecord{Run: "A"})
+	mixed := (&leases{cluster: c}).arbiters(service)
+
+	bus.members = slices.Clone(bus.members)
+	for i := range bus.members {
+		bus.members[i].Leaf = false
+	}
+	c.bus = bus
+	require.Equal(t, (&leases{cluster: c}).arbiters(service), mixed)
+}
