@@ -85,6 +85,7 @@ func New(c Config) (*Allocator, error) {
 	if a.core, err = newCore(c, membership{c.Bus}); err != nil {
 		return nil, err
 	}
+	a.core.usesPatches = a.usesPatches
 	channel := Channel
 	a.codec = new(wire.Gob)
 	if !a.core.is4() {
@@ -106,6 +107,11 @@ type membership struct{ bus gossip.Bus }
 func (m membership) Reachable(n peer.Name) bool {
 	_, ok := m.bus.Member(n)
 	return ok
+}
+
+func (m membership) isLeaf(n peer.Name) bool {
+	member, _ := m.bus.Member(n)
+	return member.Leaf
 }
 
 func (m membership) Count() int { return len(m.bus.Members()) }

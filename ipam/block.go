@@ -11,6 +11,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/ipam/internal/block"
 	"github.com/overweave/overweave/ipam/internal/space"
@@ -84,6 +85,7 @@ func NewBlockAllocator(c BlockConfig) (*BlockAllocator, error) {
 	if a.notices, err = gossip.NewMap(gossip.MapConfig{Bus: c.Bus, Channel: blockChannel}); err != nil {
 		return nil, fmt.Errorf("ipam: %w", err)
 	}
+	optional.SetRoutine(a.notices, isRangeNotice)
 	if err := a.load(); err != nil {
 		_ = a.Close() // so that the caller can try again
 		return nil, err

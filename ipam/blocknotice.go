@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/ipam/internal/block"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
@@ -72,6 +73,13 @@ func (a *BlockAllocator) notify(n block.Notice, on bool) {
 	} else {
 		_ = a.notices.Delete(n.String())
 	}
+}
+
+// isRangeNotice selects the notice that each peer publishes when it starts. The notice of a single address is
+// urgent, because it keeps other peers from choosing that address.
+func isRangeNotice(c optional.Change) bool {
+	n, ok := block.ParseNotice(c.Key)
+	return ok && !n.Prefix.IsSingleIP()
 }
 
 // announcements is an index of the notices of the other peers. The zero value is empty.

@@ -29,6 +29,9 @@ type core struct {
 	transfers *transfers    // gives ranges to other peers
 	spares    *spares       // asks for addresses in subnets that depend on one peer
 	takeover  *takeover     // takes the ranges of a peer that the operator has removed
+
+	polled      time.Time   // see pollAsLeaf
+	usesPatches func() bool // reports whether changes can be broadcast as patches; nil means false
 }
 
 // newCore returns a core with the configured and the stored state.
@@ -87,6 +90,7 @@ func (c *core) tick(now time.Time) {
 	}
 	c.checkOverlap(now)
 	c.askOverlapping()
+	c.pollAsLeaf(now)
 	c.boot.tick(now)
 	c.recovery.observe(now)
 	c.merging.switchRing(now)
@@ -103,6 +107,7 @@ func (c *core) tick(now time.Time) {
 	if c.ring != before && c.scarce() {
 		c.out.changes = true // other peers may be waiting for an address that has become free here
 	}
+	c.patchUnsent()
 	c.takeover.checkCollection(now)
 }
 
@@ -130,6 +135,9 @@ func (c *core) receive(from peer.Name, s wire.State, now time.Time) error {
 	c.learnSubnets(s, now)
 	c.merger.Record(offer, now)
 	c.recovery.applyLiveness(c.liveness.LearnDelays(c.self, s.CopyOf, s.Delays), now)
+	if from == 0 { // only anti-entropy, so that a response causes no further queries
+		c.out.queryAll(c.liveness.Contradicted(c.members, s.Delays))
+	}
 	if from != 0 {
 		c.liveness.MarkSeen(from)
 		delete(c.requests.history.asked, from)

@@ -19,7 +19,7 @@ func roleOf(c Config) roster.Role {
 	switch {
 	case c.ReclaimAfter == 0:
 		return roster.Legacy
-	case c.Store == nil || c.NoSpares || c.Bootstrap.mode == byObserving:
+	case c.Store == nil || c.NoSpares || c.Bootstrap.mode == byObserving || c.Bus.Self().Leaf:
 		return roster.Substitute
 	}
 	return roster.Candidate

@@ -1,6 +1,7 @@
 package ipam
 
 import (
+	"net/netip"
 	"time"
 
 	"github.com/overweave/overweave/ipam/internal/addr"
@@ -53,6 +54,14 @@ func (a *Allocator) OmitSafeQuorum() { a.core.boot.defaultQuorum = a.core.boot.t
 
 // GossipedRing returns the ring that other peers receive.
 func (a *Allocator) GossipedRing() *ring.Ring { return a.published.Load().state.Ring }
+
+// GossipedSubnets returns the subnets in use that other peers receive.
+func (a *Allocator) GossipedSubnets() (list []netip.Prefix) {
+	for _, s := range a.published.Load().state.Subnets {
+		list = append(list, s.Prefix)
+	}
+	return list
+}
 
 // Receiver returns the allocator as the bus sees it.
 func (a *Allocator) Receiver() gossip.Receiver { return receiver{a} }

@@ -53,7 +53,8 @@ func (tr *transfers) handOver(to peer.Name) {
 
 // successor chooses the peer that gets our ranges (section 1.8), or returns 0. It prefers, in this
 // order: a reachable peer; a peer that supports epochs, if we have reclaimed ranges; a peer that we have
-// not chosen before, since the earlier choice may be leaving too; and a peer with a low score.
+// not chosen before, since the earlier choice may be leaving too; a host that is not a leaf; and a peer
+// with a low score.
 func (tr *transfers) successor(reachable []peer.Name) peer.Name {
 	var list []peer.Name
 	for _, t := range tr.ring.Tokens {
@@ -65,11 +66,14 @@ func (tr *transfers) successor(reachable []peer.Name) peer.Name {
 		return 0
 	}
 	reclaimed := slices.ContainsFunc(tr.ring.Tokens, func(t ring.Token) bool { return t.Peer == tr.self && t.Reclaimed() })
+	owned := tr.shares()
 	score := tr.scores(list)
 	return slices.MinFunc(list, func(p, q peer.Name) int {
 		return cmp.Or(trueFirst(slices.Contains(reachable, p), slices.Contains(reachable, q)),
 			trueFirst(reclaimed && tr.supportsEpochs(p), reclaimed && tr.supportsEpochs(q)),
-			cmp.Compare(tr.successors[p], tr.successors[q]), cmp.Compare(score[p], score[q]))
+			cmp.Compare(tr.successors[p], tr.successors[q]),
+			trueFirst(owned[p].isHost && !tr.isLeaf(p), owned[q].isHost && !tr.isLeaf(q)),
+			cmp.Compare(score[p], score[q]))
 	})
 }
 

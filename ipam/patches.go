@@ -26,6 +26,7 @@ type update struct {
 	a       *Allocator
 	whole   bool     // send the latest snapshot, which is read when the bus encodes the update
 	patches [][]byte // encoded messages
+	canWait bool
 }
 
 var _ gossip.Data = update{}
@@ -38,13 +39,55 @@ func (u update) Encode() [][]byte {
 	return append([][]byte{u.a.encoded()}, u.patches...) // our snapshot may lack the patches that we relay
 }
 
+// CanWait implements optional.DeferrableData.
+func (u update) CanWait() bool { return u.canWait }
+
 // Merge implements [gossip.Data].
 func (u update) Merge(other gossip.Data) gossip.Data {
 	later, _ := other.(update)
+	if state, ok := other.(wholeState); ok {
+		later = state.update
+	}
+
 	if len(u.patches)+len(later.patches) > maxQueuedPatches {
 		return update{a: u.a, whole: true}
 	}
-	return update{u.a, u.whole || later.whole, slices.Concat(u.patches, later.patches)}
+	return update{
+		a:       u.a,
+		whole:   u.whole || later.whole,
+		patches: slices.Concat(u.patches, later.patches),
+		canWait: u.canWait && later.canWait,
+	}
+}
+
+// isRoutine reports whether patches that the snapshot does not have yet can reach a leaf late. A patch may
+// always be lost, and the recipient of a requested range is told directly, so few patches are urgent.
+func (v *snapshot) isRoutine(patches *wire.Patches) bool {
+	before := v.state.Ring
+	if before == nil || before.ID() != patches.Ring {
+		return false
+	}
+
+	// If the ring has the patches already, we cannot tell what they have changed.
+	after, ok := before.Apply(patches.List)
+	if !ok || slices.Equal(after.Tokens, before.Tokens) {
+		return false
+	}
+
+	ranges := after.Ranges()
+	for _, changed := range after.Changed(before) {
+		for _, r := range overlapping(ranges, changed) {
+			old, _ := before.RangeOf(r.Start)
+
+			// A network that seems unused may be removed, and a call may be waiting in a subnet that seems full.
+			firstUse := old.Free == old.Size().Uint64() && r.Free < r.Size().Uint64()
+			freed := old.Free == 0 && r.Free > 0
+			if firstUse || freed {
+				return false
+			}
+		}
+	}
+	return true
 }
 
 // patchSupport records which peers accept patches. Each peer announces that for one run, identified by its
@@ -89,6 +132,20 @@ func (s *patchSupport) list() map[peer.Name]peer.UID {
 	return maps.Clone(s.runs)
 }
 
+// current is like list, but omits the runs that have ended.
+func (s *patchSupport) current(members []gossip.Member) map[peer.Name]peer.UID {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	runs := make(map[peer.Name]peer.UID, len(members))
+	for _, m := range members {
+		if uid, known := s.runs[m.Name]; known && uid == m.UID {
+			runs[m.Name] = uid
+		}
+	}
+	return runs
+}
+
 // everywhere reports whether all peers in the mesh accept patches. Any of them may have to relay a broadcast.
 func (s *patchSupport) everywhere() bool {
 	members := s.bus.Members()
@@ -97,15 +154,32 @@ func (s *patchSupport) everywhere() bool {
 	return !slices.ContainsFunc(members, func(m gossip.Member) bool { return m.UID == 0 || s.runs[m.Name] != m.UID })
 }
 
-// broadcast sends the broadcasts of an outbox and removes them from it. It never blocks. The caller holds mu.
-func (a *Allocator) broadcast(out *outbox) {
-	if len(out.changed) == 0 || !a.core.is4() || !a.support.everywhere() {
+// usesPatches reports whether all peers would understand a patch. The caller holds mu.
+func (a *Allocator) usesPatches() bool { return a.core.is4() && a.support.everywhere() }
+
+// patchUnsent broadcasts the changes of our tokens that were not worth a message when they were made. They
+// would otherwise make the digests differ, and every peer would fetch a whole state.
+func (c *core) patchUnsent() {
+	if len(c.unsent) == 0 || c.usesPatches == nil {
+		return
+	}
+	if count := c.members.Count(); count > 1 && count <= maxBroadcastPeers && c.usesPatches() {
+		c.out.changes = true
+	}
+}
+
+// broadcast sends the broadcasts of an outbox and removes them from it. before is the snapshot without the
+// changes. It never blocks. The caller holds mu.
+func (a *Allocator) broadcast(out *outbox, before *snapshot) {
+	if len(out.changed) == 0 || !a.usesPatches() {
 		out.sendWhole()
 	}
 	if out.broadcast {
 		a.sender.Broadcast(update{a: a, whole: true})
 	} else if out.changes {
-		a.sender.Broadcast(update{a: a, patches: [][]byte{a.encodedPatches(out.changed)}})
+		patches := a.published.Load().patches(out.changed)
+		canWait := patches != nil && before.isRoutine(patches)
+		a.sender.Broadcast(update{a: a, patches: [][]byte{a.encodedPatches(out.changed)}, canWait: canWait})
 	}
 	if out.gossip {
 		a.sender.Gossip(update{a: a, whole: true})
@@ -119,12 +193,21 @@ func (a *Allocator) broadcast(out *outbox) {
 
 // encodedPatches returns a message with the committed tokens of some ranges.
 func (a *Allocator) encodedPatches(changed []addr.Range) []byte {
-	s := a.published.Load().state
-	if s.Ring == nil {
+	v := a.published.Load()
+	patches := v.patches(changed)
+	if patches == nil {
 		return a.encoded()
 	}
-	patches := &wire.Patches{Ring: s.Ring.ID(), List: s.Ring.Patches(changed)}
-	return a.codec.EncodeState(wire.State{Now: a.now().Unix(), Contact: s.Contact, Patches: patches})
+	return a.codec.EncodeState(wire.State{Now: a.now().Unix(), Contact: v.state.Contact, Patches: patches})
+}
+
+// patches returns the tokens of some ranges, or nil if the snapshot has no ring.
+func (v *snapshot) patches(changed []addr.Range) *wire.Patches {
+	r := v.state.Ring
+	if r == nil {
+		return nil
+	}
+	return &wire.Patches{Ring: r.ID(), List: r.Patches(changed)}
 }
 
 // changeTokens makes next the ring after this peer has changed its own tokens, and notes which tokens the

@@ -54,22 +54,23 @@ func (r receiver) OnBroadcast(from peer.Name, msg []byte) (gossip.Data, error) {
 	if err != nil {
 		return nil, err
 	}
+	canWait := s.Patches != nil && r.a.published.Load().isRoutine(s.Patches)
 	b, err := r.a.receive(from, s)
 	if err != nil {
 		return nil, err
 	}
 	if s.Patches != nil {
-		return update{a: r.a, patches: [][]byte{msg}}, nil
+		return update{a: r.a, patches: [][]byte{msg}, canWait: canWait}, nil
 	}
 	if err := r.a.awaitCommit(b); errors.Is(err, ErrStore) {
 		return update{a: r.a, patches: [][]byte{msg}}, nil
 	} else if err != nil {
 		return nil, err
 	}
-	return r.State(), nil
+	return update{a: r.a, whole: true}, nil
 }
 
-// OnGossip implements [gossip.Receiver]. It forwards nothing, since every peer sends its own state at intervals
+// OnGossip implements [gossip.Receiver]. It forwards nothing, since every peer offers its own state at intervals
 // (anti-entropy).
 func (r receiver) OnGossip(msg []byte) (gossip.Data, error) {
 	s, err := r.a.codec.DecodeState(msg)
@@ -93,7 +94,7 @@ func (r receiver) OnPeerGone(name peer.Name) {
 }
 
 // State implements [gossip.Receiver].
-func (r receiver) State() gossip.Data { return update{a: r.a, whole: true} }
+func (r receiver) State() gossip.Data { return wholeState{update{a: r.a, whole: true}} }
 
 // change calls f with the core locked. It fails unless Run is running.
 func (a *Allocator) change(f func(*core)) error {

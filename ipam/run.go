@@ -166,8 +166,8 @@ func (a *Allocator) flush() {
 		b.finish(fmt.Errorf("%w: %w", ErrStore, err))
 		return
 	}
-	a.published.Store(v)
-	a.queueMessages(out)
+	before := a.published.Swap(v)
+	a.queueMessages(out, before)
 	b.finish(nil)
 }
 
@@ -184,12 +184,13 @@ func (a *Allocator) noteCommit(err error) {
 	a.storeErr = err
 }
 
-// queueMessages passes messages to the send loop. The caller holds mu.
-func (a *Allocator) queueMessages(out outbox) {
+// queueMessages passes messages to the send loop. before is the snapshot that the commit has
+// replaced. The caller holds mu.
+func (a *Allocator) queueMessages(out outbox, before *snapshot) {
 	if out.empty() {
 		return
 	}
-	a.broadcast(&out)
+	a.broadcast(&out, before)
 	a.sendQueue.add(out)
 	chans.Wake(a.sendWake)
 }

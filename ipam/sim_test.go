@@ -61,6 +61,7 @@ type plan struct {
 	delay     time.Duration                   // after which unreachable peers are reclaimed; negative: never
 	hasty     bool                            // the operator takes over peers while others are down that may have newer rings
 	earlier   float64                         // the probability that a peer starts with the protocol of release 0.6, and likewise of 0.7
+	leaves    float64                         // the probability that a peer starts as a leaf
 	weaken    func(*ipam.Allocator)           // removes a safeguard; nil: none
 	store     func(*ipam.MemStore) ipam.Store // wraps the store of a peer; nil: nothing does
 }
@@ -108,6 +109,9 @@ func drawPlan(seed uint64) plan {
 	}
 	p.hasty = r.IntN(5) == 0
 	p.earlier = []float64{0, 0, 0, 0.2, 1}[r.IntN(5)]
+	if p.earlier == 0 {
+		p.leaves = []float64{0, 0, 0.4, 1}[r.IntN(4)]
+	}
 	return p.vary(rand.New(rand.NewPCG(seed, 4)))
 }
 
@@ -202,6 +206,7 @@ func (s *sim) up(i int) {
 	delete(s.downAt, i)
 	delete(s.wronglyTaken, i)
 	s.trace("%v starts", name(i))
+	s.world.leaves[i] = s.plan.leaves > 0 && s.releases.Float64() < s.plan.leaves
 	s.start(i, func(c *ipam.Config) {
 		c.ReclaimAfter = s.delay
 		c.Log = slog.New(logHandler(func(r slog.Record) { s.logged(i, r) }))

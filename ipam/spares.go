@@ -102,6 +102,7 @@ func (sp *spares) check(now time.Time) {
 		return
 	}
 	sp.noteAbsent(now)
+	delay := sp.leafDelay(members)
 	ranges, before := sp.ring.Ranges(), sp.requests
 	sp.requests = make(map[netip.Prefix]time.Time)
 	for _, subnet := range all {
@@ -117,19 +118,29 @@ func (sp *spares) check(now time.Time) {
 		if !atRisk && !late || stocks[0].peer == sp.self {
 			continue
 		}
-		if turn := turnOf(sp.self, stocks[0].peer, members, subnet); atRisk || turn == 0 {
-			sp.requests[subnet] = sp.request(stocks[0], turn, at, now)
+		if turn := turnOf(sp.self, stocks[0].peer, members, subnet); atRisk || (turn == 0 && delay == 0) {
+			sp.requests[subnet] = sp.request(stocks[0], turn, delay, at, now)
 			sp.checkAt(sp.requests[subnet])
 		}
 	}
 }
 
+// leafDelay returns for how long this peer leaves the spare addresses to other hosts. A leaf lets all turns
+// pass, unless all members are leaves.
+func (sp *spares) leafDelay(members []peer.Name) time.Duration {
+	other := func(p peer.Name) bool { return !sp.isLeaf(p) }
+	if other(sp.self) || !slices.ContainsFunc(members, other) {
+		return 0
+	}
+	return time.Duration(1+bits.Len(uint(len(members)))) * volunteerDelay
+}
+
 // request asks a donor for spare addresses if the time has come, and returns when to ask next. at is the
-// previous result for the same subnet, or zero.
-func (sp *spares) request(donor stock, turn uint, at, now time.Time) time.Time {
+// previous result for the same subnet, or zero. delay postpones the first request.
+func (sp *spares) request(donor stock, turn uint, delay time.Duration, at, now time.Time) time.Time {
 	switch {
 	case at.IsZero():
-		return now.Add(firstDelay + time.Duration(bits.Len(turn))*volunteerDelay)
+		return now.Add(delay + firstDelay + time.Duration(bits.Len(turn))*volunteerDelay)
 	case now.Before(at):
 		return at
 	case sp.known(donor.peer) && !sp.history.refused(denial{donor.peer, donor.want}, now):

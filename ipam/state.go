@@ -24,6 +24,7 @@ type state struct {
 	subnets   subnets
 	bootstrap Bootstrap
 	members   liveness.Members
+	isLeaf    func(peer.Name) bool // false for an unreachable peer
 	nicknames map[peer.Name]string
 	rand      *rand.Rand
 	log       *slog.Logger
@@ -72,11 +73,16 @@ func newState(c Config, members liveness.Members) *state {
 		subnets:   subnets{used: make(map[netip.Prefix]time.Time)},
 		bootstrap: c.Bootstrap,
 		members:   members,
+		isLeaf:    membership{c.Bus}.isLeaf,
 		nicknames: map[peer.Name]string{self.Name: self.Nickname},
 		rand:      c.Rand,
 		log:       c.Log,
 		liveness:  liveness.New(c.ReclaimAfter),
 		role:      roleOf(c),
+	}
+	if self.Leaf {
+		st.roster.Leaf = true
+		st.liveness.SetLeaf()
 	}
 	st.roster.Declare(st.self, st.role)
 	st.onReturn = st.fence

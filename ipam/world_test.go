@@ -27,6 +27,7 @@ type world struct {
 	nodes    map[peer.Name]*node
 	runs     peer.UID
 	made     func(*ipam.Allocator) // is given each before it runs; nil: nothing
+	leaves   map[int]bool          // the peers that start as leaves
 }
 
 // node is one run of one peer.
@@ -44,7 +45,7 @@ func inWorld(t *testing.T, universe string, c gossiptest.Config, f func(*testing
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{
 			t: t, bus: gossiptest.New(c), universe: netip.MustParsePrefix(universe),
-			stores: make(map[peer.Name]*ipam.MemStore), nodes: make(map[peer.Name]*node),
+			stores: make(map[peer.Name]*ipam.MemStore), nodes: make(map[peer.Name]*node), leaves: make(map[int]bool),
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error, 1)
@@ -71,7 +72,7 @@ func (w *world) start(i int, tweak func(*ipam.Config)) *node {
 	if w.stores[n.name] == nil {
 		w.stores[n.name] = new(ipam.MemStore)
 	}
-	n.carry = w.bus.Node(gossip.Member{Name: n.name, UID: w.runs, Nickname: fmt.Sprintf("host%d", i)})
+	n.carry = w.bus.Node(gossip.Member{Name: n.name, UID: w.runs, Nickname: fmt.Sprintf("host%d", i), Leaf: w.leaves[i]})
 	c := ipam.Config{Bus: n.carry, Universe: w.universe, Store: w.stores[n.name]}
 	if tweak != nil {
 		tweak(&c)

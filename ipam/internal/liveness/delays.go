@@ -83,6 +83,22 @@ func (t *Tracker) LearnDelays(self, from peer.Name, received map[peer.Name]time.
 	return fx
 }
 
+// Contradicted returns a few reachable peers for which received has another delay than we know. Only such a
+// peer can say which delay is current, and it may never be our neighbour.
+func (t *Tracker) Contradicted(members Members, received map[peer.Name]time.Duration) (ask []peer.Name) {
+	// After a change of the delay on all hosts, each host must not ask all other hosts at once.
+	const most = 4
+
+	for p, d := range received {
+		if known := t.delays[p]; known != 0 && known != d && members.Reachable(p) {
+			ask = append(ask, p)
+		}
+	}
+
+	slices.Sort(ask)
+	return ask[:min(len(ask), most)]
+}
+
 // ForgetDelays drops the delays of peers that are unreachable, and neither owners nor voters.
 func (t *Tracker) ForgetDelays(v View) (fx Effects) {
 	owners := v.Ring.Owners()

@@ -49,6 +49,7 @@ type Tracker struct {
 	delay  time.Duration               // our reclaim delay
 	settle time.Duration               // see Settle
 	delays map[peer.Name]time.Duration // the reclaim delays of the other peers that support reclaim
+	leaf   bool                        // see SetLeaf
 
 	observed time.Time               // when Observe was last called
 	absent   map[peer.Name]time.Time // when each unreachable owner was first found unreachable
@@ -81,6 +82,11 @@ type Effects struct {
 func New(delay time.Duration) *Tracker {
 	return &Tracker{delay: delay, settle: min(delay/8, maxSettle)}
 }
+
+// SetLeaf tells the Tracker that anti-entropy reaches this peer only every five minutes. If the settle time
+// does not cover two such rounds, the peer might renew its lease without knowing that it is listed as absent.
+// It then renews the lease only when the voters have confirmed its ring.
+func (t *Tracker) SetLeaf() { t.leaf = true }
 
 // Enabled reports whether unreachable peers are reclaimed at all.
 func (t *Tracker) Enabled() bool { return t.delay > 0 }
@@ -182,6 +188,10 @@ func (t *Tracker) Suspended(now time.Time) bool {
 func (t *Tracker) UpdateContact(v View, reliable bool, now time.Time) (fx Effects) {
 	t.updateMajority(v, now)
 	steady := t.MajorityFor(t.settle, now) || t.steady && t.HasMajority() && len(v.Voters) > 0
+	if t.leaf && t.settle < maxSettle && len(v.Voters) > 0 {
+		steady = false
+	}
+
 	switch {
 	case t.contact.After(now): // the clock was set back
 		t.contact = now

@@ -110,3 +110,11 @@ func TestDelay(t *testing.T) {
 	require.True(t, found)
 	require.Equal(t, peer.Name(3), p)
 }
+
+func TestContradictedDelays(t *testing.T) {
+	tracker := New(time.Hour)
+	tracker.LearnDelays(1, 2, map[peer.Name]time.Duration{2: time.Hour, 3: time.Hour, 4: time.Hour})
+
+	received := map[peer.Name]time.Duration{1: time.Minute, 2: time.Hour, 3: time.Minute, 4: time.Minute, 5: time.Minute}
+	require.Equal(t, []peer.Name{3}, tracker.Contradicted(members{2, 3, 5}, received))
+}

@@ -40,8 +40,13 @@ func (e *Elector) planCouncil(in *Input, present func(peer.Name) bool, next *Ros
 	voters := e.withRole(in, present, Candidate)
 	slices.SortStableFunc(voters, func(p, q peer.Name) int { return trueFirst(e.isProven(in, p), e.isProven(in, q)) })
 
+	// Leaves may all go offline at once, so they get no seat beside a permanent host. They do not yield to a
+	// host on probation, which might vanish with the only vote.
+	permanent := len(voters) > 0 && e.isProven(in, voters[0])
+	eligible := func(p peer.Name) bool { return !permanent || !e.state.Members[p].Leaf }
+
 	voters = voters[:min(len(voters), e.seats(in, voters))]
-	voters = e.addSubstitutes(in, present, voters)
+	voters = e.addSubstitutes(in, func(p peer.Name) bool { return present(p) && eligible(p) }, voters)
 
 	former := e.state.Seated()
 	if len(former) < fewVoters {
@@ -54,7 +59,7 @@ func (e *Elector) planCouncil(in *Input, present func(peer.Name) bool, next *Ros
 		if len(voters) >= fewVoters {
 			break
 		}
-		if in.Reachable(p) || e.Role(p) < Substitute || slices.Contains(voters, p) {
+		if in.Reachable(p) || e.Role(p) < Substitute || !eligible(p) || slices.Contains(voters, p) {
 			continue
 		}
 

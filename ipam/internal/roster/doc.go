@@ -15,6 +15,7 @@
 // majority replaces the roster with the next generation, in which another host has the seat (dynamic voting).
 // A cluster that replaces one host at a time thus keeps its majority. Seats are added only for hosts that
 // have completed a probation, so short-lived hosts do not outvote the permanent hosts.
+// Leaves have seats only while no such host is reachable.
 //
 // Each generation is decided by one instance of Paxos:
 //
@@ -60,7 +61,8 @@
 //
 // # Earlier releases
 //
-// Release 0.7 gives every host a seat. All peers do the same while any member runs that release.
+// Release 0.7 gives every host a seat. All peers do the same while any member runs that release. It does not
+// know leaves, so a leaf announces the role [Substitute], and then fills vacancies among three seats.
 //
 // Release 0.6 weighs votes by address space. A majority of the address space therefore decides the
 // first roster, once all owners have announced that they know rosters. If a peer of an earlier release

@@ -19,6 +19,8 @@ type Elector struct {
 	Quorum func(v liveness.View, responded func(peer.Name) bool) bool
 	// NoCouncil makes the peer choose voters and relay members as release 0.7 does. It is for tests.
 	NoCouncil bool
+	// Leaf is announced as [Member.Leaf] of this peer.
+	Leaf bool
 
 	state   State
 	attempt *attempt // our ballot, while it is the highest
@@ -74,7 +76,7 @@ func (e *Elector) Restore(s *State) {
 // Reset drops the roster. It is called when the ring is replaced by an unrelated ring.
 func (e *Elector) Reset() {
 	for p, m := range e.state.Members {
-		e.state.Members[p] = Member{Role: m.Role, Council: m.Council}
+		e.state.Members[p] = Member{Role: m.Role, Council: m.Council, Leaf: m.Leaf}
 	}
 	e.state = State{Members: e.state.Members}
 	e.attempt = nil

@@ -29,10 +29,11 @@ const (
 // unavailable until it has recovered.
 type Member struct {
 	Role    Role
-	Version uint64 // increases with each change of Role, Council or Proven
+	Version uint64 // increases with each change of Role or of a flag
 	Since   uint64 // the Unix time at which the voters first saw the peer, or 0
 	Council bool   // the peer knows the rules of the council, which release 0.7 lacks
 	Proven  bool   // the peer has completed its probation
+	Leaf    bool   // the peer is a Substitute that is often offline, or pays for its traffic
 }
 
 // merge returns the later role and the earlier time of joining.
@@ -43,12 +44,14 @@ func (m Member) merge(other Member) Member {
 		m.Version = other.Version
 		m.Council = other.Council
 		m.Proven = other.Proven
+		m.Leaf = other.Leaf
 	case other.Version == m.Version:
 		m.Role = min(m.Role, other.Role)
 
 		// Release 0.7 drops the flags from the entries that it relays.
 		m.Council = m.Council || other.Council
 		m.Proven = m.Proven || other.Proven
+		m.Leaf = m.Leaf || other.Leaf
 	}
 
 	if m.Since == 0 || (other.Since != 0 && other.Since < m.Since) {
@@ -70,23 +73,27 @@ func (e *Elector) Declare(self peer.Name, role Role) bool {
 		role = Unavailable
 	}
 
-	return e.setMember(self, role, !e.NoCouncil)
+	m := e.state.Members[self]
+	m.Role = role
+	m.Council = !e.NoCouncil
+	m.Leaf = e.Leaf
+	return e.setMember(self, m)
 }
 
 // setRole changes the role of a peer, and reports whether it was different.
 func (e *Elector) setRole(p peer.Name, role Role) bool {
-	return e.setMember(p, role, e.state.Members[p].Council)
+	m := e.state.Members[p]
+	m.Role = role
+	return e.setMember(p, m)
 }
 
-// setMember changes the entry of a peer, and reports whether it was different.
-func (e *Elector) setMember(p peer.Name, role Role, council bool) bool {
-	m := e.state.Members[p]
-	if m.Role == role && m.Council == council {
+// setMember stores a modified copy of a peer's entry under the next version, and reports whether it was
+// different.
+func (e *Elector) setMember(p peer.Name, m Member) bool {
+	if m == e.state.Members[p] {
 		return false
 	}
 
-	m.Role = role
-	m.Council = council
 	m.Version++
 	e.putMember(p, m)
 	return true
@@ -160,9 +167,9 @@ func (e *Elector) Introduce(in Input, s *State) (fx Effects) {
 		ours, known := e.state.Members[p]
 		switch {
 		case !known:
-			e.mergeMember(&in, p, Member{Role: m.Role, Council: m.Council}, &fx)
+			e.mergeMember(&in, p, Member{Role: m.Role, Council: m.Council, Leaf: m.Leaf}, &fx)
 		case ours.Version == 0: // the first introduction may have come from a store of release 0.7
-			e.mergeMember(&in, p, Member{Role: ours.Role, Council: m.Council}, &fx)
+			e.mergeMember(&in, p, Member{Role: ours.Role, Council: m.Council, Leaf: m.Leaf}, &fx)
 		}
 	}
 	return fx
@@ -175,14 +182,16 @@ func (e *Elector) mergeMembers(in *Input, from peer.Name, theirs map[peer.Name]M
 	}
 
 	// A peer that was rolled back to release 0.7 cannot withdraw its own flag.
-	if e.state.Members[from].Council && !theirs[from].Council {
-		e.setMember(from, e.Role(from), false)
+	if m := e.state.Members[from]; m.Council && !theirs[from].Council {
+		m.Council = false
+		e.setMember(from, m)
 		fx.Announce = true
 	}
 }
 
 func (e *Elector) mergeMember(in *Input, p peer.Name, theirs Member, fx *Effects) {
 	theirs.Council = theirs.Council && !e.NoCouncil
+	theirs.Leaf = theirs.Leaf && !e.NoCouncil
 
 	ours, known := e.state.Members[p]
 	if known {

@@ -62,6 +62,9 @@ func (e *Elector) judgeProbations(in *Input, fx *Effects) {
 
 	founded := uint64(math.MaxUint64)
 	for p, m := range e.state.Members {
+		if m.Leaf { // the first other host should relieve the leaves soon, however long they have been here
+			continue
+		}
 		if e.IsVoter(p) || (m.Role == Candidate && in.Reachable(p)) {
 			founded = min(founded, e.since(p))
 		}

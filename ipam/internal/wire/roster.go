@@ -23,6 +23,7 @@ import (
 //	value     roster, and a ring if it has reclaimed peers; only if the accepted ballot is not zero
 //	earlier   list of the members that know no council; release 0.7 omits it, which means all members
 //	unproven  list of the members that are on probation; present only with the previous list
+//	leaves    list of the members that are leaves; may be missing, which means no member
 //
 // A generation and a ballot are a number and a name. Further bytes are ignored, for later releases.
 
@@ -52,9 +53,10 @@ func encodeRoster(s *roster.State) []byte {
 		}
 	}
 
-	// In a steady cluster all members have both flags, so the lists of exceptions are empty.
+	// In a steady cluster all members know the council and are proven, so the lists of exceptions are empty.
 	b = appendNames(b, slices.DeleteFunc(slices.Clone(names), func(p peer.Name) bool { return s.Members[p].Council }))
-	return appendNames(b, slices.DeleteFunc(names, func(p peer.Name) bool { return s.Members[p].Proven }))
+	b = appendNames(b, slices.DeleteFunc(slices.Clone(names), func(p peer.Name) bool { return s.Members[p].Proven }))
+	return appendNames(b, slices.DeleteFunc(names, func(p peer.Name) bool { return !s.Members[p].Leaf }))
 }
 
 func appendSerial(b []byte, x roster.Serial) []byte {
@@ -96,6 +98,9 @@ func decodeRoster(b []byte) (*roster.State, error) {
 	}
 	if d.Len() > 0 {
 		d.memberFlags(s.Members)
+	}
+	if d.Len() > 0 {
+		d.leaves(s.Members)
 	}
 	d.Next(uint64(d.Len()))
 	if err := d.end("roster"); err != nil {
@@ -139,6 +144,16 @@ func (d *reader) memberFlags(members map[peer.Name]roster.Member) {
 		m.Council = !isEarlier
 		m.Proven = !isUnproven
 		members[p] = m
+	}
+}
+
+// leaves reads the list of leaves, and sets their flags.
+func (d *reader) leaves(members map[peer.Name]roster.Member) {
+	for _, p := range d.names() {
+		if m, known := members[p]; known {
+			m.Leaf = true
+			members[p] = m
+		}
 	}
 }
 

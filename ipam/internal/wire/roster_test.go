@@ -33,7 +33,7 @@ func randomRoster(seed uint64) *roster.State {
 	for i := range r.IntN(6) {
 		s.Members[peer.Name(i+1)] = roster.Member{
 			Role: roster.Role(r.IntN(5)), Version: r.Uint64N(100), Since: r.Uint64(),
-			Council: r.IntN(2) == 0, Proven: r.IntN(2) == 0,
+			Council: r.IntN(2) == 0, Proven: r.IntN(2) == 0, Leaf: r.IntN(2) == 0,
 		}
 	}
 	if seed%3 > 0 {
@@ -67,7 +67,7 @@ func TestRostersAreReadAsWritten(t *testing.T) {
 	}
 }
 
-// A roster may end in only one other place, which is where release 0.7 ends it.
+// A roster may end in only two other places: where release 0.7 ends it, and before the list of leaves.
 func TestTruncatedRosters(t *testing.T) {
 	for seed := range uint64(60) {
 		want := randomRoster(seed)
@@ -80,12 +80,16 @@ func TestTruncatedRosters(t *testing.T) {
 			}
 		}
 
+		withoutFlags := randomRoster(seed)
 		for p, m := range want.Members {
+			m.Leaf = false
+			want.Members[p] = m
+
 			m.Council = false
 			m.Proven = false
-			want.Members[p] = m
+			withoutFlags.Members[p] = m
 		}
-		require.Equal(t, []*roster.State{want}, accepted)
+		require.Equal(t, []*roster.State{withoutFlags, want}, accepted)
 	}
 }
 
