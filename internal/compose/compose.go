@@ -121,8 +121,14 @@ func (e *Engines) buildMesh(c Config) (err error) {
 	}
 	e.groupsChanged = make(chan struct{}, 1)
 	changed := func(overlay.Memberships) { chans.Wake(e.groupsChanged) }
-	e.groups, err = gossip.NewState(e.Router, overlay.MulticastChannel, nil, overlay.ParseMemberships, changed)
-	return err
+	groups, err := gossip.NewState(e.Router, overlay.MulticastChannel, nil, overlay.ParseMemberships, changed)
+	if err != nil {
+		return err
+	}
+
+	optional.SetRoutine(groups, optional.AnyChange) // memberships only save copies, and protect nothing
+	e.groups = groups
+	return nil
 }
 
 func (e *Engines) buildAllocators(c Config) (err error) {

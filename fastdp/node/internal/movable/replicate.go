@@ -100,7 +100,11 @@ func (d *Directory) republish(ctx context.Context) {
 			return
 		}
 		slots := time.Duration(1 + len(d.cfg.Bus.Members()))
-		if backoff.Sleep(ctx, rand.N(slots*republishSlot)) != nil {
+		pause := rand.N(slots * republishSlot)
+		if d.cfg.Bus.Self().Leaf { // any other host goes first
+			pause += slots * republishSlot
+		}
+		if backoff.Sleep(ctx, pause) != nil {
 			return
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/diagnose"
+	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -39,6 +40,7 @@ func NewPeers(bus gossip.Bus, own Shared) (p *Peers, err error) {
 	if p.announcements, err = gossip.NewMap(gossip.MapConfig{Bus: bus, Channel: channel}); err != nil {
 		return nil, err
 	}
+	optional.SetRoutine(p.announcements, optional.AnyChange) // the announcements only lead to warnings
 	return p, p.announcements.Set(bus.Self().Name.String(), p.encoded, gossip.WhileMember())
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/flowlog"
+	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -55,6 +56,7 @@ func newDirectory(bus gossip.Bus) (*directory, error) {
 	if err != nil {
 		return nil, err
 	}
+	optional.SetRoutine(entries, optional.NewKey)
 	return &directory{self: bus.Self().Name, entries: entries, claims: map[netip.Addr][]owner{}, owners: map[netip.Addr]owner{}}, nil
 }
 
