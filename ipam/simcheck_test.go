@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -194,11 +195,37 @@ func (s *sim) heal() {
 	s.pass(3 * time.Minute)
 	s.check()
 	s.requireOneRing()
+	s.awaitOneDigest()
 	if s.wide() {
 		s.takeSome()
 		return
 	}
 	s.takeAll()
+}
+
+// awaitOneDigest checks that a healed cluster stops exchanging whole states. Earlier releases have no digests.
+func (s *sim) awaitOneDigest() {
+	if s.earlier > 0 {
+		return
+	}
+
+	deadline := time.Now().Add(15 * time.Minute)
+	for {
+		byDigest := map[string][]peer.Name{}
+		for _, n := range s.sorted() {
+			digest := string(n.Receiver().State().(gossip.DigestData).Digest())
+			byDigest[digest] = append(byDigest[digest], n.name)
+		}
+		if len(byDigest) == 1 && byDigest[""] == nil {
+			return
+		}
+
+		if time.Now().After(deadline) {
+			s.fail("the digests differ or are empty: %x%s", byDigest, s.summary())
+			return
+		}
+		s.pass(10 * time.Second)
+	}
 }
 
 // unsettled describes what is not repaired yet: all addresses should be in use or free, and no peer report a problem.
