@@ -189,7 +189,7 @@ func (c *channel) push(v *view, hops []peer.Name, src peer.Name, data gossip.Dat
 			continue
 		}
 
-		if n.leaf && canWait(data) {
+		if n.leaf && optional.CanWait(data) {
 			c.sendLater(n, src, it)
 			continue
 		}

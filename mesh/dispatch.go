@@ -67,6 +67,8 @@ func (d *dispatcher) dispatchDelta(n *neighbour, body []byte) error {
 		return nil
 	case body[0] == wire.DeltaGoodbye:
 		return fmt.Errorf("%w of the other end", ErrLimit)
+	case body[0] == wire.DeltaDigest && n.leaf:
+		n.Out.Release() // see reconcileUplinks
 	}
 	return d.tree.ReceiveDelta(n.tree, body[0], body[1:])
 }

@@ -3,9 +3,7 @@ package mesh
 import (
 	"time"
 
-	"github.com/overweave/overweave/internal/link/optional"
-	"github.com/overweave/overweave/mesh/gossip"
-	"github.com/overweave/overweave/mesh/internal/sendq"
+	"github.com/overweave/overweave/mesh/internal/loop"
 	"github.com/overweave/overweave/mesh/internal/transport"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -13,10 +11,12 @@ import (
 // A leaf uses one connection, its uplink, for gossip, broadcasts and relayed frames, and keeps the other
 // connections on standby. Section 14.8 of docs/protocol/weavenet-mesh.md has the rules.
 
-// uplink is the state of a leaf's choice. It belongs to the loop.
+// uplink is the state of the uplinks at either end. It belongs to the loop.
 type uplink struct {
-	current  *neighbour
-	changeAt time.Time // when a better connection takes over, if it is still better then; otherwise zero
+	offering loop.Task
+
+	current  *neighbour // nil unless the local peer is a leaf
+	changeAt time.Time  // when a better connection takes over, if it is still better then; otherwise zero
 }
 
 // A grade tells how well a connection would serve as the uplink. Higher is better.
@@ -145,23 +145,23 @@ func (r *routing) greetUplinks() {
 	}
 }
 
-// reconcileUplinks runs a round of anti-entropy on the uplinks.
-func (r *routing) reconcileUplinks() {
+// reconcileUplinks begins a round of anti-entropy on the uplinks. The topology digest makes the other end send
+// the gossip that waits for a batch. The channels compare their hashes a moment later, because a hash that
+// differs costs a whole state.
+func (r *routing) reconcileUplinks(now time.Time) {
 	for _, n := range r.neighbours {
 		if n.serving {
-			r.channels.sendState(n)
+			n.Out.Release()
 			r.tree.Compare(n.tree)
+			r.uplink.offering.Schedule(now.Add(leafOfferDelay))
 		}
 	}
 }
 
-// canWait reports whether data may wait for a leaf's next batch.
-func canWait(data gossip.Data) (wait bool) {
-	if d, ok := data.(optional.DeferrableData); ok {
-		_ = sendq.Guard(func() error { // the encoder reports an application that panics
-			wait = d.CanWait()
-			return nil
-		})
+func (r *routing) offerOnUplinks(time.Time) {
+	for _, n := range r.neighbours {
+		if n.serving {
+			r.channels.sendState(n)
+		}
 	}
-	return wait
 }

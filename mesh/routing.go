@@ -41,6 +41,7 @@ func newRouting(c *core, channels *channelSet) *routing {
 	r.members = newMembership(c, channels, r.announceNow, r.refresh, r.setStalled)
 	r.restarts = newRestarts(c, func() { r.updateDataPlane(false) })
 	r.advertising.Run, r.collecting.Run = r.advertise, r.collect
+	r.uplink.offering.Run = r.offerOnUplinks
 	r.refreshing.Run = func(time.Time) { r.refresh() }
 	r.repeating.Run = func(time.Time) {
 		for _, c := range channels.all() {

@@ -156,7 +156,7 @@ func (r *Router) tasks() []*loop.Task {
 
 		rounds++
 		if rounds%leafRounds == 0 {
-			r.routing.reconcileUplinks()
+			r.routing.reconcileUplinks(now)
 		}
 	}
 
@@ -166,7 +166,7 @@ func (r *Router) tasks() []*loop.Task {
 	return slices.Concat(
 		[]*loop.Task{r.routing.members.task(), &r.routing.advertising, &r.routing.collecting, &r.routing.refreshing, &r.routing.repeating, antiEntropy},
 		r.tree.Tasks(),
-		[]*loop.Task{&r.routing.restarts.task, &r.keys.enforcer, &r.connector.shedder.task, &r.planner.Task},
+		[]*loop.Task{&r.routing.uplink.offering, &r.routing.restarts.task, &r.keys.enforcer, &r.connector.shedder.task, &r.planner.Task},
 	)
 }
 

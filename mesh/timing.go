@@ -126,6 +126,8 @@ const (
 	// leafRounds is how many rounds of anti-entropy pass between two rounds on the uplink of a leaf. Updates
 	// always take that connection, so it rarely has anything to repair.
 	leafRounds = 10
+	// leafOfferDelay covers a round trip via a satellite.
+	leafOfferDelay = time.Second
 	// leafIdleHeartbeats is the result of idleHeartbeats for the connections of a leaf.
 	leafIdleHeartbeats = 6
 	// uplinkDelay is how long the standby connection of a leaf has to be better than its uplink. If the
