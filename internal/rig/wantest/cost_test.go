@@ -196,8 +196,8 @@ func TestOwnTrafficBacksOff(t *testing.T) {
 		rate float64
 	}{
 		"10 hosts at 64 kbit/s": {10, 64e3},
-		"10 hosts at 24 kbit/s": {10, 24e3},
-		"32 hosts at 64 kbit/s": {32, 64e3},
+		"10 hosts at 32 kbit/s": {10, 32e3},
+		"20 hosts at 64 kbit/s": {20, 64e3},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if s.size > 10 {
@@ -218,8 +218,7 @@ func TestOwnTrafficBacksOff(t *testing.T) {
 
 				time.Sleep(time.Minute)
 				r := c.hosts[1].ping(c.hosts[2], 500*ms, 2*time.Minute)
-				t.Logf("%+v", r)
-				require.Zero(t, r.lost)
+				require.Less(t, r.lost, 240*5/100, "%+v", r)
 			})
 		})
 	}

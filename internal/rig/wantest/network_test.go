@@ -159,6 +159,7 @@ type tcpConn struct {
 	from, to int
 	open     context.Context
 	cancel   context.CancelFunc
+	delay    time.Duration // of the last segment; belongs to the writer
 
 	mu   sync.Mutex
 	used time.Time
@@ -195,7 +196,7 @@ func (c *tcpConn) Write(b []byte) (int, error) {
 	var arrival time.Time
 	for segment := range slices.Chunk(b, tcpSegment) {
 		delay := c.net.carry(c.from, c.to, tcpHeaders+len(segment))
-		for timeout := tcpResend; delay < 0; timeout *= 2 {
+		for timeout := tcpResend + 2*c.delay; delay < 0; timeout *= 2 {
 			if backoff.Sleep(c.open, timeout) != nil {
 				return 0, net.ErrClosed
 			}
@@ -203,7 +204,7 @@ func (c *tcpConn) Write(b []byte) (int, error) {
 		}
 
 		c.net.carry(c.to, c.from, tcpHeaders)
-		arrival = time.Now().Add(delay)
+		arrival, c.delay = time.Now().Add(delay), delay
 	}
 
 	if backoff.Sleep(c.open, time.Until(arrival)-nattest.WANDelay) != nil {

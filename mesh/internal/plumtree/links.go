@@ -95,16 +95,32 @@ func (s linkSet) countEager() (n int) {
 // enough other links are eager.
 func (s linkSet) prune(l *Link, fresh, redundant int) {
 	l.redundant = max(0, l.redundant+redundant-fresh)
-	if l.Eager() && !l.leaf && l.redundant >= redundantLimit && s.countEager() > MinEager+1 {
+	if !l.Eager() || l.leaf || l.redundant == 0 {
+		return
+	}
+
+	surplus := l.redundant >= redundantLimit && s.countEager() > MinEager+1
+	if surplus || (l.Congestion() > 0 && s.countCongested() > MinEager) {
 		l.eager.Store(false)
 		l.send([]byte{wire.TagDelta, wire.DeltaLazy})
 	}
 }
 
+// countCongested counts the eager links that are congested. If there are many, they share one slow line,
+// which has no room for a copy of each update on each link.
+func (s linkSet) countCongested() (n int) {
+	for _, l := range s {
+		if l.Eager() && l.Congestion() > 0 {
+			n++
+		}
+	}
+	return n
+}
+
 // replace is called when the link lost has closed or become lazy. If fewer than MinEager links are
 // still eager, it grafts another link.
 func (s linkSet) replace(lost *Link) {
-	if s.countEager() >= MinEager {
+	if s.countEager() >= MinEager || s.countCongested() >= MinEager {
 		return
 	}
 	for _, l := range s {

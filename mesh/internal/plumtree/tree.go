@@ -124,7 +124,7 @@ func (t *Tree) SetStalled(l *Link, stalled bool) {
 // PathFailed grafts the link to a neighbour that may be cut off. The neighbour's connections will resume
 // one by one, as TCP's backoff allows, and the first of them then delivers all missed updates.
 func (t *Tree) PathFailed(l *Link) {
-	if l.delta && !l.Eager() {
+	if l.delta && !l.Eager() && l.Congestion() == 0 {
 		l.graft()
 	}
 }
@@ -148,13 +148,19 @@ func (t *Tree) Repeat(names []peer.Name) {
 	t.flushSoon()
 }
 
-// rush sends an entry immediately over the chosen links.
+// rush sends an entry immediately over the chosen links. Congestion is the usual cause of urgent entries on
+// a slow line, so congested links get them only as ordinary updates.
 func (t *Tree) rush(e *topology.Entry, chosen func(*Link) bool) {
 	msg, _ := wire.AppendDelta(nil, []*topology.Entry{e}, true, nil)
 	for _, l := range t.links {
-		if l.details && chosen(l) {
+		switch {
+		case !l.details || !chosen(l):
+		case l.Congestion() == 0:
 			t.Counters.CountSent(len(msg))
 			l.send(msg)
+		case l.Eager():
+			l.out.AddTopology(topology.Whole([]peer.Name{e.Name}))
+			t.flushSoon()
 		}
 	}
 }

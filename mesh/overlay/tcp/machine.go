@@ -8,6 +8,8 @@ const (
 	// seconds within which other links notice a dead host.
 	silenceLimit  = 1450 * time.Millisecond
 	probeInterval = 500 * time.Millisecond
+	// TCP repeats a probe by itself, so an idle link sends an unanswered probe again only in case the outbox was full.
+	repeatInterval = 5 * time.Second
 
 	// targetDelay is how long frames may make other messages wait, in the socket buffers and in the
 	// queues of routers together.
@@ -43,6 +45,7 @@ type machine struct {
 // activate forgets that the peer was responding, and makes a probe due.
 func (m *machine) activate(now time.Duration) {
 	m.up, m.waiting, m.activated, m.lastProbe = false, false, now, now-probeInterval
+	m.rtt = 0
 	m.window, m.baseRTT = initialWindow, 0
 }
 
@@ -87,6 +90,18 @@ func (m *machine) acknowledged(now time.Duration, k mark) {
 	}
 }
 
+// interval returns the time between two periodic probes. The usual reason for this link to be active on
+// many connections at once is a congested line, so it must not add to the queue.
+func (m *machine) interval() time.Duration {
+	switch {
+	case m.waiting && m.acked == m.sent:
+		return max(repeatInterval, 2*m.rtt)
+	case m.resting():
+		return m.rest
+	}
+	return max(probeInterval, 2*m.rtt)
+}
+
 // resting reports whether the next probe can wait, because the peer responds and no frames were sent.
 func (m *machine) resting() bool {
 	return m.rest > probeInterval && m.up && !m.waiting && m.sent == m.probed
@@ -94,16 +109,15 @@ func (m *machine) resting() bool {
 
 // tick handles the timers. It reports whether a probe is due, and returns when to call it again.
 func (m *machine) tick(now time.Duration) (probe bool, next time.Duration) {
-	interval := probeInterval
-	if m.resting() {
-		interval = m.rest
-	}
-
-	next = m.lastProbe + interval
+	next = m.lastProbe + m.interval()
 	probe = now >= next
 	if probe {
 		next = now + probeInterval
 	}
+	if !probe && m.waiting {
+		next = min(next, now+probeInterval) // an answer shortens the interval
+	}
+
 	if deadline := m.asked + silenceLimit + 2*m.baseRTT; m.up && m.waiting {
 		if m.up = now < deadline; m.up {
 			next = min(next, deadline)
