@@ -10,6 +10,9 @@ const (
 	// With 30 % loss in each direction that takes 14 probes. With 1 %, about one window in 30,000 reaches
 	// the limit.
 	lossyProbes = 6
+	// With 2 % loss, both happen by chance every few minutes. A path that is lossy again within relapseWindow
+	// therefore stays lossy until recentProbes in a row are answered.
+	relapseWindow = time.Hour
 	// At most maxLostInRow consecutive losses count, so that an outage does not make a path lossy.
 	maxLostInRow = 2
 	// The losses must go on for minLossTime, because a shorter burst ends before the routes could change.
@@ -34,6 +37,10 @@ type lossHistory struct {
 	clean  time.Time // the last value of began at which no probe had been lost
 	probes uint32    // one bit for each probe, set if it was lost
 	lossy  bool
+
+	answered int       // probes since the last loss
+	cleared  time.Time // when the path last ceased to be lossy
+	relapsed bool      // it has become lossy again within relapseWindow
 }
 
 // add records an answer, and the number of probes that were lost before it.
@@ -45,8 +52,20 @@ func (h *lossHistory) add(lost int) {
 		h.probes = h.probes<<1 | 1
 	}
 	h.probes <<= 1
+
+	if lost > 0 {
+		h.answered = 0
+	}
+	h.answered++
+
 	lasting := lost > 0 && h.began.Sub(h.clean) > minLossTime
-	h.lossy = lasting && bits.OnesCount32(h.probes) >= lossyProbes || h.lossy && h.probes != 0
+	switch {
+	case !h.lossy && lasting && bits.OnesCount32(h.probes) >= lossyProbes:
+		h.lossy = true
+		h.relapsed = !h.cleared.IsZero() && h.began.Sub(h.cleared) < relapseWindow
+	case h.lossy && h.probes == 0 && (!h.relapsed || h.answered >= recentProbes):
+		h.lossy, h.cleared = false, h.began
+	}
 }
 
 // Lossy reports whether the path keeps losing probes. Late answers from a busy peer do not count.

@@ -60,6 +60,7 @@ func TestSteadyConditions(t *testing.T) {
 	for _, seed := range labtest.Seeds(t, 2, 20) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			l := randomLayout(seed)
+			t.Logf("%d hosts, leaves %v, NAT %t, FullMesh %d; host 1 to host 4: %+v", l.size, l.leaves, l.nat, l.fullMesh, l.lines(1, 4))
 			simulate(t, l, func(t *testing.T, c *cluster) {
 				var flows sync.WaitGroup
 				for _, pair := range [][2]int{{1, 4}, {l.size, 1}, {2, l.size}} {

@@ -22,6 +22,12 @@ const (
 	maxPause  = 30 * time.Minute
 	worsening = 1.5
 
+	// For steadyTime after a move, a further move needs a change that chance cannot explain: the route in use
+	// costs relapse times as much as at the move, or the direct path has become cheaper by the factor recovery.
+	steadyTime = 10 * time.Minute
+	relapse    = 3.5
+	recovery   = 1.6
+
 	// After cleanProbes answers in a row, the direct path is probed quickly, so that its recovery is
 	// confirmed within 15 seconds. With 10 % loss in each direction, one run in 150 is that long.
 	cleanProbes = 24
@@ -61,9 +67,10 @@ type chooser struct {
 
 	pause     backoff.Delay
 	nextTrial time.Time
-	judged    float64 // the cost of the route in use when a trial was last lost
+	tolerated float64 // the cost of the route in use up to which nextTrial applies
 
 	left      time.Time      // when frames left the direct path
+	leftCost  float64        // what the direct path cost in that trial
 	lastLoss  liveness.Count // the counters of the direct path after its last loss
 	lostSince bool           // the direct path has lost probes after the frames left
 	hold      backoff.Delay
@@ -99,7 +106,6 @@ func (c *chooser) tick(now time.Time, s situation) orders {
 	if c.detour.Via != 0 && c.isObsolete(now, s) {
 		c.detour = table.Detour{}
 		c.trial = nil
-		c.nextTrial = time.Time{}
 		return orders{}
 	}
 	if !s.wanted || s.current.first.Base == 0 {
@@ -122,36 +128,50 @@ func (c *chooser) tick(now time.Time, s situation) orders {
 	return o
 }
 
-// isObsolete reports whether the frames are better off without the detour.
+// isObsolete reports whether the frames are better off without the detour, and plans the next trial if so.
 func (c *chooser) isObsolete(now time.Time, s situation) bool {
 	relay, works := find(s.relays, c.detour.Via)
-	switch {
-	case !works:
-		return true
-	case s.direct.first.Base == 0:
-		return false
-	case !c.detour.OverDirect:
+	hasDirect := s.direct.first.Base > 0
+	if !works || (hasDirect && !c.detour.OverDirect) {
+		c.nextTrial = time.Time{}
 		return true
 	}
-
-	// The probes that were in flight during the move say nothing about the path without frames.
-	if total := s.direct.first.Total; total.Lost != c.lastLoss.Lost {
-		c.lastLoss = total
-		c.lostSince = c.lostSince || now.Sub(c.left) > 2*tickInterval
-	}
-
-	detour := c.complete(relay).recent()
-	if c.complete(relay).congested() {
-		detour.loss = 0
-	}
-	if s.direct.recent().likely() > detour.atBest()*returnMargin {
+	if !hasDirect || !c.directHasRecovered(now, s.direct, c.complete(relay)) {
 		return false
 	}
 
+	c.settle(now, s.direct.recent())
 	if !c.lostSince && now.Sub(c.left) < ownLossTime {
 		c.heldUntil = now.Add(c.hold.Next())
 	}
 	return true
+}
+
+// directHasRecovered follows the losses of the direct path, and compares that path with the detour.
+func (c *chooser) directHasRecovered(now time.Time, direct, detour route) bool {
+	// The probes that were in flight during the move say nothing about the path without frames.
+	if total := direct.first.Total; total.Lost != c.lastLoss.Lost {
+		c.lastLoss = total
+		c.lostSince = c.lostSince || now.Sub(c.left) > 2*tickInterval
+	}
+
+	own, relayed := direct.recent(), detour.recent()
+	own.smoothed = own.base // an upload via the relay may fill the uplink
+	if detour.congested() {
+		relayed.loss = 0
+	}
+
+	if now.Sub(c.left) < steadyTime && own.atWorst()*recovery > c.leftCost {
+		return false
+	}
+	return own.likely() <= relayed.atBest()*returnMargin
+}
+
+// settle postpones trials after frames have moved to a route.
+func (c *chooser) settle(now time.Time, e estimate) {
+	c.pause.Reset()
+	c.nextTrial = now.Add(steadyTime)
+	c.tolerated = e.likely() * relapse
 }
 
 // consider starts a trial if a relay seems better than the route in use. It returns the relays to ask.
@@ -165,7 +185,7 @@ func (c *chooser) consider(now time.Time, s situation) (ask []peer.Name) {
 		}
 	}
 
-	paused := now.Before(c.nextTrial) && current.likely() < c.judged*worsening
+	paused := now.Before(c.nextTrial) && current.likely() < c.tolerated
 	held := now.Before(c.heldUntil) && s.current.via == 0
 	if paused || held || s.current.congested() {
 		return ask
@@ -223,10 +243,10 @@ func (c *chooser) continueTrial(now time.Time, s situation) orders {
 	case undecided:
 		return orders{survey: []peer.Name{t.current, t.challenger}}
 	case won:
-		c.move(now, s, t.challenger)
+		c.move(now, s, t)
 	case lost:
 		c.nextTrial = now.Add(c.pause.Next())
-		c.judged = s.current.recent().likely()
+		c.tolerated = s.current.recent().likely() * worsening
 	}
 	c.trial = nil
 	return orders{}
@@ -241,16 +261,17 @@ func (c *chooser) haveReported(t *trial) bool {
 	return c.reports[t.challenger].received.After(t.began)
 }
 
-func (c *chooser) move(now time.Time, s situation, via peer.Name) {
-	if s.current.via == 0 {
+// move makes the winner of a trial the detour.
+func (c *chooser) move(now time.Time, s situation, t *trial) {
+	current, challenger := t.samples[len(t.samples)-1].since(t.samples[0])
+	if t.current == 0 {
 		c.detour.OverDirect = true
-		c.left = now
+		c.left, c.leftCost = now, current.likely()
 		c.lastLoss, c.lostSince = s.direct.first.Total, false
 	}
 
-	c.detour.Via = via
-	c.pause.Reset()
-	c.nextTrial = time.Time{}
+	c.detour.Via = t.challenger
+	c.settle(now, challenger)
 }
 
 func find(routes []route, via peer.Name) (r route, ok bool) {

@@ -103,6 +103,12 @@ func (c *Connection) Down() bool {
 		slices.ContainsFunc(c.Paths, func(p Path) bool { return p.State == paths.Down })
 }
 
+// losesProbes reports whether either end may have taken the link out of the routes because of its losses.
+func (c *Connection) losesProbes() bool {
+	const oneOutage = 2
+	return c.Lossy || c.Paths[c.Current].Handle.Quality().Recent.Lost > oneOutage
+}
+
 // OverTCP reports whether the connection itself carries the frames.
 func (c *Connection) OverTCP() bool { return c.Best != c.Current }
 

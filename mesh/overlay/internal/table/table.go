@@ -69,8 +69,8 @@ func (s *Snapshot) build(dst peer.Name) *Table {
 		// The routes never include the standby connection of a leaf.
 		announced = announced || (s.Metered(dst) && c.Paths[c.Current].State.Works())
 		// A sparse mesh routes around a lossy link, but this peer's own frames stay on it. They may be
-		// causing the loss by congestion, which must not move to a relay.
-		t.Paths = linkPaths(c, announced || c.Lossy && s.Sparse(), routed)
+		// causing the loss by congestion, so only a trial moves them to a relay.
+		t.Paths = linkPaths(c, announced || (s.Sparse() && c.losesProbes()), routed)
 		t.Adjacent = announced && !c.Down()
 		if announced || !routed {
 			current = c.Current
