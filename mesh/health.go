@@ -2,11 +2,13 @@ package mesh
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/overweave/overweave/mesh/internal/loop"
 	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 // health follows the data plane's reports about the paths to neighbours.
@@ -20,6 +22,10 @@ type health struct {
 	routing   *routing
 	replace   func(*neighbour) // dials a connection that supersedes the neighbour's
 	allFailed time.Time        // when all neighbours last appeared to have failed; belongs to the loop
+
+	// These fields belong to the loop.
+	pathLog  pathLog
+	logTimer *time.Timer // calls flushOverdue; nil until a path has failed
 }
 
 // report handles an event from a neighbour's data plane. It does not wait for the loop, because the
@@ -33,6 +39,7 @@ func (h *health) report(n *neighbour, e overlay.Event) {
 		switch e.Kind {
 		case overlay.Established:
 			n.established = true
+			h.logPath(n) // the path of the previous connection may have been down
 			// A direct route in the graph stems from the previous connection, and is about to disappear.
 			hop, routed := h.topo.Graph().FrameHop(n.name())
 			h.routing.neighbourAdded(time.Now(), !routed || hop == n.name())
@@ -57,9 +64,8 @@ func (h *health) setOverTCP(n *neighbour, e overlay.Event) {
 	if e.Fallback == n.overTCP {
 		return
 	}
-	if n.overTCP = e.Fallback; n.overTCP {
-		h.cfg.Log.Info("only TCP reaches peer directly", "peer", n.name())
-	} else {
+	n.overTCP = e.Fallback
+	if !n.overTCP {
 		n.leftTCP = time.Now()
 	}
 	h.routing.neighboursChanged()
@@ -132,16 +138,68 @@ func (h *health) setFailure(n *neighbour, failure error) {
 	changed, wasIsolated := (n.failure == nil) != (failure == nil), h.routing.isolated
 	n.failure = failure
 	h.routing.reroute(n)
-	switch {
-	case changed && failure != nil:
-		h.cfg.Log.Info("path to peer down", "peer", n.name(), "err", failure)
+	h.logPath(n)
+	if changed && failure != nil {
 		h.tree.PathFailed(n.tree)
-	case changed:
-		h.cfg.Log.Info("path to peer up", "peer", n.name())
 	}
 	if h.routing.isolated = h.isolated(); changed || h.routing.isolated != wasIsolated {
 		h.routing.neighboursChanged()
 	}
+}
+
+// logPath tells the path log about the current state of the path to a neighbour.
+func (h *health) logPath(n *neighbour) {
+	state := pathUp
+	switch {
+	case n.failure == nil:
+	case n.overTCP:
+		state = pathOverTCP
+	default:
+		state = pathDown
+	}
+
+	changed := h.pathLog.update(time.Now(), n.name(), state, n.failure)
+	if changed {
+		h.flushPathLog()
+	}
+}
+
+// flushPathLog writes the messages that are due, and sets the timer for the next message.
+func (h *health) flushPathLog() {
+	next := h.pathLog.flush(time.Now(), h.cfg.Log, h.neighbours)
+	switch {
+	case next.IsZero():
+	case h.logTimer == nil:
+		h.logTimer = time.AfterFunc(time.Until(next), h.flushOverdue)
+	default:
+		h.logTimer.Reset(time.Until(next))
+	}
+}
+
+// flushOverdue writes the messages that have waited. It runs outside the loop, because the status of a link
+// takes the data plane's locks.
+func (h *health) flushOverdue() {
+	if h.hasStopped() {
+		return
+	}
+
+	var heldDown []peer.Name
+	isHeldDown := func(link overlay.LinkStatus) bool { return link.HeldDown }
+	for name, n := range h.view.Load().neighbours {
+		if n.bundle != nil && slices.ContainsFunc(n.bundle.Statuses(), isHeldDown) {
+			heldDown = append(heldDown, name)
+		}
+	}
+
+	h.loop.Do(func() {
+		if h.departing() {
+			return
+		}
+		for _, name := range heldDown {
+			h.pathLog.excuse(time.Now(), name)
+		}
+		h.flushPathLog()
+	})
 }
 
 // isolated reports whether all neighbours appear to have failed, or did a moment ago: when the local
