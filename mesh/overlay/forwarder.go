@@ -86,7 +86,8 @@ type Forwarder struct {
 	detours    *detour.Planner
 	fdb        *fdb.FDB
 	snooper    *multicast.Snooper
-	neighbours neighbour.Table // the IP addresses that MAC addresses have claimed
+	neighbours neighbour.Table    // the IP addresses that MAC addresses have claimed
+	unanswered neighbour.Throttle // limits the requests to leaves for addresses without a known owner
 	evicted    atomic.Pointer[map[peer.Name]netip.Addr]
 	sessions   atomic.Value // see sessionsOf
 	watchers   watcherList

@@ -2,6 +2,7 @@ package overlay
 
 import (
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/overweave/overweave/mesh/overlay/internal/neighbour"
@@ -49,7 +50,10 @@ func (f *Forwarder) Claims() (list []Claim) {
 // on this host, it returns [DropLocal]. The target always replies itself. If it does not, the
 // sender's retransmission is flooded. Gratuitous ARP and duplicate address detection are always
 // flooded. Multicast neighbour solicitations are treated like ARP requests.
-// With [SwitchConfig.NoSnooping], all requests are flooded.
+//
+// If a request from any peer has to be flooded, Resolve removes the leaves from the decision's Flood list
+// that are known not to have the target. Leaves get only some of the requests that nobody answers.
+// With [SwitchConfig.NoSnooping], all requests are flooded to all peers.
 //
 // A [Switch] calls Resolve for every frame. A kernel datapath calls it for broadcast ARP, for
 // multicast neighbour discovery, and for any other frame that reaches user space.
@@ -59,27 +63,84 @@ func (f *Forwarder) Resolve(now time.Time, src peer.Name, frame []byte, d Decisi
 	if !ok || !local && !d.Local || d.Drop == DropForeign || d.Drop == DropOwn || d.Drop == DropSourceLimit {
 		return d
 	}
-	r := f.neighbours.Handle(now, m, src, local && !f.floodRequests.Load())
+
+	toLeaf := m.Target.IsValid() && f.floodsToLeaf(d)
+	r := f.neighbours.Handle(now, m, src, (local || toLeaf) && !f.floodRequests.Load())
 	if observe := f.observeClaims.Load(); r.Report && observe != nil {
 		(*observe)(Claim{Addr: m.Claim, MAC: m.Source, Peer: src, PreviousMAC: r.Previous.MAC, PreviousPeer: r.Previous.Peer})
 	}
 	if r.New && !local {
 		f.watchers.notify(Change{Station: m.Source})
 	}
-	if r.To == (neighbour.Binding{}) {
-		return d
-	}
-	at, known := f.fdb.Lookup(r.To.MAC) // the FDB follows a MAC address that moves, but expires sooner
-	if !known {
-		at = r.To.Peer
-	}
-	if at == f.self {
+
+	owner := f.locate(r.To)
+	if local && owner == f.self {
 		return Decision{Drop: DropLocal}
 	}
-	directed := f.relay(f.self, at)
-	if directed.Hop == 0 {
+	if local && owner != 0 {
+		if directed := f.relay(f.self, owner); directed.Hop != 0 {
+			copy(frame, r.To.MAC[:])
+			return directed
+		}
+	}
+
+	if !toLeaf || !r.Routine {
 		return d
 	}
-	copy(frame, r.To.MAC[:])
-	return directed
+	if owner != 0 && f.Reachable(owner) {
+		return f.spareLeaves(d, owner)
+	}
+	if f.unanswered.Allow(now, m) {
+		return d
+	}
+
+	// The leaf that last had the address gets every request, because it may only have lost some of them.
+	last, _ := f.neighbours.Lookup(now, m.Target)
+	return f.spareLeaves(d, f.locate(last))
+}
+
+// resolveAgain returns the decision for a local request that the switch repeats. Unlike Resolve, it does not
+// take the frame for a retransmission.
+func (f *Forwarder) resolveAgain(now time.Time, frame []byte) Decision {
+	d := f.Outbound(MAC(frame))
+	m, ok := neighbour.Parse(frame)
+	if !ok || !f.floodsToLeaf(d) || f.floodRequests.Load() {
+		return d
+	}
+
+	target, trusted := f.neighbours.Lookup(now, m.Target)
+	if owner := f.locate(target); trusted && f.Reachable(owner) {
+		return f.spareLeaves(d, owner)
+	}
+	return d
+}
+
+// locate returns the peer at which a binding is now, or zero for the zero binding. The FDB follows a MAC
+// address that moves, but its entries expire sooner than bindings.
+func (f *Forwarder) locate(b neighbour.Binding) peer.Name {
+	if b == (neighbour.Binding{}) {
+		return 0
+	}
+	if at, known := f.fdb.Lookup(b.MAC); known {
+		return at
+	}
+	return b.Peer
+}
+
+func (f *Forwarder) floodsToLeaf(d Decision) bool {
+	return slices.ContainsFunc(d.Flood, f.tables.Load().Leaf)
+}
+
+// spareLeaves removes all leaves except the target's owner from the next hops of a request. No other peer
+// misses the request, because a leaf has no children in any broadcast tree.
+func (f *Forwarder) spareLeaves(d Decision, owner peer.Name) Decision {
+	tables := f.tables.Load()
+	d.Flood = slices.DeleteFunc(slices.Clone(d.Flood), func(hop peer.Name) bool {
+		return hop != owner && tables.Leaf(hop)
+	})
+
+	if len(d.Flood) == 0 && !d.Local {
+		d.Drop = DropNoMember
+	}
+	return d
 }

@@ -238,7 +238,7 @@ func (s *Switch) replayRequests(ctx context.Context) {
 	s.requests.Replay(ctx, s.forwarder.watchRoutes, func() neighbour.Routes { return s.forwarder.Routes() }, func(frame []byte) {
 		if at, _ := s.forwarder.Station(MAC(frame[6:12])); at == s.self { // the sender has not moved away
 			b := batch{captured: true}
-			s.apply(&b, s.forwarder.Outbound(MAC(frame)), &Frame{Data: frame})
+			s.apply(&b, s.forwarder.resolveAgain(time.Now(), frame), &Frame{Data: frame})
 			s.flush(&b)
 		}
 	})

@@ -1,8 +1,10 @@
 package translate
 
 import (
+	"slices"
 	"time"
 
+	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/odp"
 )
@@ -29,19 +31,38 @@ func (k FlowKey) BroadcastARP() (arp FlowKey, ok bool) {
 func (t *Translator) Resolve(k FlowKey, packet []byte, d overlay.Decision, actions []Action, now time.Time) (overlay.Decision, []Action) {
 	switch k.Kind {
 	case KindToPeer, KindFromPort:
+		return t.resolveLocal(k, packet, d, actions, now)
 	case KindDeliver, KindFlood:
-		return t.Forwarder.Resolve(now, d.Source, packet, d), actions
-	default: // the source is not trusted, the frame is relayed, or the switch has seen it
-		return d, actions
+		resolved := t.Forwarder.Resolve(now, d.Source, packet, d)
+		if k.IsResolution() && len(resolved.Flood) < len(d.Flood) { // leaves are spared the request
+			actions = t.FloodFromTunnel(k, resolved).Actions
+		}
+		return resolved, actions
 	}
-	switch d = t.Forwarder.Resolve(now, t.Forwarder.Self(), packet, d); {
-	case !k.IsResolution():
-		return d, actions
-	case d.Hop == 0:
-		return d, t.FloodFromPort(k, d).Actions
+	return d, actions // the source is not trusted, the frame is relayed, or the switch has seen it
+}
+
+// resolveLocal is Resolve for a frame from a local port.
+func (t *Translator) resolveLocal(k FlowKey, packet []byte, d overlay.Decision, actions []Action, now time.Time) (overlay.Decision, []Action) {
+	resolved := t.Forwarder.Resolve(now, t.Forwarder.Self(), packet, d)
+	if !k.IsResolution() {
+		return resolved, actions
 	}
-	if a, ok := t.toNeighbour(d.Hop, d.Source, d.Dst, fallbackUserspace); ok {
-		return d, []Action{a}
+
+	if resolved.Hop != 0 {
+		a, ok := t.toNeighbour(resolved.Hop, resolved.Source, resolved.Dst, fallbackUserspace)
+		if !ok {
+			return resolved, nil
+		}
+		return resolved, []Action{a}
 	}
-	return d, nil
+
+	// Whether a leaf gets a request differs from frame to frame. The user port cannot carry that choice, and
+	// the switch would take the frame from the port for a retransmission.
+	via := fallbackPort
+	if routes, ok := t.Forwarder.Routes().(optional.LeafRoutes); ok && slices.ContainsFunc(d.Flood, routes.Leaf) {
+		via = fallbackUserspace
+	}
+	hops, _ := t.toNeighbours(resolved, via)
+	return resolved, append(t.Ports.Load().outputs(k.Port), hops...)
 }

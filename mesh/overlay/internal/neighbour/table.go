@@ -73,11 +73,14 @@ type Result struct {
 	Previous Binding
 	// To is the only station that needs the request. If it is zero, the frame is forwarded as usual.
 	To Binding
+	// Routine is set for a request that says nothing new about its sender, so that only its target needs it.
+	// It is never set unless Handle was asked to direct the request.
+	Routine bool
 }
 
-// Handle learns from a message that entered the overlay at the given peer. If local is set and the
+// Handle learns from a message that entered the overlay at the given peer. If direct is set and the
 // message is a request, it also decides where the request goes.
-func (t *Table) Handle(now time.Time, m Message, at peer.Name, local bool) (r Result) {
+func (t *Table) Handle(now time.Time, m Message, at peer.Name, direct bool) (r Result) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e, claimed := t.entries[m.Claim], Binding{m.Source, at}
@@ -98,7 +101,8 @@ func (t *Table) Handle(now time.Time, m Message, at peer.Name, local bool) (r Re
 	}
 	// A request also tells its receivers where the sender is, so the first request from a new place is
 	// flooded.
-	if local && m.Target.IsValid() && known && e.usable(now) {
+	r.Routine = direct && m.Target.IsValid() && known && e.usable(now)
+	if r.Routine {
 		r.To = t.direct(now, m)
 	}
 	return r
@@ -130,6 +134,19 @@ func (t *Table) direct(now time.Time, m Message) Binding {
 	}
 	t.current[key] = true
 	return target.Binding
+}
+
+// Lookup returns the latest binding of an address, or zero. trusted is false if the binding is too doubtful
+// or too young to direct a request.
+func (t *Table) Lookup(now time.Time, addr netip.Addr) (b Binding, trusted bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	e := t.entries[addr]
+	if e == nil {
+		return Binding{}, false
+	}
+	return e.Binding, e.usable(now)
 }
 
 func (t *Table) add(addr netip.Addr, b Binding) *entry {
