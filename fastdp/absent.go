@@ -3,14 +3,13 @@ package fastdp
 import (
 	"cmp"
 	"context"
-	"maps"
 	"net/netip"
-	"sync/atomic"
 	"time"
 
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/fastdp/internal/v2"
 	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/link/paths"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -22,30 +21,26 @@ const maxPendingEchoes = 256
 // unreachable, because it has stopped, crashed or frozen. It takes no lock.
 //
 // The evidence is an echo frame that the peer's kernel reflects through the tunnel. The result becomes
-// true one round trip after the direct path to the peer has stopped working. It becomes false within
+// true at most one round trip after the direct path to the peer has stopped working. It becomes false within
 // 0.7 s after the peer's host has failed, and when the tunnel is removed; see [Config.Hold].
 //
 // The result is always false for a peer without a direct tunnel, for Weave Net, and for Overweave 0.6
 // and earlier.
 func (d *Datapath) Forwards(name peer.Name) bool {
-	forwarding := d.absent.forwarding.Load()
-	if forwarding == nil {
-		return false
-	}
-	owner, answers := (*forwarding)[translate.EchoMAC(name)]
-	return answers && (owner == name || owner == 0)
+	_, answers := d.translator.EchoAnswer(name)
+	return answers
 }
 
-// absentPeers watches the hosts whose tunnels have outlived their daemon.
+// absentPeers watches the hosts whose daemon is gone, or does not answer, while a tunnel still leads to them.
 type absentPeers struct {
-	d          *Datapath
-	changed    chan struct{} // a tunnel or a route has changed
-	received   chan [v2.MinProbe]byte
-	forwarding atomic.Pointer[map[overlay.MAC]peer.Name] // by echo address; the name may be unknown
+	d        *Datapath
+	changed  chan struct{} // a tunnel or a route has changed
+	received chan [v2.MinProbe]byte
 
 	// These fields belong to run.
 	echoes map[overlay.MAC]*v2.Echo
 	lost   map[overlay.MAC]time.Time // since when no direct path to a peer works
+	silent map[peer.Name]bool        // the peers that do not answer the probes of an open link
 }
 
 func newAbsentPeers(d *Datapath) *absentPeers {
@@ -55,6 +50,14 @@ func newAbsentPeers(d *Datapath) *absentPeers {
 }
 
 func (a *absentPeers) wake() { chans.Wake(a.changed) }
+
+// setSilent records whether the daemon at the other end of a tunnel has stopped answering probes. It does not block.
+func (a *absentPeers) setSilent(t *translate.Tunnel, silent bool) {
+	was := t.Silent.Swap(silent)
+	if was != silent {
+		a.wake()
+	}
+}
 
 // receive takes a frame with an echo address that the kernel has not reflected. It does not block.
 func (a *absentPeers) receive(frame []byte) {
@@ -69,7 +72,7 @@ func (a *absentPeers) receive(frame []byte) {
 
 // run maintains the reflectors and sends echo frames until ctx is done.
 func (a *absentPeers) run(ctx context.Context) {
-	defer a.forwarding.Store(nil)
+	defer a.d.translator.SetEchoAnswers(nil)
 	defer a.d.cfg.Forwarder.Watch(func(c overlay.Change) {
 		if c == (overlay.Change{}) {
 			a.wake()
@@ -110,32 +113,51 @@ func (a *absentPeers) renewHolds() {
 	}
 }
 
-// update keeps an Echo for each peer that has a reflector but is unreachable. A relay counts only after
-// the routes have settled, because it may not have noticed yet that the peer's daemon has crashed.
+// update keeps an Echo for each peer that has a reflector, and is unreachable or about to become so.
 func (a *absentPeers) update(now time.Time) {
 	t, f := a.d.translator, a.d.cfg.Forwarder
 	if t.UpdateReflectors(a.d.cfg.Hold, now) {
 		a.d.driver.Changed(overlay.Change{})
 	}
+
+	a.silent = map[peer.Name]bool{}
+	for _, tunnel := range t.Tunnels.All() {
+		if tunnel.Silent.Load() {
+			a.silent[tunnel.Remote] = true
+		}
+	}
+
 	echoes, lost := map[overlay.MAC]*v2.Echo{}, map[overlay.MAC]time.Time{}
 	for mac, r := range t.Reflectors.All() {
 		var best overlay.Path
 		if name, known := f.Routes().Named(r.VNI.Dst()); known && translate.EchoMAC(name) == mac {
 			best = f.Path(name).Best
 		}
-		if best.Works && best.Via == 0 {
+
+		// If a link is about to go on hold, the echoes decide whether its frames move to a relay.
+		needed := a.silent[r.Peer] && a.usesTunnel(r.Peer)
+		if !best.Works || best.Via != 0 {
+			// A relay counts only after the routes have settled, because it may not have noticed yet
+			// that the peer's daemon has crashed.
+			lost[mac] = cmp.Or(a.lost[mac], now)
+			needed = !best.Works || now.Sub(lost[mac]) < translate.SettleTime
+		}
+		if !needed {
 			continue
 		}
-		lost[mac] = cmp.Or(a.lost[mac], now)
-		switch {
-		case best.Works && now.Sub(lost[mac]) >= translate.SettleTime:
-		case a.echoes[mac] != nil:
-			echoes[mac] = a.echoes[mac]
-		default:
+
+		echoes[mac] = a.echoes[mac]
+		if echoes[mac] == nil {
 			echoes[mac] = v2.NewEcho(translate.EchoMAC(f.Self()), mac, now)
 		}
 	}
 	a.echoes, a.lost = echoes, lost
+}
+
+// usesTunnel reports whether the link in use to a peer is a tunnel.
+func (a *absentPeers) usesTunnel(name peer.Name) bool {
+	f := a.d.cfg.Forwarder
+	return a.d.translator.Tunnels.Of(f.Link(name, f.Self(), name)) != nil
 }
 
 // handle passes a received frame to its Echo.
@@ -149,7 +171,7 @@ func (a *absentPeers) handle(frame []byte, now time.Time) {
 // tick sends the echo frames that are due, and publishes the verdicts. It returns when it has to be
 // called again, or the zero time if no peer is absent.
 func (a *absentPeers) tick(now time.Time) (next time.Time) {
-	forwarding := map[overlay.MAC]peer.Name{}
+	answers := map[overlay.MAC]translate.EchoAnswer{}
 	for mac, e := range a.echoes {
 		r := a.d.translator.Reflectors.All()[mac]
 		if frame := e.Tick(now); frame != nil {
@@ -157,14 +179,24 @@ func (a *absentPeers) tick(now time.Time) (next time.Time) {
 			_ = a.d.driver.Send(tunnel, []translate.Packet{{VNI: r.VNI, Frame: frame}}) // the echo then counts as lost
 		}
 		if e.Forwards() {
-			forwarding[mac] = r.Peer
+			answers[mac] = translate.EchoAnswer{Peer: r.Peer, Frozen: a.silent[r.Peer]}
 		}
 		if next.IsZero() || e.Next().Before(next) {
 			next = e.Next()
 		}
 	}
-	if old := a.forwarding.Load(); old == nil || !maps.Equal(*old, forwarding) {
-		a.forwarding.Store(&forwarding)
-	}
+
+	a.publish(answers)
 	return next
+}
+
+// publish replaces the echo answers, and updates the kernel if frames have to leave the tunnel of a peer
+// that no longer counts as frozen.
+func (a *absentPeers) publish(answers map[overlay.MAC]translate.EchoAnswer) {
+	for mac, old := range a.d.translator.SetEchoAnswers(answers) {
+		thawed := old.Frozen && !answers[mac].Frozen
+		if thawed && a.d.cfg.Forwarder.Path(old.Peer).Reason == string(paths.Unanswered) {
+			a.d.driver.Changed(overlay.Change{})
+		}
+	}
 }

@@ -323,16 +323,17 @@ func (p *planner) revise(mac overlay.MAC, e *entry, now time.Time) bool {
 	// An FDB entry has only one destination, so a held tunnel replaces the alternative. If an open link
 	// shows that the path has failed, and not the daemon, the alternative takes over at once.
 	sends := p.hold.Sends(held, alt, e.rerouted, now)
+	frozen := sends && p.t.Frozen(e.Peer)
 	link := f.Link(e.Peer, f.Self(), e.Peer)
 	switch {
 	case link != nil && !interim:
-		keep := p.expectsTunnel(e, link) && (sends || hop == e.Peer)
+		keep := frozen || (p.expectsTunnel(e, link) && (sends || hop == e.Peer))
 		if e.active && !keep {
 			e.active = false
 			e.replaced = now
 		}
 	case f.Path(e.Peer).Reason == string(paths.Unanswered):
-		e.active = false // the open link belongs to a session
+		e.active = e.active && frozen // the open link belongs to a session
 	default:
 		e.active = e.active && sends
 	}

@@ -443,6 +443,17 @@ func TestSlowPathAcceptsOnlyItsLinks(t *testing.T) {
 	}
 }
 
+func TestSlowPathDeliversStrayFrameToLocalAddress(t *testing.T) {
+	b, _ := established(t)
+	frame, local := offloadedTCP(10), overlay.MAC{2, 0, 0, 0, 7, 7}
+	copy(frame, local[:])
+	b.translator.Forwarder.LearnLocal(time.Now(), local)
+
+	fromB := translate.Outer{Src: testbed.AddrB, Dst: testbed.SelfAddr}
+	b.packet(fromB, datagram(testbed.NameC, testbed.Self, frame), new([1]overlay.Frame))
+	require.Len(t, b.delivered, 1)
+}
+
 func TestSlowPathDoesNotAllocate(t *testing.T) {
 	b, _ := established(t)
 	udp, scratch := datagram(testbed.NameB, testbed.Self, offloadedTCP(5000)), new([1]overlay.Frame)

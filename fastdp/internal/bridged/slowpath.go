@@ -120,16 +120,21 @@ func (d *Driver) packet(from translate.Outer, udp []byte, scratch *[1]overlay.Fr
 		d.count.odd.Add(1)
 		return
 	}
+
+	mac := overlay.MAC(frame)
+	at, learned := tr.Forwarder.Station(mac)
 	relay := dst != tr.Forwarder.Self()
-	if tr.FailsReversePath(t, src) || relay && len(tr.Translate(k).Actions) == 0 {
+
+	// A frame for a local address cannot loop; see translate.Translator.DeliverStray.
+	endsHere := !relay && learned && at == dst
+	if (!endsHere && tr.FailsReversePath(t, src)) || (relay && len(tr.Translate(k).Actions) == 0) {
 		d.count.loops.Add(1)
 		return
 	}
-	if mac := overlay.MAC(frame[:6]); !relay && !mac.IsGroup() {
-		if _, learned := tr.Forwarder.Station(mac); !learned {
-			d.suspect() // the bridge may know the address
-		}
+	if !relay && !learned && !mac.IsGroup() {
+		d.suspect() // the bridge may know the address
 	}
+
 	d.count.misses.Add(1)
 	t.Received.Add(1, uint64(len(frame)))
 	scratch[0] = overlay.Frame{Data: frame, Src: src, Dst: dst, Segments: segments}

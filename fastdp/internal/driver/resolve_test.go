@@ -11,6 +11,8 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/testbed"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/overlay/overlaytest"
+	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/odp"
 	"github.com/overweave/overweave/odp/odptest"
 )
@@ -83,5 +85,70 @@ func TestARPRequestsAreDirected(t *testing.T) {
 		for k := range r.consistent() {
 			require.NotEqual(t, testbed.All, k.MAC, "broadcast ARP must not get a flow")
 		}
+	})
+}
+
+// leafB makes peer B a leaf.
+type leafB struct{ overlaytest.Routes }
+
+func (leafB) Leaf(name peer.Name) bool { return name == testbed.NameB }
+
+func TestLeafIsSparedARPRequests(t *testing.T) {
+	bubble(t, func(t *testing.T, r *bench) {
+		r.Mesh()
+		routes := testbed.Routes()
+		routes.Hops[testbed.NameD] = testbed.NameD
+		routes.Floods[testbed.NameD] = []peer.Name{testbed.NameB}
+		addrD := testbed.AddrB.Next().Next()
+		r.Connect(testbed.NameD, addrD, "fastdp")
+		r.Forwarder.SetRoutes(leafB{routes})
+		r.Settle()
+
+		// reachesLeaf sends an ARP request, and reports whether it enters the tunnel to B.
+		seen := 0
+		reachesLeaf := func(device string, src overlay.MAC, sender, target byte, keys ...odp.Key) bool {
+			port := r.Number(device)
+			frame := slices.Concat(testbed.All[:], src[:], []byte{8, 6, 0, 1, 8, 0, 6, 4, 0, 1},
+				src[:], []byte{10, 0, 0, sender}, make([]byte, 6), []byte{10, 0, 0, target})
+			keys = append(keys, odp.InPort(port), odp.Ethernet{Src: odp.MAC(src), Dst: odp.MAC(testbed.All)}, odp.TypeARP)
+			require.True(t, r.Kernel.Miss(r.Index(), port, frame, odptest.Key(keys...)))
+			synctest.Wait()
+
+			actions := slices.Concat(r.Executed(&seen)...)
+			require.Contains(t, actions, testbed.ToPort(r.Number("b")))
+			return slices.ContainsFunc(actions, func(a translate.Action) bool { return a.Outer.Dst == testbed.AddrB })
+		}
+		vni := translate.NewVNI(testbed.ID(testbed.NameD), testbed.ID(testbed.Self))
+		fromD := odp.Tunnel{ID: uint64(vni), Src: addrD, Dst: testbed.SelfAddr, TTL: 64}
+
+		require.True(t, reachesLeaf("a", testbed.Here1, 1, 1), "gratuitous ARP")
+		require.True(t, reachesLeaf("vxlan-6784", testbed.AtD, 4, 4, fromD), "gratuitous ARP")
+		require.False(t, reachesLeaf("vxlan-6784", testbed.AtD, 4, 1, fromD))
+		require.True(t, reachesLeaf("vxlan-6784", testbed.AtD, 4, 1, fromD), "a retransmission")
+
+		for i := range 5 {
+			require.Equal(t, i < 3, reachesLeaf("a", testbed.Here1, 1, 99), "request %d for an unknown address", i)
+		}
+	})
+}
+
+// C's frames arrive via B, although this host floods them to B.
+func TestStrayFrameIsDeliveredButNotFlooded(t *testing.T) {
+	bubble(t, func(t *testing.T, r *bench) {
+		r.Mesh()
+		r.Miss("a", testbed.All, testbed.Here1)
+		r.Settle()
+		var seen int
+		r.Executed(&seen)
+
+		fromC, atC := translate.NewVNI(testbed.ID(testbed.NameC), testbed.ID(testbed.Self)), overlay.MAC{2, 0, 0, 0, 0xc, 1}
+		for _, dst := range []overlay.MAC{testbed.All, testbed.AtD, testbed.Here1} {
+			r.MissFromB(fromC, dst, atC)
+			r.Settle()
+		}
+
+		require.Equal(t, [][]translate.Action{{testbed.ToPort(r.Number("a"))}}, r.Executed(&seen))
+		_, learned := r.Forwarder.Station(atC)
+		require.False(t, learned)
 	})
 }

@@ -152,6 +152,8 @@ func (h *handler) forward(up *odp.Upcall, f *translate.FrameKey, k translate.Flo
 		}
 	case k.Kind == translate.KindRelay && r.SlowPath:
 		actions = h.returned(f, up.Packet)
+	case k.Kind == translate.KindTunnelSource && r.Reversed:
+		actions = t.DeliverStray(f.Dst)
 	case ok:
 		decision, actions = t.Resolve(k, up.Packet, decision, actions, now)
 	}

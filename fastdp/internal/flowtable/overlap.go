@@ -9,48 +9,55 @@ import (
 
 func intoTunnel(a translate.Action) bool { return a.Kind == translate.OutputTunnel }
 
+// minLinger tells a link that was retired from the link of a crashed peer. A retired link stays open for two
+// seconds after it has left the routes. After a crash, the routes are ahead by milliseconds at most.
+const minLinger = time.Second
+
 // combineUnicast returns the actions of a unicast flow, given its new actions and the actions that it may
-// hold. Frames to a peer that restarts take one path at a time, so that they do not arrive twice.
+// hold. Frames take one path at a time, so that they do not arrive twice. The exception is a peer that
+// reflects no echo frames.
 func combineUnicast(e *Entry, fresh, held []translate.Action, now time.Time, hold translate.Hold) []translate.Action {
-	both := slices.Concat(fresh, held)
 	i := slices.IndexFunc(held, intoTunnel)
 	if i < 0 {
-		return both
+		return slices.Concat(fresh, held)
 	}
-	tunnel := held[i : i+1]
-	lingered := e.Lingers
-	e.Lingers = false
 
-	switch hold.Standing(held[i]) {
+	tunnel := held[i : i+1]
+	if len(fresh) == 0 { // there is no route, or the peer's MAC addresses have not been learned again
+		e.Lingers = false
+		return tunnel
+	}
+
+	standing := hold.Standing(held[i])
+	lingered := e.Lingers && now.Sub(held[i].Lost) >= minLinger
+	e.Lingers = standing == translate.Lingering
+
+	// Frames that have left the tunnel do not return to it while another path works.
+	stays := slices.ContainsFunc(e.Actions, held[i].Same)
+
+	switch standing {
+	case translate.Uncertain:
+		return slices.Concat(fresh, held)
 	case translate.Absent:
 		return tunnel
 	case translate.Replaced:
-		if len(fresh) == 0 { // the peer is back, but its MAC addresses have not been learned again
-			return tunnel
-		}
 		return fresh
-	case translate.Lingering:
-		// The tunnel still delivers the frames, and the next session usually starts before it closes.
-		e.Lingers = translate.SameActions(e.Actions, tunnel)
-		if e.Lingers {
-			return tunnel
-		}
+	case translate.Failed:
+		stays = false
 	case translate.Returning:
-		if lingered { // the peer is running, and has closed its end of the tunnel
-			return both
-		}
-
-		// Frames that have left the tunnel do not return to it, because its link may have failed. And a sparse
-		// mesh also closes connections to running peers, which then accept no new addresses from the tunnel.
-		stayed := translate.SameActions(e.Actions, tunnel) && (e.Keeps || e.Adopted || !hold.Sparse())
-
 		// An adopted tunnel has no hop, so Hold.Sends does not limit how long it is trusted.
 		trusted := held[i].Hop != 0 || now.Sub(held[i].Rerouted) < translate.SettleTime
-		if stayed && trusted {
-			return tunnel
-		}
+
+		// A peer whose tunnel has lingered is running, and has now closed its end.
+		stays = stays && trusted && !lingered
 	}
-	return both
+	if stays {
+		return tunnel
+	}
+
+	// The frames return to the tunnel if the new route turns out to be outdated.
+	e.Former = append(e.Former, held[i])
+	return fresh
 }
 
 // combineFlood returns the actions of a flow that floods. It leaves out the held tunnels of peers that the
@@ -59,7 +66,7 @@ func combineFlood(e *Entry, fresh, held []translate.Action, hold translate.Hold)
 	actions := slices.Clone(fresh)
 	for _, a := range held {
 		switch hold.Standing(a) {
-		case translate.Returning, translate.Replaced, translate.Lingering:
+		case translate.Returning, translate.Replaced, translate.Lingering, translate.Failed:
 			e.Former = append(e.Former, a)
 		default:
 			actions = append(actions, a)

@@ -30,6 +30,8 @@ func TestRestartDuplicatesNoFrame(t *testing.T) {
 	gone := standing{neighbours{ended: true}, translate.Absent}
 	behindRelay := standing{neighbours{reachable: true, ended: true}, translate.Returning}
 	lingering := standing{behindRelay.neighbours, translate.Lingering}
+	failed := standing{behindRelay.neighbours, translate.Failed}
+	frozen := standing{neighbours{reachable: true}, translate.Frozen}
 	settingUp := standing{neighbours{reachable: true, back: true}, translate.Returning}
 	unreachable, waiting := translate.Result{Transient: true, Unreachable: true}, translate.Result{Actions: user, Waiting: true}
 
@@ -72,13 +74,26 @@ func TestRestartDuplicatesNoFrame(t *testing.T) {
 			{translate.Result{Unreachable: true}, settingUp, tunnel},
 		}},
 		"the path fails, and then the connection": {translate.KindToPeer, []step{
+			{translate.Result{Actions: relay}, failed, relay},
+			{translate.Result{Actions: relay}, behindRelay, relay},
+			{unreachable, gone, tunnel},
+		}},
+		"the daemon freezes, and then the path fails": {translate.KindToPeer, []step{
+			{translate.Result{Actions: relay}, frozen, tunnel},
+			{translate.Result{Actions: user}, frozen, tunnel},
+			{translate.Result{Actions: relay}, failed, relay},
+			{translate.Result{Actions: relay}, frozen, relay},
+		}},
+		"the path to a peer without echo frames fails": {translate.KindToPeer, []step{
 			{translate.Result{Actions: relay}, standing{behindRelay.neighbours, translate.Uncertain}, slices.Concat(relay, tunnel)},
-			{translate.Result{Actions: relay}, behindRelay, slices.Concat(relay, tunnel)},
+		}},
+		"the path of a broadcast fails": {translate.KindFromPort, []step{
+			{translate.Result{Actions: user}, failed, user},
 		}},
 		"a session ends": {translate.KindToPeer, []step{
 			{translate.Result{Actions: relay}, lingering, tunnel},
 			{translate.Result{Actions: relay}, lingering, tunnel},
-			{translate.Result{Actions: relay}, behindRelay, slices.Concat(relay, tunnel)},
+			{translate.Result{Actions: relay}, behindRelay, relay},
 		}},
 		"a session ends because its peer has crashed": {translate.KindToPeer, []step{
 			{translate.Result{Actions: relay}, lingering, tunnel},
@@ -119,5 +134,22 @@ func TestAdoptedTunnelWaitsForItsSetup(t *testing.T) {
 	viaUserSpace := translate.Result{Actions: []translate.Action{user}}
 
 	require.Equal(t, Keep, table.Revise(k, viaUserSpace, returned, hold).Outcome)
-	require.Len(t, table.Revise(k, viaUserSpace, returned.Add(translate.SettleTime), hold).Actions, 2, "the tunnel may be dead")
+	later := table.Revise(k, viaUserSpace, returned.Add(translate.SettleTime), hold)
+	require.Equal(t, viaUserSpace.Actions, later.Actions, "the tunnel may be dead")
+}
+
+// The routes of a sparse mesh can lose a crashed neighbour just before its link closes.
+func TestCrashIsNotMistakenForLingering(t *testing.T) {
+	var table Table
+	k := translate.FlowKey{Kind: translate.KindToPeer}
+	tunnel := translate.Action{Kind: translate.OutputTunnel, Port: 1, VNI: translate.NewVNI(1, testbed.ID(testbed.NameB)), Hop: testbed.NameB, Dst: testbed.NameB}
+	relay := tunnel
+	relay.Port, relay.Hop = 2, testbed.NameC
+	table.Put(k, translate.Result{Actions: []translate.Action{tunnel}}, testbed.Epoch, 0)
+
+	for i, is := range []translate.Standing{translate.Lingering, translate.Returning} {
+		hold := translate.Hold{Neighbours: standing{neighbours{reachable: true, ended: true}, is}, Limit: time.Minute}
+		now := testbed.Epoch.Add(time.Duration(i) * time.Millisecond)
+		require.Equal(t, Keep, table.Revise(k, translate.Result{Actions: []translate.Action{relay}}, now, hold).Outcome)
+	}
 }

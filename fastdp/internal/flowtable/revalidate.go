@@ -58,7 +58,7 @@ func (t *Table) Revise(k translate.FlowKey, r translate.Result, now time.Time, h
 //     the relay may not know yet that the peer is down.
 //   - If the peer is back but its tunnel is not ready, the tunnel is held too, because a daemon that
 //     has just started may be slow to handle frames in user space.
-//   - In these two cases, frames take both paths only if the peer's standing is uncertain.
+//   - In these two cases, the peer's standing decides which path the frames take; see combineUnicast.
 //   - An action that leads to a relay is replaced at once, but is remembered in e.Former. It is
 //     restored if the new route disappears soon afterwards, because the peer's kernel accepts
 //     frames only from the relay that it already knows.
@@ -158,7 +158,7 @@ func isHeld(a translate.Action, from netip.Addr, r translate.Result, now time.Ti
 		alt = translate.NoRoute
 	case i >= 0 && (r.Actions[i].IsDirect() || a.Hop != 0 && !a.IsDirect()):
 		return false // only a direct tunnel is kept beside a new route, and only beside a relay
-	case i >= 0:
+	case i >= 0 || hold.Standing(a) == translate.Frozen: // user space may reach the relay
 		alt = translate.ViaRelay
 	}
 	return hold.Sends(held, alt, a.Rerouted, now)

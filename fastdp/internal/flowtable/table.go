@@ -45,7 +45,7 @@ type Entry struct {
 	Settles time.Time          // until then, a new relay flow may be part of a routing loop
 	Keeps   bool               // Actions includes held actions; see revalidate
 	Former  []translate.Action // recently replaced paths to the same peers; not in the kernel
-	// Lingers is true while the flow sends only into the tunnel of a session that has just ended.
+	// Lingers is true while the standing of the flow's held tunnel is [translate.Lingering].
 	Lingers bool
 	// Adopted marks a flow from a previous run. Its VNI cannot be mapped to peers until the mesh
 	// has reconnected.

@@ -114,6 +114,39 @@ func (t *Translator) UpdateReflectors(limit time.Duration, now time.Time) (chang
 	return changed
 }
 
+// An EchoAnswer describes a peer whose kernel is returning echo frames.
+type EchoAnswer struct {
+	Peer   peer.Name // zero if the reflector was adopted
+	Frozen bool      // the peer's daemon has an open link, but answers no probes
+}
+
+// SetEchoAnswers replaces the peers that are returning echo frames, and returns the previous map. The keys
+// are echo addresses. Neither map may be changed afterwards.
+func (t *Translator) SetEchoAnswers(answers map[overlay.MAC]EchoAnswer) (previous map[overlay.MAC]EchoAnswer) {
+	if old := t.answers.Swap(&answers); old != nil {
+		return *old
+	}
+	return nil
+}
+
+// EchoAnswer returns the answer of a peer. ok is false if the peer is not returning echo frames.
+func (t *Translator) EchoAnswer(name peer.Name) (a EchoAnswer, ok bool) {
+	answers := t.answers.Load()
+	if answers == nil {
+		return EchoAnswer{}, false
+	}
+
+	a, ok = (*answers)[EchoMAC(name)]
+	return a, ok && (a.Peer == name || a.Peer == 0)
+}
+
+// Frozen reports whether the tunnel to a peer works although the peer's daemon answers no probes. A relay
+// cannot replace such a tunnel, because only the daemon can make its kernel accept frames from the relay.
+func (t *Translator) Frozen(name peer.Name) bool {
+	a, ok := t.EchoAnswer(name)
+	return ok && a.Frozen
+}
+
 // Flow returns the key and the action of the Open vSwitch flow that implements the reflector of an echo
 // address. ok is false if the datapath has no port for the tunnel.
 func (r Reflector) Flow(mac overlay.MAC, ports *Ports) (k FlowKey, a Action, ok bool) {

@@ -32,17 +32,19 @@ type Neighbours interface {
 	Renewed(addr netip.Addr) time.Time
 }
 
-// A Standing tells how far the daemon behind a held tunnel has come in its restart.
+// A Standing tells what is known about a held tunnel and the daemon behind it.
 type Standing uint8
 
 const (
-	// Uncertain means that either the tunnel or the alternative may lose the frames: the link to the peer has
-	// failed, or the other end of the tunnel is not known to keep its kernel's state.
+	// Uncertain means that either the tunnel or the alternative may lose the frames, and that nothing can
+	// show which of them does, because the peer reflects no echo frames.
 	Uncertain Standing = iota
 	Absent             // no path to the peer works
 	Returning          // another path works, but the tunnel is expected back
-	Replaced           // another overlay works, and the tunnel is not expected back
-	Lingering          // the tunnel's session has just ended, and both ends keep the tunnel open for a moment
+	Replaced           // another path is better, and the tunnel is not expected back
+	Lingering          // a sparse mesh no longer uses the tunnel, but both ends keep it open for a moment
+	Frozen             // the daemon answers no probes, but its kernel returns echo frames
+	Failed             // the link is on hold for any other reason, and a relay works
 )
 
 // Hold is the rule for how long a tunnel outlives its route, in both back ends. The kernel of a host

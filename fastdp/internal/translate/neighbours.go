@@ -120,17 +120,23 @@ func (t *Translator) Standing(a Action) Standing {
 	path := t.Forwarder.Path(name)
 	reflects := known && t.Reflectors.All()[EchoMAC(name)].Outer == a.Outer
 	switch {
-	case !reflects && path.Best.Works && t.Reflectors.LeadsTo(a.Outer.Dst): // the tunnel leads to a former relay
-		return Replaced
-	case !reflects:
+	case !reflects && !t.Reflectors.LeadsTo(a.Outer.Dst):
 		return Uncertain
 	case !path.Best.Works:
 		return Absent
-	case path.Best.Via == 0 && !t.SetsUpTunnel(name) && !t.AwaitsConnection(name):
+	case !reflects: // the tunnel leads to a former relay
 		return Replaced
-	case path.Reason == string(paths.Unanswered) && !t.SetsUpTunnel(name): // a busy host can take long for its first answer
-		return Uncertain
-	case t.lingers(a, name):
+	case t.SetsUpTunnel(name): // a busy host can take long for its first answer
+		return Returning
+	case path.Best.Via == 0 && !t.AwaitsConnection(name):
+		return Replaced
+	case path.Reason == string(paths.Costlier):
+		return Replaced
+	case path.Reason == string(paths.Unanswered) && t.Frozen(name):
+		return Frozen
+	case path.Reason == string(paths.Unanswered):
+		return Failed
+	case t.lingers(a):
 		return Lingering
 	}
 	return Returning
@@ -146,15 +152,11 @@ func (t *Translator) awaitsRelay(a Action) bool {
 	return t.SetsUpTunnel(a.Hop) && t.Reflectors.All()[EchoMAC(a.Hop)].Outer == a.Outer
 }
 
-// lingers reports whether the tunnel of an action is still open although the Forwarder has no link to
-// its peer, which happens when a session ends.
-func (t *Translator) lingers(a Action, name peer.Name) bool {
+// lingers reports whether the tunnel of an action is still open in a sparse mesh. The caller has found that
+// the tunnel is out of use although it has not failed, which happens when a session or a connection is retired.
+func (t *Translator) lingers(a Action) bool {
 	tunnel := t.tunnelTo(a)
-	if tunnel == nil || !tunnel.Established.Load() {
-		return false
-	}
-
-	return t.Sparse() && t.Forwarder.Link(name, t.Forwarder.Self(), name) == nil
+	return t.Sparse() && tunnel != nil && tunnel.Established.Load()
 }
 
 // Misdirected reports whether the destination peer of an action has changed its short ID. The peer

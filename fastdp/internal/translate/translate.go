@@ -29,6 +29,7 @@ type Translator struct {
 	Echoed  func(frame []byte)
 	Adopted func()
 
+	answers atomic.Pointer[map[overlay.MAC]EchoAnswer] // by echo address
 	traffic traffic
 }
 

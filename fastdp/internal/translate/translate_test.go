@@ -112,7 +112,7 @@ func TestTranslate(t *testing.T) {
 		{"6: spanning tree", local(overlay.MAC{1, 0x80, 0xc2, 0, 0, 0}), KindFromPort, Result{Actions: []Action{output(portB)}}},
 		{"7: relay", tunnel(testbed.NameB, testbed.NameD, 0, testbed.All), KindRelay, Result{SlowPath: true, Reversed: true}}, // from B to D by B: back
 		{"relay of what B has from us", tunnel(testbed.NameC, testbed.NameD, 0, testbed.All), KindRelay, Result{SlowPath: true, Reversed: true}},
-		{"from C, which comes to B by us", tunnel(testbed.NameC, testbed.Self, 0, testbed.All), KindTunnelSource, Result{Transient: true, Reversed: true}},
+		{"from C, which comes to B by us", tunnel(testbed.NameC, testbed.Self, 0, testbed.All), KindTunnelSource, Result{SlowPath: true, Reversed: true}},
 		{"from D, which comes to us by B", tunnel(testbed.NameD, testbed.Self, 0, testbed.All), KindTunnelSource, Result{Stale: true}}, // the station is at B
 		{"7: relay to sleeve", tunnel(testbed.NameD, testbed.NameC, 0, testbed.All), KindRelay, Result{Actions: []Action{user}}},
 		{"a good source at a peer", tunnel(testbed.NameB, testbed.Self, 0, testbed.All), KindTunnelSource, Result{Actions: recirc(StageTunnel)}},

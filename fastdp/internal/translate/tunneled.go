@@ -28,7 +28,7 @@ func (t *Translator) tunnelSource(k FlowKey) Result {
 	case tunnel == nil:
 		return resultUnreachable
 	case t.FailsReversePath(tunnel, src):
-		return Result{Transient: true, Reversed: true}
+		return Result{SlowPath: true, Reversed: true} // see DeliverStray
 	}
 	if at, known := t.Forwarder.Station(k.MAC); known && at != src {
 		return resultStale
@@ -75,9 +75,17 @@ func (t *Translator) TunnelFrom(k FlowKey) *Tunnel {
 
 // FailsReversePath reports whether frames that entered the overlay at src must not arrive through
 // the tunnel, because the tunnel's peer is downstream of this host in src's broadcast tree. Such
-// frames are looping or have a forged source.
+// frames are looping, have a forged source, or follow outdated routes.
 func (t *Translator) FailsReversePath(tunnel *Tunnel, src peer.Name) bool {
 	return slices.Contains(t.Forwarder.Routes().Flood(src), tunnel.Remote)
+}
+
+// DeliverStray returns the actions for a frame that fails the reverse-path check at its destination peer.
+//
+// Such a frame may have been delayed on its way through a relay until the direct path had recovered. It is
+// delivered if it is for a local address, because it then cannot loop. Flooded frames are dropped.
+func (t *Translator) DeliverStray(dst overlay.MAC) []Action {
+	return t.deliver(FlowKey{Kind: KindDeliver, MAC: dst}).Actions
 }
 
 func (t *Translator) deliver(k FlowKey) Result {

@@ -22,6 +22,7 @@ type Tunnel struct {
 
 	Established atomic.Bool // the peer has answered through the tunnel
 	Echoes      atomic.Bool // the peer supports echo frames
+	Silent      atomic.Bool // the peer's daemon has left several probes in a row unanswered
 	Sent        Counter
 	Received    Counter
 	Uses        atomic.Uint64 // grows whenever unicast frames are seen to enter the tunnel

@@ -84,3 +84,9 @@ func (e *Echo) Frame(now time.Time, frame []byte) bool {
 	e.live.Answered(now, rtt, false)
 	return true
 }
+
+// Silent reports whether the peer's daemon has stopped answering probes of any length. That becomes true
+// early in a burst, so echo frames can tell a frozen daemon from a failed path before the link goes on hold.
+func (m *Machine) Silent(now time.Time) bool {
+	return m.Answered && m.live.Unanswered() >= suspectAfter && !m.shortPass(now)
+}

@@ -4,8 +4,6 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp"
-	"github.com/overweave/overweave/fastdp/hostnet"
-	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 
@@ -61,14 +59,6 @@ var exceptions = []exception{
 		"a frozen daemon looks like a failed path", "design/failover.md",
 		lost | late, stalled,
 		func(i incident, d *disturbance) bool { return i.suffers(d) },
-	},
-	{
-		"Open vSwitch uses both a failed tunnel and its replacement for five seconds", "design/failover.md",
-		duplicated, stalled | pathDown,
-		func(i incident, d *disturbance) bool {
-			overlap := translate.SettleTime + i.failoverLimit()
-			return i.from.Mode == hostnet.ModeBridgedFastdp && d.touches(i.from, i.to) && i.overlaps(d.began, d.ended.Add(overlap))
-		},
 	},
 	{
 		"a crash loses the frames in user space", "reference/restarts.md",
