@@ -101,8 +101,9 @@ func (s *Snapshot) NextHop(src, dst peer.Name) (hop peer.Name, ok bool) {
 		return hop, true
 	}
 	// The source has other routes than this relay. A frame that goes straight to its destination cannot loop.
+	// Even a link that is down is worth trying, because it may only be stalled.
 	c := s.connections[dst]
-	return dst, c != nil && (c.best().State.Works() || !routed && c.Down())
+	return dst, c != nil && (c.best().State.Works() || c.Down())
 }
 
 // leadsAway reports whether hop is farther from src than this peer is. A source without a route passes,

@@ -246,12 +246,13 @@ func TestLinkThatIsDownIsTheLastResort(t *testing.T) {
 func TestRelayDeliversInsteadOfDropping(t *testing.T) {
 	routes := newGraphRoutes(3, 4, edges{{1, 3}: true, {1, 4}: true, {3, 4}: true, {2, 4}: true})
 	for name, c := range map[string]*Connection{
-		"UDP": connection(paths.Up, paths.Held), "TCP": connection(paths.Down, paths.Up), "neither": connection(paths.Down, paths.Held),
+		"UDP": connection(paths.Up, paths.Held), "TCP": connection(paths.Down, paths.Up), "stalled": connection(paths.Down, paths.Held),
+		"untested": connection(paths.Untested, paths.Held),
 	} {
 		s := snapshot(3, routes, map[peer.Name]paths.State{1: paths.Up, 4: paths.Up})
 		s.connections[2] = c
 		hop, ok := s.NextHop(1, 2)
-		require.Equal(t, name != "neither", ok, name)
+		require.Equal(t, name != "untested", ok, name)
 		require.True(t, !ok || hop == 2, name)
 	}
 }
