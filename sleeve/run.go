@@ -21,8 +21,10 @@ const (
 	readBackoff   = 10 * time.Millisecond // added to the pause with each consecutive error
 )
 
-// Run receives datagrams for all of [Overlay.Overlays] until ctx is done or the socket fails. It
-// closes the socket, and returns when its goroutines have exited. That ends the links from
+// Run receives datagrams for all of [Overlay.Overlays] until ctx is done or the socket fails. With
+// [Config.UplinkRate], it also sends their frames.
+//
+// Run closes the socket, and returns when its goroutines have exited. That ends the links from
 // [Overlay.Connect], but not the links from Prepare. The error is nil if ctx is done. Run may be
 // called only once.
 func (o *Overlay) Run(ctx context.Context) error {
@@ -30,6 +32,11 @@ func (o *Overlay) Run(ctx context.Context) error {
 		return fmt.Errorf("sleeve: %w", err)
 	}
 	defer close(o.stopped)
+	if o.local.Pacer != nil {
+		stopPacer := o.local.Pacer.Start()
+		defer stopPacer()
+	}
+
 	closed := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {
 		_ = o.conn.Close()

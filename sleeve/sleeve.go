@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"sync/atomic"
 
+	"github.com/overweave/overweave/internal/format/bitrate"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/sleeve/internal/control"
@@ -61,7 +62,10 @@ type Config struct {
 	// source address that the routing table selects. The addresses are also candidates for direct paths
 	// to peers that have no connection to this host.
 	Uplinks Uplinks
-	// UplinkRate, if not zero, limits what the overlay sends, in bits per second.
+	// UplinkRate, if not zero, limits what the overlay sends to all peers together, in bits per second.
+	// It must be between 32 kbit/s and 10 Gbit/s, and covers the outer Ethernet, IP and UDP headers.
+	// Set it slightly below the rate of the uplink. The backlog then forms in a fair queue, where small
+	// flows pass bulk flows, and not in the modem. Probes count towards the rate, but never wait.
 	UplinkRate int64
 	// Log receives path changes and debug messages. If it is nil, they are discarded.
 	Log *slog.Logger
@@ -96,7 +100,14 @@ func New(c Config) (*Overlay, error) {
 	if c.Socket == nil {
 		return nil, errors.New("sleeve: Config.Socket is required")
 	}
+	if err := bitrate.Check(c.UplinkRate); err != nil {
+		return nil, fmt.Errorf("sleeve: Config.UplinkRate: %w", err)
+	}
+
 	local := &link.Local{Self: c.Self, Conn: linkConn{c.Socket}, Log: c.Log}
+	if c.UplinkRate != 0 {
+		local.Pacer = link.NewPacer(c.UplinkRate)
+	}
 	if c.Uplinks != nil {
 		local.Uplinks = c.Uplinks.Addrs
 	}

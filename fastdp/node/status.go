@@ -73,7 +73,7 @@ func (n *Node) Status() Status {
 	e, began := n.engines, time.Now()
 	st := Status{
 		Peers: n.targets.Current(), IPv6Off: n.ipv6Off,
-		Mesh: e.Router.Status(), Switch: e.Switch.Status(), NAT: e.Sleeve.NAT(),
+		Mesh: e.Router.Status(), Switch: e.SwitchStatus(), NAT: e.Sleeve.NAT(),
 		PortMapping: statusOf(e.Mapper, (*portmap.Mapper).Status),
 		Datapath:    statusOf(n.plane.Datapath, (*fastdp.Datapath).Status),
 		Shortcut:    statusOf(n.plane.Shortcut, (*shortcut.Shortcut).Status),

@@ -82,7 +82,8 @@ type Config struct {
 	// Leaf is for a station on a slow or metered link; see [mesh.Config.Leaf].
 	Leaf bool
 	// UplinkRate, if not zero, paces the traffic to other hosts, in bits per second. Set it slightly below
-	// the rate of the uplink, so that the backlog forms in a fair queue and not in the modem.
+	// the rate of the uplink, so that the backlog forms in a fair queue and not in the modem. The rate must
+	// be between 32 kbit/s and 10 Gbit/s, and covers the outer headers.
 	UplinkRate int64
 	// PreferNear makes the station use the nearest healthy backends of a service, and lists the
 	// nearest addresses of a shared name first.

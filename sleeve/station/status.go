@@ -51,7 +51,7 @@ type Status struct {
 
 // Status returns a snapshot of the node's state.
 func (n *Node) Status() Status {
-	s := Status{Mesh: n.router.Status(), Switch: n.sw.Status(), Sleeve: n.engines.Sleeve.Status(), Stack: n.port.Status(), Names: n.names.Status()}
+	s := Status{Mesh: n.router.Status(), Switch: n.engines.SwitchStatus(), Sleeve: n.engines.Sleeve.Status(), Stack: n.port.Status(), Names: n.names.Status()}
 	if n.ipam != nil {
 		s.Addresses = n.ipam.Status()
 	}

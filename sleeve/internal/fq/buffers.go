@@ -37,13 +37,16 @@ type buffers struct {
 func sizeClass(n int) int { return bits.Len(uint(max(n-headroom, headroom) - 1)) }
 
 // copy returns an entry with a copy of a frame.
-func (b *buffers) copy(f *overlay.Frame) *entry {
-	class := sizeClass(len(f.Data))
+func (b *buffers) copy(f *overlay.Frame) *entry { return b.join(f, f.Data, nil) }
+
+// join is like copy, but the data of the copy consists of head and tail.
+func (b *buffers) join(f *overlay.Frame, head, tail []byte) *entry {
+	class := sizeClass(len(head) + len(tail))
 	e, _ := b.copies[class].Get().(*entry)
 	if e == nil {
 		e = &entry{frame: overlay.Frame{Data: make([]byte, 0, 1<<class+headroom)}}
 	}
-	data := append(e.frame.Data[:0], f.Data...)
+	data := append(append(e.frame.Data[:0], head...), tail...)
 	e.frame = *f
 	e.frame.Data = data
 	b.used += e.memory()

@@ -23,13 +23,13 @@ type codel struct {
 
 // signal reports whether a frame that leaves the queue must be marked or dropped. last is true if
 // the flow has no further frames, in which case it has no standing queue.
-func (c *codel) signal(now time.Time, waited time.Duration, last bool) bool {
+func (c *codel) signal(t *tuning, now time.Time, waited time.Duration, last bool) bool {
 	switch {
-	case waited < target || last:
+	case waited < t.target || last:
 		c.deadline, c.active = time.Time{}, false
 		return false
 	case c.deadline.IsZero():
-		c.deadline = now.Add(interval)
+		c.deadline = now.Add(t.interval)
 		return false
 	case now.Before(c.deadline), c.active && now.Before(c.nextAt):
 		return false
@@ -38,11 +38,11 @@ func (c *codel) signal(now time.Time, waited time.Duration, last bool) bool {
 	default:
 		// If the flow had a standing queue recently, resume at the signal rate that drained it.
 		added := c.count - c.lastCount
-		if c.count = 1; added > 1 && now.Sub(c.nextAt) < 16*interval {
+		if c.count = 1; added > 1 && now.Sub(c.nextAt) < 16*t.interval {
 			c.count = added
 		}
 		c.active, c.lastCount, c.nextAt = true, c.count, now
 	}
-	c.nextAt = c.nextAt.Add(time.Duration(float64(interval) / math.Sqrt(float64(c.count))))
+	c.nextAt = c.nextAt.Add(time.Duration(float64(t.interval) / math.Sqrt(float64(c.count))))
 	return true
 }

@@ -22,8 +22,6 @@ const entrySize = 128
 
 func (e *entry) memory() int { return entrySize + cap(e.frame.Data) }
 
-func (e *entry) cost() int { return frameCost + len(e.frame.Data) }
-
 // signal tells the frame's sender to slow down, with an ECN mark if the sender supports that and
 // otherwise with a loss. It returns false if the whole frame has to be dropped.
 func (e *entry) signal() (keep bool) {

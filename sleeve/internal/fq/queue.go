@@ -1,5 +1,5 @@
-// Package fq schedules the frames that wait for a CPU, following FQ-CoDel (RFC 8290). It has no
-// goroutines, sockets or clock. docs/design/queueing.md explains the design.
+// Package fq schedules the frames that wait for a CPU or for the uplink, following FQ-CoDel (RFC 8290).
+// It has no goroutines, sockets or clock. docs/design/queueing.md explains the design.
 //
 // The queues of the kernel are FIFOs, in which a small flow waits behind bulk flows. A reader that
 // falls behind therefore reads ahead, and alternates between reading and forwarding:
@@ -13,9 +13,13 @@
 //		}
 //		q.Serve(now)
 //	}
+//
+// A queue from [ForUplink] holds every outgoing frame instead. Its user calls [Queue.Take] whenever
+// the uplink has room.
 package fq
 
 import (
+	"cmp"
 	"sync/atomic"
 	"time"
 
@@ -73,9 +77,10 @@ func (c *Counters) Status() overlay.QueueStatus {
 	return overlay.QueueStatus{Marked: c.Marked.Load(), Dropped: c.Dropped.Load(), Overflows: c.Overflows.Load()}
 }
 
-// A Queue has a FIFO for each flow. The zero value is an empty queue, which allocates its memory when
-// the first frame has to wait. A Queue is not safe for concurrent use.
+// A Queue has a FIFO for each flow. The zero value is an empty queue for frames that wait for a CPU. It
+// allocates its memory when the first frame has to wait. A Queue is not safe for concurrent use.
 type Queue struct {
+	tuning     tuning
 	flows      *[numFlows]flow
 	classifier classifier
 	round      flowList // all active flows, in the order of their turns
@@ -139,32 +144,39 @@ func (q *Queue) add(now time.Time, from *Source, frames []overlay.Frame, keepAre
 	if q.flows == nil {
 		q.flows = new([numFlows]flow)
 		q.classifier.init()
+		q.tuning = cmp.Or(q.tuning, cpuTuning())
 	}
 	for i := range frames {
-		var e *entry
-		if keepArena && len(frames[i].Data) >= minShared {
-			e = q.buffers.share(&frames[i])
-		} else {
-			e = q.buffers.copy(&frames[i])
+		switch f := &frames[i]; {
+		case keepArena && len(f.Data) >= minShared:
+			q.push(now, from, q.buffers.share(f))
+		case f.Segments.Protocol != 0 && len(f.Data) > q.tuning.maxGSO:
+			q.pushParts(now, from, f)
+		default:
+			q.push(now, from, q.buffers.copy(f))
 		}
-		e.from, e.added = from, now
-		f := &q.flows[q.classifier.hash(&e.frame)%numFlows]
-		if !f.round.listed {
-			f.credit = quantum
-			q.round.push(&f.round, f)
-		}
-		if f.first == nil && !f.sparse.listed {
-			q.sparse.push(&f.sparse, f)
-		}
-		f.push(e)
-		q.frames++
 	}
 	if keepArena {
 		q.buffers.current = nil
 	}
-	for q.buffers.used > maxMemory {
+	for q.buffers.used > q.tuning.memory && !q.Empty() {
 		q.shed()
 	}
+}
+
+// push appends an entry to its flow.
+func (q *Queue) push(now time.Time, from *Source, e *entry) {
+	e.from, e.added = from, now
+	f := &q.flows[q.classifier.hash(&e.frame)%numFlows]
+	if !f.round.listed {
+		f.credit = q.tuning.quantum
+		q.round.push(&f.round, f)
+	}
+	if f.first == nil && !f.sparse.listed {
+		q.sparse.push(&f.sparse, f)
+	}
+	f.push(e)
+	q.frames++
 }
 
 // shed drops frames of the largest flow. It drops several, so that a flood does not cause a search
@@ -196,7 +208,20 @@ func (q *Queue) Serve(now time.Time) {
 	} else {
 		q.readAhead = 0
 	}
-	for bytes := 0; len(q.turn) < limit && bytes < turnBytes; {
+
+	q.fillTurn(now, limit, turnBytes, sparseOnly)
+	q.Forward()
+	q.Release()
+}
+
+// Take begins a turn, which ends with the first frame that reaches the given number of bytes. Unless the
+// queue is empty, the turn has at least one frame. The caller must call Forward and then Release.
+func (q *Queue) Take(now time.Time, bytes int) {
+	q.fillTurn(now, TurnFrames, min(max(bytes, 1), turnBytes), false)
+}
+
+func (q *Queue) fillTurn(now time.Time, maxFrames, maxBytes int, sparseOnly bool) {
+	for bytes := 0; len(q.turn) < maxFrames && bytes < maxBytes; {
 		e := q.next(now, sparseOnly)
 		if e == nil {
 			break
@@ -204,6 +229,11 @@ func (q *Queue) Serve(now time.Time) {
 		q.turn = append(q.turn, e)
 		bytes += len(e.frame.Data)
 	}
+}
+
+// Forward passes the frames of the turn to their sources. It touches nothing but the turn, so Add
+// and Empty may be called while it runs.
+func (q *Queue) Forward() {
 	for i, e := range q.turn {
 		q.batch = append(q.batch, e.frame)
 		if i+1 == len(q.turn) || q.turn[i+1].from != e.from {
@@ -212,6 +242,10 @@ func (q *Queue) Serve(now time.Time) {
 			q.batch = q.batch[:0]
 		}
 	}
+}
+
+// Release ends the turn, and recycles the memory of its frames.
+func (q *Queue) Release() {
 	for _, e := range q.turn {
 		q.buffers.release(e)
 	}
@@ -235,15 +269,15 @@ func (q *Queue) next(now time.Time, sparseOnly bool) *entry {
 			return nil
 		}
 		switch f := list.first.flow; {
-		case f.first != nil && f.first.cost() <= f.credit:
+		case f.first != nil && q.cost(f.first) <= f.credit:
 			e := q.take(f)
-			if !f.codel.signal(now, now.Sub(e.added), f.first == nil) || e.signal() {
-				f.credit -= e.cost()
+			if !f.codel.signal(&q.tuning, now, now.Sub(e.added), f.first == nil) || e.signal() {
+				f.credit -= q.cost(e)
 				return e
 			}
 			q.buffers.release(e)
 		case f.first != nil && list == &q.round:
-			f.credit += quantum
+			f.credit += q.tuning.quantum
 			list.pop()
 			list.push(&f.round, f)
 		default:
@@ -251,3 +285,5 @@ func (q *Queue) next(now time.Time, sparseOnly bool) *entry {
 		}
 	}
 }
+
+func (q *Queue) cost(e *entry) int { return q.tuning.frameCost + len(e.frame.Data) }

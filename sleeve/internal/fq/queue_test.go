@@ -141,11 +141,11 @@ func TestCoDel(t *testing.T) {
 	var c codel
 	var at []int
 	for ms := range 400 {
-		if c.signal(time.UnixMilli(int64(ms)), target, false) {
+		if c.signal(new(cpuTuning()), time.UnixMilli(int64(ms)), target, false) {
 			at = append(at, ms)
 		}
 	}
 	require.Equal(t, []int{100, 200, 271, 329, 379}, at)
-	require.False(t, c.signal(time.UnixMilli(500), target-1, false))
-	require.False(t, c.signal(time.UnixMilli(501), target, false), "a new interval begins")
+	require.False(t, c.signal(new(cpuTuning()), time.UnixMilli(500), target-1, false))
+	require.False(t, c.signal(new(cpuTuning()), time.UnixMilli(501), target, false), "a new interval begins")
 }

@@ -37,7 +37,8 @@ type Base struct {
 	// SourceRefused is called when the system refuses a source address. It may be nil.
 	SourceRefused func(netip.Addr)
 
-	source fq.Source
+	source fq.Source // of the received frames that wait in a Backlog
+	paced  fq.Source // of the frames that wait in the Pacer
 
 	counters
 	runner.Runner

@@ -47,6 +47,8 @@ type Local struct {
 	Log  *slog.Logger
 	Run  lifecycle.Run // tracks the Run call of the overlay that reads the socket
 
+	Pacer *Pacer // nil unless the uplink has a rate
+
 	ReadsClass bool                     // the socket reports the traffic class of received datagrams
 	Offloads   func() map[string]string // returns the state of each offload; may be nil
 	SendSingly func(remote netip.Addr)  // temporarily disables UDP GSO to an address; nil if GSO is not in use

@@ -99,6 +99,9 @@ func (l *Base) WriteTo(w Writer, messages []udp.Message) {
 	}
 	for len(messages) > 0 {
 		n, err := w.WriteBatch(messages)
+		if l.Local.Pacer != nil {
+			l.Local.Pacer.charge(messages[:n])
+		}
 		messages = messages[n:]
 		if err == nil || len(messages) == 0 {
 			if n == 0 {

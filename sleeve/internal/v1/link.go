@@ -33,6 +33,7 @@ type Link struct {
 func newLink(local *link.Local, p overlay.Params, links *cowmap.Map[peer.Name, *Link], senders *sync.Pool) *Link {
 	l := &Link{links: links, senders: senders}
 	l.Init(local, p, Name)
+	l.InitPacing(l.send)
 	l.PathTooSmall = func() { l.input(func(m *machine, _ time.Time) { m.requestPathMTU() }) }
 	overhead := plainOverhead
 	if p.Key != nil {
@@ -151,6 +152,15 @@ func (l *Link) TakesSegments() bool { return true }
 
 // Send implements [overlay.Link]. It segments GSO frames.
 func (l *Link) Send(frames []overlay.Frame) {
+	if l.Paced() && l.route.Load() != nil {
+		l.Pace(frames)
+	} else {
+		l.send(frames)
+	}
+}
+
+// send sends frames at once, or drops them.
+func (l *Link) send(frames []overlay.Frame) {
 	if !l.Calls.Begin() {
 		l.Drops.Add(link.DropClosed, len(frames))
 		return

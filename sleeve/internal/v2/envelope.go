@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/sleeve/internal/link"
 	"github.com/overweave/overweave/sleeve/internal/packet"
 	"github.com/overweave/overweave/sleeve/internal/udp"
 )
@@ -53,6 +54,7 @@ func flowLabel(frame []byte, seed uint64) uint8 {
 // It is safe for concurrent use.
 type wrapper struct {
 	relay   func([]overlay.Frame)
+	pacer   *link.Pacer // may be nil
 	number  atomic.Uint32
 	buffers *sync.Pool // of *envelopes
 }
@@ -109,7 +111,7 @@ func (w *wrapper) WriteBatch(msgs []udp.Message) (int, error) {
 				e.add(first+uint16(i), &group[i], n-1)
 			}
 		}
-		w.relay(e.frames)
+		w.pacer.Bypass(e.frames, w.relay)
 		e.data, e.frames = e.data[:0], e.frames[:0]
 	}
 	w.buffers.Put(e)

@@ -50,6 +50,7 @@ func newLink(o *Overlay, p overlay.Params) *Link {
 	l, local := &Link{overlay: o}, o.local
 	l.epochs.keys = keys{connection: p.Key, uid: p.ConnUID, dialler: p.Outbound}
 	l.Init(local, p, Name)
+	l.InitPacing(l.send)
 	l.PathTooSmall = func() { l.input(func(m *machine, _ time.Time) { m.requestPathMTU() }) }
 	if p.FastFailover {
 		l.SourceRefused = func(a netip.Addr) { l.input(func(m *machine, now time.Time) { m.sourceRefused(now, a) }) }
@@ -201,6 +202,15 @@ func (l *Link) tick(now time.Time, buf []action) (actions []action, next time.Ti
 
 // Send implements [overlay.Link].
 func (l *Link) Send(frames []overlay.Frame) {
+	if l.Paced() && l.route.Load() != nil {
+		l.Pace(frames)
+	} else {
+		l.send(frames)
+	}
+}
+
+// send sends frames at once, or drops them.
+func (l *Link) send(frames []overlay.Frame) {
 	if !l.Calls.Begin() {
 		l.Drops.Add(link.DropClosed, len(frames))
 		return

@@ -56,6 +56,9 @@ func (o *Overlay) Name() string { return Name }
 // MeshPort implements [overlay.PortedOverlay]: peers send datagrams to the port number that they have dialled.
 func (o *Overlay) MeshPort() uint16 { return o.local.Conn.LocalAddr().Port() }
 
+// UplinkQueue returns the counters of the queue that both protocols share if the uplink has a rate.
+func (o *Overlay) UplinkQueue() overlay.QueueStatus { return o.local.Pacer.Status() }
+
 // Prepare implements [overlay.Overlay]. The link is inactive until it is confirmed.
 func (o *Overlay) Prepare(p overlay.Params) (overlay.Link, error) {
 	if !p.Outbound {

@@ -52,7 +52,7 @@ func (o *Overlay) PrepareSession(p overlay.SessionParams) (overlay.SessionLink, 
 	}
 	p.FastFailover = true
 	l := newLink(o, p.Params)
-	l.session = &session{wrapper: wrapper{relay: p.Relay, buffers: &o.envelopes}}
+	l.session = &session{wrapper: wrapper{relay: p.Relay, pacer: o.local.Pacer, buffers: &o.envelopes}}
 	l.hello.capabilities &^= wantsObserved
 	l.hello.capabilities |= acceptsLabels
 	var seed [32]byte
