@@ -82,8 +82,9 @@ type Settings struct {
 	// PortMapping asks the NAT gateway to forward the UDP port to this host.
 	PortMapping bool
 	// UplinkRate, if not zero, paces the traffic to other hosts, in bits per second. Set it slightly below
-	// the rate of the uplink, so that the backlog forms in a fair queue and not in the modem. The host
-	// then forwards frames in user space.
+	// the rate of the uplink, so that the backlog forms in a fair queue and not in the modem. The rate must
+	// be between 32 kbit/s and 10 Gbit/s, and covers the outer headers. The host then forwards frames in user
+	// space, so Overlays must list no kernel overlay, and Host.Mode must not be [hostnet.ModeBridgedVXLAN].
 	UplinkRate int64
 	// PreferNear makes this host's clients use the nearest healthy backends of a service, and lists the
 	// nearest addresses of a shared name first.

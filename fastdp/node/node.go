@@ -105,6 +105,9 @@ func Join(ctx context.Context, c Config) (*Node, error) {
 	if n.settings, err = c.settings(); err != nil {
 		return nil, err
 	}
+	if err := n.settings.checkUplinkRate(options.Terms); err != nil {
+		return nil, err
+	}
 
 	b := &builder{Node: n, config: c, options: options}
 	if options.DryRun != nil {
