@@ -20,6 +20,10 @@ func hostPeer(i int) peer.Name { return peer.Name(0x0a0000000001 + i) }
 func daemons(c weaverConfig) func(context.Context, *pair) error {
 	return func(ctx context.Context, p *pair) error {
 		for i := range p.hosts {
+			c := c
+			if i > 0 {
+				c.Leaf, c.UplinkRate = false, 0
+			}
 			c.Name, c.Host, c.Peers = hostPeer(i), p.underlay[i], []string{p.underlay[1-i].String()}
 			c.Socket = filepath.Join(p.dir, fmt.Sprintf("host%d.sock", i+1))
 			p.clients[i] = api.NewClient(c.Socket)
@@ -74,7 +78,8 @@ func (p *pair) awaitLink(ctx context.Context, client *api.Client, c weaverConfig
 		if conn.State != "established" || !conn.Link.Established {
 			return false, fmt.Errorf("the connection is %s: %s %s", conn.State, conn.Reason, conn.Link.Reason)
 		}
-		if conn.Link.Overlay != c.Overlay || conn.Encrypted != (c.Password != "") {
+		otherOverlay := c.Overlay != "" && conn.Link.Overlay != c.Overlay
+		if otherOverlay || conn.Encrypted != (c.Password != "") {
 			return true, fmt.Errorf("the link is %s (encrypted: %t), not %s", conn.Link.Overlay, conn.Encrypted, c.Overlay)
 		}
 		return true, nil

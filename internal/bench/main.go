@@ -48,6 +48,7 @@ func measurements() []measurement {
 		{"sleeve", "two containers on two hosts: sleeve next to the kernel's VXLAN and wireguard-go", runSleeve},
 		{"station", "two programs with TCP/IP stacks of their own: package station next to the netstack of wireguard-go", runStation},
 		{"streams", "one encrypted stream of package mesh next to TLS over TCP, on loopback and on a long path", runStreams},
+		{"uplink", "one host behind a slow modem, next to wireguard-go: idle bytes per day, and the delay beside an upload", runUplink},
 	}
 }
 

@@ -28,3 +28,4 @@ func runScale(context.Context, []string, io.Writer) error      { return errLinux
 func runSleeve(context.Context, []string, io.Writer) error     { return errLinux }
 func runStreams(context.Context, []string, io.Writer) error    { return errLinux }
 func runStation(context.Context, []string, io.Writer) error    { return errLinux }
+func runUplink(context.Context, []string, io.Writer) error     { return errLinux }

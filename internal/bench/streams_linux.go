@@ -59,7 +59,7 @@ func runStreams(ctx context.Context, args []string, out io.Writer) (err error) {
 		p.add(devices[i].Close)
 	}
 	for i := range devices {
-		go emulateWAN(devices[i], devices[1-i], *mbits*1e6, *rtt)
+		go emulateWAN(devices[i], devices[1-i], *mbits*1e6, *rtt, *rtt)
 	}
 
 	near, far := streamPath{p.hosts[0], p.hosts[0], netip.MustParseAddr("127.0.0.1")}, streamPath{p.hosts[0], p.hosts[1], addrs[1]}

@@ -14,13 +14,15 @@ import (
 	"github.com/overweave/overweave/internal/lab"
 )
 
+const wanDevice = "wan"
+
 // openWAN gives a host a TUN device with an MTU of 1500. The device passes TCP segments in GSO batches,
 // without which the emulation would need more CPU time than the programs that it measures. It
 // also sets the host's congestion control, which only a route may choose freely in a namespace.
 func openWAN(h *lab.Host, addr netip.Addr, congestion string) (dev *os.File, err error) {
 	err = h.Do(func() error {
 		tun := &netlink.Tuntap{
-			LinkAttrs: netlink.LinkAttrs{Name: "wan"}, Mode: netlink.TUNTAP_MODE_TUN,
+			LinkAttrs: netlink.LinkAttrs{Name: wanDevice}, Mode: netlink.TUNTAP_MODE_TUN,
 			Flags: netlink.TUNTAP_NO_PI | netlink.TUNTAP_VNET_HDR, Queues: 1, NonPersist: true,
 		}
 		if err := netlink.LinkAdd(tun); err != nil {
@@ -48,8 +50,8 @@ func openWAN(h *lab.Host, addr netip.Addr, congestion string) (dev *os.File, err
 }
 
 // emulateWAN passes packets in one direction until a device is closed, as netem would. The bottleneck has
-// a tail-drop queue of one round-trip time.
-func emulateWAN(from, to *os.File, bitsPerSecond float64, rtt time.Duration) {
+// a tail-drop queue, whose length is given as a time.
+func emulateWAN(from, to *os.File, bitsPerSecond float64, rtt, queue time.Duration) {
 	type packet struct {
 		data []byte
 		due  time.Time
@@ -70,7 +72,7 @@ func emulateWAN(from, to *os.File, bitsPerSecond float64, rtt time.Duration) {
 			return
 		}
 		wait := max(0, time.Until(idleAt))
-		if wait > rtt {
+		if wait > queue {
 			continue
 		}
 		idleAt = time.Now().Add(wait + time.Duration(8e9*float64(wireBytes(buf[:n]))/bitsPerSecond))

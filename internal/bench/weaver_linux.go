@@ -38,6 +38,10 @@ type weaverConfig struct {
 	SpoofGuard     bool
 	Socket         string
 
+	// In a pair, these fields apply only to the first host.
+	Leaf       bool
+	UplinkRate int64
+
 	// These fields apply only to a child process.
 	Handover bool          // descriptor 3 is the file for daemon.Config.Handover
 	Cluster  *largeCluster // the network policies to enforce
@@ -85,7 +89,7 @@ func runWeaver(ctx context.Context, c weaverConfig) error {
 		Name: c.Name, Host: c.Host, Peers: c.Peers, Password: []byte(c.Password), Overlays: strings.Fields(c.Overlay),
 		Mode: daemon.Mode(c.Mode), Shortcut: c.Shortcut, MTU: c.MTU, FullMesh: c.FullMesh, Range: c.Range, FlowRecords: c.FlowRecords,
 		NoDNS: c.DNSListen == "", DNSListen: c.DNSListen, ResolvConf: c.ResolvConf, Expose: c.Expose, HTTPAddr: c.Socket, DBPrefix: c.Socket + "-",
-		SpoofGuard: c.SpoofGuard, Log: slog.New(slog.NewTextHandler(os.Stderr, nil)),
+		SpoofGuard: c.SpoofGuard, Leaf: c.Leaf, UplinkRate: c.UplinkRate, Log: slog.New(slog.NewTextHandler(os.Stderr, nil)),
 	}
 	if c.Handover {
 		config.Handover = os.NewFile(3, "handover")
@@ -130,6 +134,8 @@ func (c weaverConfig) commandLine() []string {
 	add(c.Expose, "--expose")
 	add(c.FlowRecords, "--flow-records")
 	add(c.SpoofGuard, "--spoof-guard")
+	add(c.Leaf, "--leaf")
+	add(c.UplinkRate != 0, fmt.Sprintf("--uplink-rate=%dbit", c.UplinkRate))
 	add(c.policyFile != "", "--network-policies="+c.policyFile)
 
 	return append(args, c.Peers...)

@@ -29,6 +29,7 @@ type wireGuardConfig struct {
 	Port                uint16
 	Peer                netip.AddrPort
 	Allowed             netip.Prefix
+	More                string // further lines of the configuration protocol, which continue the peer's section
 }
 
 // runWireGuard does what the main function of wireguard-go does.
@@ -54,38 +55,50 @@ func runWireGuard(ctx context.Context, c wireGuardConfig) error {
 
 // start configures a device and brings it up.
 func (c wireGuardConfig) start(wg wireGuard) error {
-	err := wg.IpcSet(fmt.Sprintf("private_key=%s\nlisten_port=%d\npublic_key=%s\nendpoint=%s\nallowed_ip=%s\n",
-		c.PrivateKey, c.Port, c.PeerKey, c.Peer, c.Allowed))
+	err := wg.IpcSet(fmt.Sprintf("private_key=%s\nlisten_port=%d\npublic_key=%s\nendpoint=%s\nallowed_ip=%s\n%s",
+		c.PrivateKey, c.Port, c.PeerKey, c.Peer, c.Allowed, c.More))
 	return errors.Join(err, wg.Up())
 }
 
 // wireGuardConfigs returns keys and endpoints for both hosts.
 func (p *pair) wireGuardConfigs() (c [2]wireGuardConfig, err error) {
 	for i := range c {
-		key, err := ecdh.X25519().GenerateKey(rand.Reader)
-		if err != nil {
+		if c[i].PrivateKey, c[1-i].PeerKey, err = wireGuardKeys(); err != nil {
 			return c, err
 		}
-		c[i].PrivateKey, c[1-i].PeerKey = hex.EncodeToString(key.Bytes()), hex.EncodeToString(key.PublicKey().Bytes())
 		c[i].Tailscale, c[i].Port, c[i].Peer = p.mode.name == tailscale, 51820, netip.AddrPortFrom(p.underlay[1-i], 51820)
 	}
 	return c, nil
+}
+
+// wireGuardKeys returns a new key pair in hexadecimal.
+func wireGuardKeys() (private, public string, err error) {
+	key, err := ecdh.X25519().GenerateKey(rand.Reader)
+	if err != nil {
+		return "", "", err
+	}
+	return hex.EncodeToString(key.Bytes()), hex.EncodeToString(key.PublicKey().Bytes()), nil
 }
 
 const wireGuardDevice = "wg0"
 
 // setupWireGuard routes the containers through a wireguard-go process on each host.
 func setupWireGuard(ctx context.Context, p *pair) error {
+	configs, err := p.wireGuardConfigs()
+	if err != nil {
+		return err
+	}
+	return p.startWireGuard(ctx, configs)
+}
+
+// startWireGuard is like setupWireGuard with given configurations.
+func (p *pair) startWireGuard(ctx context.Context, configs [2]wireGuardConfig) error {
 	if f, err := os.OpenFile("/dev/net/tun", os.O_RDWR, 0); err != nil {
 		return fmt.Errorf("%w: wireguard-go needs a TUN device: %w", errLeftOut, err)
 	} else {
 		_ = f.Close()
 	}
 	p.mtu = wireGuardMTU
-	configs, err := p.wireGuardConfigs()
-	if err != nil {
-		return err
-	}
 	for i, c := range configs {
 		if err := p.routedContainer(i); err != nil {
 			return err
