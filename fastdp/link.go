@@ -147,7 +147,7 @@ func (l *vxlanLink) Send(frames []overlay.Frame) {
 		l.tunnel.Sent.Add(1, uint64(len(frames[i].Data)))
 		if !frames[i].Flooded {
 			l.tunnel.Use(1)
-		} else if l.d.translator.Sparse() { // in a full mesh, the heartbeat is fast enough
+		} else if l.d.translator.Rests() { // otherwise the heartbeat is fast enough
 			l.tunnel.Flood()
 		}
 	}

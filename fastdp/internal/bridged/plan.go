@@ -142,7 +142,7 @@ func (p *planner) refresh(mac overlay.MAC, at peer.Name, now time.Time) {
 func (p *planner) plan(now time.Time) (want plan, settling bool) {
 	f := p.t.Forwarder
 	want = plan{remote: map[overlay.MAC]Offload{}, local: map[overlay.MAC]int{}, paths: map[Path]bool{}}
-	want.reportUse = p.t.Sparse()
+	want.reportUse = p.t.Rests()
 	p.recall(now)
 	for _, m := range f.MACs() {
 		if m.Peer == f.Self() {

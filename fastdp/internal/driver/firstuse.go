@@ -9,7 +9,7 @@ import (
 	"github.com/overweave/overweave/odp"
 )
 
-// A sparse mesh hardly probes an idle tunnel, and a sweep would take seconds to notice new traffic. An
+// A sparse mesh or a leaf hardly probes an idle tunnel, and a sweep would take seconds to notice new traffic. An
 // idle flow into a tunnel therefore has a last action that reports its frames. The action is removed when
 // the flow becomes busy. The kernel forwards the frames whether or not anybody reads the reports.
 //
@@ -19,7 +19,7 @@ import (
 // reportSocket returns the upcall socket to which a flow should report its frames, or 0.
 func (s *state) reportSocket(k translate.FlowKey, e *flowtable.Entry) uint32 {
 	intoTunnel := func(a translate.Action) bool { return a.Kind == translate.OutputTunnel }
-	if s.stopping.Load() || e.Recent >= k.BusyFrames() || k.Reflects() || !s.translator.Sparse() || !slices.ContainsFunc(e.Actions, intoTunnel) {
+	if s.stopping.Load() || e.Recent >= k.BusyFrames() || k.Reflects() || !s.translator.Rests() || !slices.ContainsFunc(e.Actions, intoTunnel) {
 		return 0
 	}
 	return s.translator.UpcallPID.Load()

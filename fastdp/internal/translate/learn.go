@@ -82,6 +82,13 @@ func (t *Translator) Sparse() bool {
 	return ok && r.Sparse()
 }
 
+// Rests reports whether some idle tunnels are hardly probed, so that their links must learn of new traffic at
+// once. That is the case in a sparse mesh, and for the tunnels of a leaf.
+func (t *Translator) Rests() bool {
+	r, ok := t.Forwarder.Routes().(optional.LeafRoutes)
+	return ok && r.HasLeaves() || t.Sparse()
+}
+
 // Retains reports whether the kernel's state for a MAC address stays although it is idle. In a sparse mesh
 // it lasts as long as the MAC address's FDB entry; see [overlay.Forwarder.Expire]. A reflector is idle for
 // as long as this daemon runs.
@@ -124,7 +131,7 @@ func (k FlowKey) Floods() bool { return k.Kind != KindToPeer && k.Kind != KindRe
 
 // NoteUse records that a flow has sent a number of frames into its tunnels, which are then probed sooner.
 func (t *Translator) NoteUse(k FlowKey, actions []Action, frames uint64) {
-	if k.Floods() && !t.Sparse() {
+	if k.Floods() && !t.Rests() {
 		return // the heartbeat of a full mesh is fast enough
 	}
 	if k.Kind == KindToPeer {
