@@ -159,9 +159,12 @@ func (h *health) logPath(n *neighbour) {
 	}
 
 	changed := h.pathLog.update(time.Now(), n.name(), state, n.failure)
-	if changed {
-		h.flushPathLog()
+	if !changed {
+		return
 	}
+
+	h.cfg.Log.Debug("direct path changed", "up", state == pathUp, "peer", n.name(), "err", n.failure)
+	h.flushPathLog()
 }
 
 // flushPathLog writes the messages that are due, and sets the timer for the next message.

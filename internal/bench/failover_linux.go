@@ -108,7 +108,7 @@ func measureFailover(ctx context.Context, s scenario, o failoverOptions) (r fail
 		for _, p := range c.children {
 			logs += p.errs.String()
 		}
-		r.Failovers = strings.Count(logs, "path to peer down")
+		r.Failovers = strings.Count(logs, `"direct path changed" up=false`)
 		if o.verbose {
 			fmt.Fprintf(os.Stderr, "%s, measured from %s:\n%s", s.name, c.since.Format(time.StampMilli), logs)
 		}

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -200,7 +201,7 @@ func (c *site) spawn(ns *lab.Namespace, kind string, config any) (p *child) {
 }
 
 func (c *site) launch(host int) {
-	config := weaverConfig{Name: hostPeer(host), Socket: c.socket(host), DNSListen: "127.0.0.1:53", Shortcut: c.shortcut}
+	config := weaverConfig{Name: hostPeer(host), Socket: c.socket(host), DNSListen: "127.0.0.1:53", Shortcut: c.shortcut, LogLevel: slog.LevelDebug}
 	if c.sparse {
 		config.FullMesh = 2
 	}

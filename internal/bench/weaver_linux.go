@@ -43,6 +43,7 @@ type weaverConfig struct {
 	UplinkRate int64
 
 	// These fields apply only to a child process.
+	LogLevel slog.Level
 	Handover bool          // descriptor 3 is the file for daemon.Config.Handover
 	Cluster  *largeCluster // the network policies to enforce
 	profile  string        // the file for a CPU profile
@@ -89,7 +90,7 @@ func runWeaver(ctx context.Context, c weaverConfig) error {
 		Name: c.Name, Host: c.Host, Peers: c.Peers, Password: []byte(c.Password), Overlays: strings.Fields(c.Overlay),
 		Mode: daemon.Mode(c.Mode), Shortcut: c.Shortcut, MTU: c.MTU, FullMesh: c.FullMesh, Range: c.Range, FlowRecords: c.FlowRecords,
 		NoDNS: c.DNSListen == "", DNSListen: c.DNSListen, ResolvConf: c.ResolvConf, Expose: c.Expose, HTTPAddr: c.Socket, DBPrefix: c.Socket + "-",
-		SpoofGuard: c.SpoofGuard, Leaf: c.Leaf, UplinkRate: c.UplinkRate, Log: slog.New(slog.NewTextHandler(os.Stderr, nil)),
+		SpoofGuard: c.SpoofGuard, Leaf: c.Leaf, UplinkRate: c.UplinkRate, Log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: c.LogLevel})),
 	}
 	if c.Handover {
 		config.Handover = os.NewFile(3, "handover")

@@ -113,7 +113,7 @@ func (c *cluster) startWith(n int, spec hostSpec) {
 	require.NoError(c.t, err)
 	h.router, err = mesh.New(mesh.Config{
 		Name: name, Listen: netip.AddrPortFrom(uplink(0, n), 6783), Network: c.tcp.Host(uplink(0, n)), Switch: h.sw,
-		Password: []byte(c.password), NoDeltas: spec.legacy, Log: slog.New(slog.NewTextHandler(c, nil)),
+		Password: []byte(c.password), NoDeltas: spec.legacy, Log: slog.New(slog.NewTextHandler(c, &slog.HandlerOptions{Level: slog.LevelDebug})),
 	})
 	require.NoError(c.t, err)
 	for _, other := range spec.targets {
@@ -133,7 +133,7 @@ func (c *cluster) startWith(n int, spec hostSpec) {
 
 // Write receives the log lines of all routers.
 func (c *cluster) Write(line []byte) (int, error) {
-	if bytes.Contains(line, []byte("path to peer down")) {
+	if bytes.Contains(line, []byte(`"direct path changed" up=false`)) {
 		c.downs.Add(1)
 	}
 	return len(line), nil
