@@ -12,6 +12,7 @@ import (
 
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/examples/weaver/input"
+	sdkinput "github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/keyring"
 	"github.com/overweave/overweave/sleeve/station"
@@ -23,9 +24,9 @@ type joinFlags struct {
 
 	peers, ranges                       []string
 	passwordFile, minSecurity, operator string
-	network, domain                     string
+	network, domain, uplinkRate         string
 	mtu                                 int
-	ipv6, verbose                       bool
+	ipv6, leaf, preferNear, verbose     bool
 }
 
 func addJoinFlags(cmd *cobra.Command) *joinFlags {
@@ -41,6 +42,9 @@ func addJoinFlags(cmd *cobra.Command) *joinFlags {
 	s.BoolVar(&f.ipv6, "ipv6", false, "also get an IPv6 address, as on the daemons")
 	s.StringVar(&f.domain, "dns-domain", dns.DefaultDomain, "DNS domain, as on the daemons")
 	s.IntVar(&f.mtu, "mtu", 0, "MTU of the network, if the daemons do not use the default")
+	s.BoolVar(&f.leaf, "leaf", false, "for a slow or metered link: keep two connections, and stay quiet while idle")
+	s.StringVar(&f.uplinkRate, "uplink-rate", "0", "send at no more than this `rate`, such as 9.5mbit; 0 means no limit")
+	s.BoolVar(&f.preferNear, "prefer-near", false, "use the nearest healthy backends of a service")
 	s.BoolVar(&f.verbose, "verbose", false, "log connections to peers")
 	return f
 }
@@ -52,7 +56,7 @@ func (f *joinFlags) config() (c station.Config, all error) {
 			all = errors.Join(all, fmt.Errorf("--%s: %w", flag, err))
 		}
 	}
-	c = station.Config{IPv6: f.ipv6, MTU: f.mtu}
+	c = station.Config{IPv6: f.ipv6, MTU: f.mtu, Leaf: f.leaf, PreferNear: f.preferNear}
 	for _, text := range input.List(f.peers...) {
 		target, err := input.Target(text)
 		note("peer", err)
@@ -78,6 +82,8 @@ func (f *joinFlags) config() (c station.Config, all error) {
 	c.MinSecurity = mesh.Security(security)
 	c.Domain, err = input.Domain(f.domain)
 	note("dns-domain", err)
+	c.UplinkRate, err = sdkinput.Rate(f.uplinkRate)
+	note("uplink-rate", err)
 	if key := input.Trim(f.operator); key != "" {
 		note("operator-key", c.Operator.UnmarshalText([]byte(key)))
 	}

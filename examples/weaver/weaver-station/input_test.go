@@ -46,6 +46,7 @@ func TestMistakes(t *testing.T) {
 		"forward 0:db:1":                                      "--peer: name at least one host",
 		"forward 0:db:1 --peer 127.0.0.1 --password-file=":    "--password-file: the file name is empty",
 		"proxy --listen 0 --peer 127.0.0.1 --min-security no": "--min-security",
+		"proxy --listen 0 --peer 127.0.0.1 --uplink-rate 9M":  "--uplink-rate: invalid rate",
 		"proxy --listen 127.0.0.1":                            "missing port",
 	} {
 		root := newRoot()
