@@ -41,7 +41,7 @@ type plan struct {
 	paths   map[Path]bool // from which the kernel accepts packets
 	targets map[netip.Addr]target
 	echoes  map[overlay.MAC]Offload // the reflectors, by echo address
-	// reportUse asks for calls of handler.used. Only a sparse mesh needs them, because it hardly probes idle tunnels.
+	// reportUse asks for calls of handler.used. They are needed only while idle tunnels are hardly probed.
 	reportUse bool
 }
 
