@@ -27,6 +27,7 @@ const (
 type routesWithLeaves struct{ overlaytest.Routes }
 
 func (routesWithLeaves) Leaf(name peer.Name) bool { return name == firstLeaf || name == secondLeaf }
+func (routesWithLeaves) HasLeaves() bool          { return true }
 
 func newLeafParent() *leafParent {
 	p := &leafParent{Forwarder: overlay.NewForwarder(peerA), now: time.Now()}

@@ -92,6 +92,7 @@ func TestARPRequestsAreDirected(t *testing.T) {
 type leafB struct{ overlaytest.Routes }
 
 func (leafB) Leaf(name peer.Name) bool { return name == testbed.NameB }
+func (leafB) HasLeaves() bool          { return true }
 
 func TestLeafIsSparedARPRequests(t *testing.T) {
 	bubble(t, func(t *testing.T, r *bench) {
