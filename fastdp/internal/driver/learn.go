@@ -61,7 +61,7 @@ func (s *state) learn(k translate.FlowKey, now time.Time) bool {
 		}
 	case translate.KindTunnelSource:
 		src, known := t.Forwarder.Routes().Named(k.VNI.Src())
-		if l := t.TunnelFrom(k); !known || src == t.Forwarder.Self() || l == nil || t.FailsReversePath(l, src) {
+		if l := t.TunnelFrom(k); !known || src == t.Forwarder.Self() || l == nil || t.IsStray(l, src) {
 			return false
 		}
 		t.Forwarder.LearnRemote(now, k.MAC, src)

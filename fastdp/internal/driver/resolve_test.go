@@ -88,11 +88,14 @@ func TestARPRequestsAreDirected(t *testing.T) {
 	})
 }
 
-// leafB makes peer B a leaf.
-type leafB struct{ overlaytest.Routes }
+// withLeaf makes one peer a leaf.
+type withLeaf struct {
+	overlaytest.Routes
+	leaf peer.Name
+}
 
-func (leafB) Leaf(name peer.Name) bool { return name == testbed.NameB }
-func (leafB) HasLeaves() bool          { return true }
+func (r withLeaf) Leaf(name peer.Name) bool { return name == r.leaf }
+func (withLeaf) HasLeaves() bool            { return true }
 
 func TestLeafIsSparedARPRequests(t *testing.T) {
 	bubble(t, func(t *testing.T, r *bench) {
@@ -102,7 +105,7 @@ func TestLeafIsSparedARPRequests(t *testing.T) {
 		routes.Floods[testbed.NameD] = []peer.Name{testbed.NameB}
 		addrD := testbed.AddrB.Next().Next()
 		r.Connect(testbed.NameD, addrD, "fastdp")
-		r.Forwarder.SetRoutes(leafB{routes})
+		r.Forwarder.SetRoutes(withLeaf{routes, testbed.NameB})
 		r.Settle()
 
 		// reachesLeaf sends an ARP request, and reports whether it enters the tunnel to B.
@@ -151,5 +154,24 @@ func TestStrayFrameIsDeliveredButNotFlooded(t *testing.T) {
 		require.Equal(t, [][]translate.Action{{testbed.ToPort(r.Number("a"))}}, r.Executed(&seen))
 		_, learned := r.Forwarder.Station(atC)
 		require.False(t, learned)
+	})
+}
+
+// The leaf C has this host as its uplink, and sends its frames on a detour via B.
+func TestDetourOfLeafGetsAFlow(t *testing.T) {
+	bubble(t, func(t *testing.T, r *bench) {
+		r.Mesh()
+		r.Forwarder.SetRoutes(withLeaf{testbed.Routes(), testbed.NameC})
+		r.Miss("a", testbed.All, testbed.Here1)
+		r.Settle()
+
+		fromC, atC := translate.NewVNI(testbed.ID(testbed.NameC), testbed.ID(testbed.Self)), overlay.MAC{2, 0, 0, 0, 0xc, 1}
+		before := len(r.Flows())
+		r.MissFromB(fromC, testbed.Here1, atC)
+		r.Settle()
+
+		require.Greater(t, len(r.Flows()), before)
+		at, _ := r.Forwarder.Station(atC)
+		require.Equal(t, testbed.NameC, at)
 	})
 }

@@ -27,7 +27,8 @@ func (o Tunnels) Prepare(p overlay.Params) (overlay.Link, error) {
 	outer, udp := translate.Outer{Src: p.Local.Addr(), Dst: p.RemoteAddr.Addr()}, p.RemoteAddr.Port()+1
 	o.Owner.AcquireTunnel(udp)
 	return &tunnelLink{o.Owner, &translate.Tunnel{
-		Owner: &o.Owner.Translator().Tunnels, Remote: p.Remote, ConnUID: p.ConnUID, Outer: outer, UDP: udp, Receive: func([]byte) {},
+		Owner: &o.Owner.Translator().Tunnels, Remote: p.Remote, ConnUID: p.ConnUID, Outer: outer, UDP: udp,
+		Receive: func([]byte) {}, Wake: func() {},
 	}}, nil
 }
 

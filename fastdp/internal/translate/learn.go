@@ -86,7 +86,7 @@ func (t *Translator) Sparse() bool {
 // once. That is the case in a sparse mesh, and for the tunnels of a leaf.
 func (t *Translator) Rests() bool {
 	r, ok := t.Forwarder.Routes().(optional.LeafRoutes)
-	return ok && r.HasLeaves() || t.Sparse()
+	return t.Sparse() || (ok && r.HasLeaves())
 }
 
 // Retains reports whether the kernel's state for a MAC address stays although it is idle. In a sparse mesh

@@ -3,6 +3,7 @@ package translate
 import (
 	"slices"
 
+	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -27,7 +28,7 @@ func (t *Translator) tunnelSource(k FlowKey) Result {
 	switch tunnel := t.TunnelFrom(k); {
 	case tunnel == nil:
 		return resultUnreachable
-	case t.FailsReversePath(tunnel, src):
+	case t.IsStray(tunnel, src):
 		return Result{SlowPath: true, Reversed: true} // see DeliverStray
 	}
 	if at, known := t.Forwarder.Station(k.MAC); known && at != src {
@@ -80,6 +81,14 @@ func (t *Translator) FailsReversePath(tunnel *Tunnel, src peer.Name) bool {
 	return slices.Contains(t.Forwarder.Routes().Flood(src), tunnel.Remote)
 }
 
+// IsStray reports whether frames for this peer fail the reverse-path check, and cannot be on a detour. A leaf's
+// tree begins with its uplink, but its unicast frames may lastingly come via its other neighbour.
+func (t *Translator) IsStray(tunnel *Tunnel, src peer.Name) bool {
+	routes, ok := t.Forwarder.Routes().(optional.LeafRoutes)
+	fromLeaf := ok && routes.Leaf(src)
+	return !fromLeaf && t.FailsReversePath(tunnel, src)
+}
+
 // DeliverStray returns the actions for a frame that fails the reverse-path check at its destination peer.
 //
 // Such a frame may have been delayed on its way through a relay until the direct path had recovered. It is
@@ -115,8 +124,8 @@ func (t *Translator) flood(k FlowKey) Result {
 // FloodFromTunnel translates a decision to flood frames that came from another peer. In two cases
 // the frames are delivered locally but not passed on:
 //
-//   - They fail the reverse-path check. A held flow may still accept their source, and two peers
-//     could otherwise flood to each other in a loop.
+//   - They fail the reverse-path check. Their source may be a leaf, or a held flow may still accept it.
+//     Two peers could otherwise flood to each other in a loop.
 //   - They came through the tunnel of a session. Their source then sends a copy to each receiver.
 func (t *Translator) FloodFromTunnel(k FlowKey, d overlay.Decision) Result {
 	if tunnel := t.TunnelFrom(k); tunnel != nil && (t.FailsReversePath(tunnel, d.Source) || t.bypassesTree(tunnel, d.Source)) {
