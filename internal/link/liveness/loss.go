@@ -77,7 +77,7 @@ func (m *Monitor) idleInterval(now time.Time) time.Duration {
 	switch {
 	case now.Before(m.surveyUntil):
 		interval = m.Retry
-	case m.rest > maxAttentiveRest:
+	case m.rest > maxAttentiveRest: // the path keeps its slow heartbeat, whatever it loses
 	case m.loss.lossy:
 		interval = max(m.Busy, lossyInterval)
 	case bits.TrailingZeros32(m.loss.probes) <= followUpProbes && m.FollowUp > 0:

@@ -245,7 +245,7 @@ func (m *Monitor) retry() time.Duration {
 	if m.urgent {
 		return m.Retry
 	}
-	if m.lastProbe.Before(m.queued.until) {
+	if m.queued.isRecent(m.lastProbe) {
 		return max(m.Retry, restingRetry)
 	}
 	return max(m.Retry, min(m.rest, restingRetry))
@@ -326,7 +326,7 @@ func (m *Monitor) sample(now time.Time, rtt time.Duration) {
 	}
 
 	m.delay.add(now, rtt)
-	m.queued.add(now, rtt, rtt-min(m.delay.lowest, longestPath))
+	m.queued.add(now, rtt, rtt-m.delay.unqueued())
 	if rtt > maxRTT {
 		return
 	}

@@ -11,25 +11,13 @@ const (
 	// them would look clean several times in ten minutes.
 	recentProbes = 256
 
-	// The base round trip is the minimum of a period that lasts basePeriod and has baseSamples samples.
-	basePeriod  = 15 * time.Second
-	baseSamples = 4
-
-	// loadedRate is the traffic, in bytes per second, from which a path's own frames may be the cause of a
-	// queue. It is half of the slowest common uplink, which has 64 kbit/s.
-	loadedRate = 4000
-	// loadSpan is the shortest time over which that rate is measured. A kernel datapath updates its
-	// counters only so often.
-	loadSpan = 5 * time.Second
-
 	// minQueue is the least delay above the base round trip that counts as a queue and not as jitter.
 	minQueue = 50 * time.Millisecond
-	// After a standing queue of minStandingQueue, the bursts of an idle path stay slow for queueMemoryTime.
+	// After a standing queue of minStandingQueue, the bursts of an idle path stay slow for shortQueueMemory.
+	// A second queue within longQueueMemory shows that the line is slow, and keeps them slow for that long.
 	minStandingQueue = 250 * time.Millisecond
-	queueMemoryTime  = 10 * time.Minute
-	// longestPath is the round trip via a geostationary satellite. A link that has never been faster than
-	// that was opened while there was a queue already.
-	longestPath = 750 * time.Millisecond
+	shortQueueMemory = 30 * time.Second
+	longQueueMemory  = 10 * time.Minute
 )
 
 // Quality is what the probes of a path have measured. The zero value means that nothing is known.
@@ -41,6 +29,7 @@ type Quality struct {
 	Total    Count         // all probes; it wraps around
 	// Congested is true if the path has a queue while it carries enough frames to have caused that queue.
 	Congested bool
+	Answered  time.Time // when the last answer arrived
 }
 
 // A Count is a number of probes, and how many of them got no answer. An outage counts as two lost probes.
@@ -76,12 +65,10 @@ func (g *Gauge) Get() Quality {
 
 // Quality returns the measurements so far.
 func (m *Monitor) Quality() Quality {
-	base := m.delay.base
-	queued := max(m.srtt, min(m.delay.latest[0], m.delay.latest[1])) > base+base/4+minQueue
-
+	f := &m.delay
 	return Quality{
-		Base: base, Smoothed: m.srtt, Queue: m.QueueDelay(), Recent: m.window.count(), Total: m.window.total,
-		Congested: queued && m.delay.loaded,
+		Base: f.base, Smoothed: m.srtt, Queue: m.QueueDelay(), Recent: m.window.count(), Total: m.window.total,
+		Congested: f.loaded && f.hasQueue(max(m.srtt, f.current())), Answered: m.lastReply,
 	}
 }
 
@@ -99,12 +86,10 @@ func (m *Monitor) Survey(now, until time.Time) {
 
 // QueueDelay returns how long probes wait in queues. It is zero if the delay could be mere jitter.
 //
-// The lower of the last two samples counts, so that a single late answer changes nothing, and the end of a
-// stall is seen at once. The reference is the lowest round trip ever. The base would rise to include a queue
-// that the probes themselves keep filled, and the probes would then stop backing off.
+// The base is not the reference. It would soon rise to include a queue that the probes themselves keep
+// filled, and the probes would then stop backing off.
 func (m *Monitor) QueueDelay() time.Duration {
-	f := &m.delay
-	if delay := min(f.latest[0], f.latest[1]) - min(f.lowest, longestPath); delay > minQueue {
+	if delay := m.delay.current() - m.delay.unqueued(); delay > minQueue {
 		return min(delay, maxRTT)
 	}
 	return 0
@@ -117,8 +102,11 @@ func (m *Monitor) QueueDelay() time.Duration {
 // arrive together.
 type queueMemory struct {
 	lateSince time.Time // when the first of the current late answers arrived; zero if the last answer was punctual
-	until     time.Time
+	last      time.Time // when the last standing queue was seen
+	memory    time.Duration
 }
+
+func (q *queueMemory) isRecent(now time.Time) bool { return now.Sub(q.last) < q.memory }
 
 func (q *queueMemory) add(now time.Time, rtt, queue time.Duration) {
 	switch {
@@ -127,8 +115,19 @@ func (q *queueMemory) add(now time.Time, rtt, queue time.Duration) {
 	case q.lateSince.IsZero():
 		q.lateSince = now
 	case !now.Add(-rtt).Before(q.lateSince):
-		q.until = now.Add(queueMemoryTime)
+		q.remember(now)
 	}
+}
+
+func (q *queueMemory) remember(now time.Time) {
+	isNew := q.last.Before(q.lateSince)
+	switch {
+	case isNew && now.Sub(q.last) < longQueueMemory:
+		q.memory = longQueueMemory
+	case isNew:
+		q.memory = shortQueueMemory
+	}
+	q.last = now
 }
 
 // A lossWindow remembers which of the recent probes were lost.
@@ -162,53 +161,4 @@ func (w *lossWindow) count() Count {
 		c.Lost += uint32(bits.OnesCount64(word))
 	}
 	return c
-}
-
-// A delayFloor separates the length of a path from the time that packets spend in its queues.
-type delayFloor struct {
-	base   time.Duration
-	lowest time.Duration // of all samples
-	latest [2]time.Duration
-	loaded bool // the path's own frames may be filling a queue
-
-	carried uint64 // see Monitor.Carried
-	period  period
-}
-
-// A period collects the samples from which the next base is taken.
-type period struct {
-	began     time.Time
-	carried   uint64 // when it began
-	lowest    time.Duration
-	samples   int
-	wasLoaded bool // the previous period was loaded
-}
-
-// add handles a sample. A lower sample counts at once. The base rises only after a whole period without
-// load, because a transfer can keep a queue filled for hours.
-func (f *delayFloor) add(now time.Time, rtt time.Duration) {
-	if f.lowest == 0 {
-		f.base, f.lowest = rtt, rtt
-		f.period = period{began: now, carried: f.carried}
-	}
-	f.base, f.lowest = min(f.base, rtt), min(f.lowest, rtt)
-	f.latest = [2]time.Duration{rtt, f.latest[0]}
-
-	p := &f.period
-	if p.samples == 0 || rtt < p.lowest {
-		p.lowest = rtt
-	}
-	p.samples++
-
-	elapsed := now.Sub(p.began)
-	loaded := float64(f.carried-p.carried) > loadedRate*max(elapsed, loadSpan).Seconds()
-	f.loaded = loaded || p.wasLoaded
-	if elapsed < basePeriod || p.samples < baseSamples {
-		return
-	}
-
-	if !f.loaded {
-		f.base = p.lowest
-	}
-	*p = period{began: now, carried: f.carried, wasLoaded: loaded}
 }

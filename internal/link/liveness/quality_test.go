@@ -56,6 +56,29 @@ func TestBaseIgnoresOwnQueue(t *testing.T) {
 	require.False(t, p.Quality().Congested)
 }
 
+func TestBaseFollowsRerouteUnderSteadyLoad(t *testing.T) {
+	p := newPath(30 * time.Millisecond)
+	p.busy = true
+	p.carry(time.Minute, 1e6)
+
+	p.rtt = 120 * time.Millisecond
+	p.carry(45*time.Second, 1e6)
+	require.Equal(t, 120*time.Millisecond, p.Quality().Base)
+	require.False(t, p.Quality().Congested)
+}
+
+func TestLongerPathIsNoQueueForEver(t *testing.T) {
+	p := newPath(30 * time.Millisecond)
+	p.run(time.Minute)
+
+	p.rtt = 300 * time.Millisecond
+	p.run(5 * time.Minute)
+	require.Equal(t, 270*time.Millisecond, p.QueueDelay())
+
+	p.run(2 * epochTime)
+	require.Zero(t, p.QueueDelay())
+}
+
 func TestProbesBackOffInAQueue(t *testing.T) {
 	probesPerMinute := func(rtt time.Duration) int {
 		p := newPath(30 * time.Millisecond)

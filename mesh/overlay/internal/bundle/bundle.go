@@ -132,13 +132,21 @@ func (b *Bundle) copyEntries() *table.Connection {
 // Entries returns the current entries.
 func (b *Bundle) Entries() *table.Connection { return b.current.Load() }
 
+// maxQueueAge is how long the last queue of a link that has stopped answering still counts.
+const maxQueueAge = time.Minute
+
 // QueueDelay returns how long the probes of the link in use wait in queues.
 func (b *Bundle) QueueDelay() time.Duration {
 	c := b.Entries()
 	if c.Current == paths.None {
 		return 0
 	}
-	return c.Paths[c.Current].Handle.Quality().Queue
+
+	q := c.Paths[c.Current].Handle.Quality()
+	if time.Since(q.Answered) > maxQueueAge {
+		return 0
+	}
+	return q.Queue
 }
 
 // Err returns why the link with an index could not be prepared. Its entry must have no handle.
