@@ -63,6 +63,46 @@ func TestLossyPathIsLeftAndResumed(t *testing.T) {
 	})
 }
 
+func TestDetourThatGetsWorseIsLeft(t *testing.T) {
+	t.Parallel()
+	for name, worse := range map[string]line{"lossy": {delay: 15 * ms, loss: 0.15}, "long": {delay: 150 * ms, loss: 0.15}} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, layout{size: 3, lines: office}, func(t *testing.T, c *cluster) {
+				a, b := c.hosts[1], c.hosts[2]
+				c.setLines(lossy(0.05, direct))
+				a.ping(b, fast, time.Minute)
+				require.NotZero(t, a.path(b).Via)
+
+				c.setLines(func(from, to int) line {
+					if between(from, to, 1, 3) {
+						return worse
+					}
+					return lossy(0.05, direct)(from, to)
+				})
+				a.ping(b, fast, 2*time.Minute)
+				require.Zero(t, a.path(b).Via)
+			})
+		})
+	}
+}
+
+// The underlay reroutes the direct path while it carries enough frames to fill a slow line.
+func TestPathThatGetsLongerUnderLoadIsLeft(t *testing.T) {
+	simulate(t, layout{size: 3, lines: office}, func(t *testing.T, c *cluster) {
+		a, b := c.hosts[1], c.hosts[2]
+		a.ping(b, 25*ms, time.Minute)
+
+		c.setLines(func(from, to int) line {
+			if direct(from, to) {
+				return line{delay: 60 * ms, loss: 0.1}
+			}
+			return office(from, to)
+		})
+		a.ping(b, 25*ms, time.Minute)
+		require.NotZero(t, a.path(b).Via)
+	})
+}
+
 func TestDetourInOneDirection(t *testing.T) {
 	simulate(t, layout{size: 3, lines: office}, func(t *testing.T, c *cluster) {
 		a, b, relay := c.hosts[1], c.hosts[2], c.hosts[3]

@@ -121,11 +121,19 @@ func (c *chooser) tick(now time.Time, s situation) orders {
 		o = c.continueTrial(now, s)
 	}
 
-	recovering := s.direct.first.Total.Since(c.lastLoss).Probes >= cleanProbes && s.direct.first.Recent.Lost > 0
-	if c.detour.OverDirect && recovering {
+	if c.detour.OverDirect && c.directIsRecovering(s) {
 		o.survey = append(o.survey, 0)
 	}
 	return o
+}
+
+// directIsRecovering reports whether the direct path has stopped losing probes, and only its earlier losses
+// keep the frames away from it.
+func (c *chooser) directIsRecovering(s situation) bool {
+	direct := s.direct.first
+	clean := direct.Total.Since(c.lastLoss).Probes >= cleanProbes
+	shortEnough := cost(direct.Base, 0) <= s.current.recent().likely()*returnMargin
+	return clean && shortEnough && direct.Recent.Lost > 0
 }
 
 // isObsolete reports whether the frames are better off without the detour, and plans the next trial if so.
@@ -161,7 +169,9 @@ func (c *chooser) directHasRecovered(now time.Time, direct, detour route) bool {
 		relayed.loss = 0
 	}
 
-	if now.Sub(c.left) < steadyTime && own.atWorst()*recovery > c.leftCost {
+	recovered := own.atWorst()*recovery <= c.leftCost
+	relapsed := relayed.atBest() >= c.tolerated
+	if now.Sub(c.left) < steadyTime && !recovered && !relapsed {
 		return false
 	}
 	return own.likely() <= relayed.atBest()*returnMargin

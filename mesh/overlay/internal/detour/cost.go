@@ -95,3 +95,9 @@ func (e estimate) seemsBetter(current estimate) bool {
 
 // isBetter is like seemsBetter, but also rules out chance.
 func (e estimate) isBetter(current estimate) bool { return e.atWorst()*leaveMargin < current.atBest() }
+
+// isUnbeatable reports whether not even a perfect route would seem better. That holds for most paths within a site.
+func (e estimate) isUnbeatable() bool {
+	var perfect estimate
+	return !perfect.seemsBetter(e)
+}

@@ -138,8 +138,7 @@ func observe(tables *table.Snapshot, dst peer.Name) (s situation) {
 		s.current = s.direct
 	}
 
-	// No relay can be much better than a short path without loss, and most paths are like that.
-	if s.current.via == 0 && !(estimate{}).seemsBetter(s.current.recent()) && !t.HasDetour {
+	if s.current.via == 0 && s.current.recent().isUnbeatable() && !t.HasDetour {
 		return s
 	}
 
@@ -202,7 +201,7 @@ func (p *Planner) record(via, dst peer.Name, q liveness.Quality) {
 
 // Measure returns the round trip and the loss of an entry in the table of dst. Both are zero if they are unknown.
 func (p *Planner) Measure(tables *table.Snapshot, dst peer.Name, path *table.Path) (rtt time.Duration, loss float64) {
-	// A path of a session that is sealed begins with the link of that session, which measures the whole path.
+	// If a session encrypts the relayed frames, their path begins with its link, which measures from end to end.
 	r := route{first: path.Handle.Quality()}
 	if path.Kind == paths.Relay {
 		relayed := p.withReport(dst, route{via: path.Via, first: tables.NeighbourLink(path.Via).Quality()})
