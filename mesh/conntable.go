@@ -95,7 +95,12 @@ func (t *connTable) checkLimit(n *neighbour, fresh bool) error {
 	if (!n.Delta || t.cfg.Leaf) && !fresh {
 		ceiling = limit
 	}
-	if limit > 0 && len(t.neighbours) >= ceiling {
+
+	count := len(t.neighbours)
+	if t.cfg.Leaf && !n.leaf { // the new neighbour takes the place of another leaf
+		count = t.planner.Relays()
+	}
+	if limit > 0 && count >= ceiling {
 		return fmt.Errorf("%w: %d connections", ErrLimit, len(t.neighbours))
 	}
 	return nil
@@ -222,7 +227,8 @@ func (s *shedder) shed(now time.Time) {
 }
 
 // leastNeeded returns the best-connected neighbour that stays reachable without its direct
-// connection, or nil if every connection is needed. Neighbours on the rings come last.
+// connection, or nil if every connection is needed. Neighbours on the rings come last,
+// and a leaf first closes its connections to other leaves.
 func (s *shedder) leastNeeded() (best *neighbour) {
 	g, adjacent, most := s.topo.Graph(), s.planner.Adjacent(), 0
 	for name, n := range s.neighbours {
@@ -240,6 +246,9 @@ func (s *shedder) leastNeeded() (best *neighbour) {
 
 		if !slices.Contains(adjacent, name) {
 			score += topology.MaxPeers
+		}
+		if s.cfg.Leaf && n.leaf {
+			score += 2 * topology.MaxPeers
 		}
 		if score > most && g.ReachesWithout(name, s.connected) {
 			best, most = n, score

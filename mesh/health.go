@@ -139,6 +139,9 @@ func (h *health) setFailure(n *neighbour, failure error) {
 	n.failure = failure
 	h.routing.reroute(n)
 	h.logPath(n)
+	if changed {
+		h.cfg.Log.Debug("direct path changed", "up", failure == nil, "peer", n.name(), "err", failure)
+	}
 	if changed && failure != nil {
 		h.tree.PathFailed(n.tree)
 	}
@@ -159,12 +162,9 @@ func (h *health) logPath(n *neighbour) {
 	}
 
 	changed := h.pathLog.update(time.Now(), n.name(), state, n.failure)
-	if !changed {
-		return
+	if changed {
+		h.flushPathLog()
 	}
-
-	h.cfg.Log.Debug("direct path changed", "up", state == pathUp, "peer", n.name(), "err", n.failure)
-	h.flushPathLog()
 }
 
 // flushPathLog writes the messages that are due, and sets the timer for the next message.

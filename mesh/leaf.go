@@ -24,6 +24,7 @@ type grade int
 
 const (
 	gradeDead    grade = iota
+	gradeLeaf          // the neighbour is a leaf too
 	gradePending       // frames have not passed yet, or the neighbour says that they do not
 	gradeTCP           // only the connection itself carries frames
 	gradeDeadEnd       // the neighbour reaches no further peers, apart from leaves
@@ -35,6 +36,8 @@ func (r *routing) grade(n *neighbour) grade {
 	switch {
 	case n.unresponsive() || r.detector.HasFailed(n.name()):
 		return gradeDead
+	case n.leaf:
+		return gradeLeaf
 	case n.overTCP && !onwards:
 		return gradePending
 	case n.overTCP:

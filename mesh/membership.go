@@ -131,7 +131,7 @@ func (m *membership) onAlive(n *neighbour, more bool) {
 // roster returns the current state of all peers.
 func (m *membership) roster() roster {
 	r := roster{graph: m.topo.Graph(), failed: m.detector.Failed(), port: m.cfg.DefaultPort}
-	if len(r.failed) == 0 {
+	if len(r.failed) == 0 && len(r.graph.Leaves()) == 0 {
 		return r
 	}
 	down := slices.Clone(r.failed)
@@ -191,7 +191,7 @@ func (m *membership) publish() {
 type roster struct {
 	graph   *topology.Graph
 	failed  []peer.Name
-	reached []bool // by index in graph.Entries; nil if no peer has failed
+	reached []bool // by index in graph.Entries; nil if no peer has failed, and there are no leaves
 	port    uint16 // the default port
 }
 

@@ -43,19 +43,28 @@ func (d *dispatcher) relayGossip(from *neighbour, m wire.Message) {
 	v, now := d.view.Load(), time.Now()
 	hops := v.gossipRelayHops(m.Channel, from.name())
 
+	var leaves []peer.Name
 	if askers := d.surrogates.askers(m.Channel, now); len(askers) > 0 {
 		// The gossip may be the response to a pull, from a peer whose filter has not arrived yet.
 		hops = without(slices.Concat(hops, without(askers, hops...)), from.name())
 	} else {
-		targets := v.graph.GossipTargets(m.Src, rand.IntN)
-		useless := without(targets, hops...)
+		// A leaf has no other source, so it does not take part in the random choice.
 		others := without(hops, v.graph.Leaves()...)
-		hops = append(topUp(without(targets, useless...), others, len(targets)), without(hops, others...)...)
+		leaves = without(hops, others...)
+
+		targets := v.graph.GossipTargets(m.Src, rand.IntN)
+		useless := without(targets, others...)
+		hops = topUp(without(targets, useless...), others, len(targets))
 	}
 
-	if len(hops) > 0 && d.surrogates.fresh(m.Channel, m.Payload, now) {
-		m.Src = d.cfg.Name
-		v.relay(hops, m)
+	if len(hops)+len(leaves) == 0 || !d.surrogates.fresh(m.Channel, m.Payload, now) {
+		return
+	}
+
+	m.Src = d.cfg.Name
+	v.relay(hops, m)
+	if len(leaves) > 0 && d.surrogates.freshForLeaves(m.Channel, m.Payload, now) {
+		v.relay(leaves, m)
 	}
 }
 

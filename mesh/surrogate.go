@@ -38,6 +38,9 @@ type surrogates struct {
 type surrogate struct {
 	seen map[uint64]time.Time // when a payload was received, by its hash
 
+	toLeaves     uint64    // the hash of the last payload that was relayed to leaves
+	toLeavesEnds time.Time // until then, that payload is not repeated
+
 	askers map[peer.Name]time.Time // when a neighbour last sent a pull
 	asked  map[peer.Name]time.Time // when a pull was last relayed to a neighbour
 	pulled time.Time               // the latest time in askers
@@ -69,6 +72,21 @@ func (s *surrogates) fresh(channel, payload []byte, now time.Time) bool {
 
 	c.seen[h] = now
 	s.remembered++
+	return true
+}
+
+// freshForLeaves reports whether a payload that is fresh should be relayed to leaves too. Anti-entropy
+// repeats an unchanged state in every gossip interval, but a leaf gets it only in its own rounds.
+func (s *surrogates) freshForLeaves(channel, payload []byte, now time.Time) bool {
+	h := maphash.Bytes(s.seed, payload)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	c := s.channelLocked(channel)
+	if c == nil || (c.toLeaves == h && now.Before(c.toLeavesEnds)) {
+		return false
+	}
+	c.toLeaves, c.toLeavesEnds = h, now.Add(leafRounds*s.interval)
 	return true
 }
 
@@ -127,7 +145,7 @@ func (s *surrogates) expire(now time.Time) {
 
 	for name, c := range s.channels {
 		s.forgetLocked(c, now.Add(-s.interval))
-		if len(c.seen) == 0 && now.Sub(c.pulled) >= pullWindow {
+		if len(c.seen) == 0 && now.Sub(c.pulled) >= pullWindow && now.After(c.toLeavesEnds) {
 			delete(s.channels, name)
 		}
 	}

@@ -64,6 +64,7 @@ type layout struct {
 	noUDP    bool // the branch has only TCP
 	fullMesh int
 	lines    func(from, to int) line
+	targets  map[int][]int // if set, the only hosts that each host dials
 }
 
 // simulate runs a test in a bubble, on a cluster that has had time to settle.
@@ -80,6 +81,9 @@ func simulate(t *testing.T, l layout, test func(t *testing.T, c *cluster)) {
 			c.start(i, l)
 		}
 		c.start(branch, l)
+		for from, targets := range l.targets {
+			c.dial(from, targets...)
+		}
 		time.Sleep(time.Minute)
 		test(t, c)
 	})
@@ -118,15 +122,25 @@ func (c *cluster) start(number int, l layout) {
 		config.Log = slog.New(slog.NewTextHandler(c.t.Output(), nil)).With("host", number)
 	}
 	for _, target := range c.hosts[2:min(4, len(c.hosts))] {
-		if target != nil {
+		if target != nil && l.targets == nil {
 			config.Mesh.Targets = append(config.Mesh.Targets, target.addr.String())
 		}
 	}
+	config.Mesh.NoDiscovery = l.targets != nil
 	h.Engines, err = compose.Build(config)
 	require.NoError(c.t, err)
 
 	c.hosts[number] = h
 	c.run(h)
+}
+
+// dial adds targets to a host.
+func (c *cluster) dial(from int, to ...int) {
+	var targets []string
+	for _, number := range to {
+		targets = append(targets, c.hosts[number].addr.String())
+	}
+	require.NoError(c.t, c.hosts[from].Router.Connect(false, targets...))
 }
 
 func (c *cluster) run(h *host) {

@@ -161,7 +161,6 @@ func TestStallsDoNotMoveTheUplink(t *testing.T) {
 	bothShapes(t, layout{size: 5}, func(t *testing.T, c *cluster) {
 		leaf := c.hosts[branch]
 		uplink := c.uplink(leaf)
-		version := func() uint64 { return leaf.Router.Status().Peers[0].Version }
 
 		stall := &queue{rate: 1e9, buffer: 5 * time.Second}
 		c.setLines(func(from, to int) line {
@@ -177,9 +176,7 @@ func TestStallsDoNotMoveTheUplink(t *testing.T) {
 			stall.free = time.Now().Add(1500 * ms)
 		})
 
-		before := version()
 		r := leaf.ping(uplink, fast, 20*time.Second)
-		t.Logf("%+v, %d announcements", r, version()-before)
 		require.Zero(t, r.lost+r.duplicated)
 		require.Equal(t, uplink.number, c.uplink(leaf).number)
 	})

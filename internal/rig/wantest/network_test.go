@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// branch is the host whose uplink is metered, and whose connections feel the conditions too.
+	// branch is the host whose uplink is metered.
 	branch = 1
 
 	natTimeout = 30 * time.Second // for TCP; package udpsim has the same timeout for UDP
@@ -107,7 +107,7 @@ func (n *network) carry(from, to, size int) time.Duration {
 	return delay
 }
 
-// A tcpStack is the mesh.Network of a host. It applies the lines to the connections of the branch.
+// A tcpStack is the mesh.Network of a host. It applies the lines to its connections.
 type tcpStack struct {
 	*nattest.TCP
 	net  *network
@@ -117,6 +117,12 @@ type tcpStack struct {
 var _ mesh.Network = tcpStack{}
 
 func (s tcpStack) Dial(ctx context.Context, from netip.Addr, to netip.AddrPort) (net.Conn, error) {
+	for timeout := time.Second; s.net.carry(s.host, s.net.number(to.Addr()), tcpHeaders) < 0; timeout *= 2 {
+		if err := backoff.Sleep(ctx, timeout); err != nil {
+			return nil, err
+		}
+	}
+
 	c, err := s.TCP.Dial(ctx, from, to)
 	if err != nil {
 		return nil, err
@@ -144,10 +150,6 @@ func (l tcpListener) Accept() (net.Conn, error) {
 
 func (s tcpStack) shape(c net.Conn) net.Conn {
 	remote := s.net.number(c.RemoteAddr().(*net.TCPAddr).AddrPort().Addr())
-	if s.host != branch && remote != branch {
-		return c
-	}
-
 	open, cancel := context.WithCancel(context.Background())
 	return &tcpConn{Conn: c, net: s.net, from: s.host, to: remote, open: open, cancel: cancel, used: time.Now()}
 }
@@ -171,7 +173,8 @@ func (c *tcpConn) touch() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	c.dead = c.dead || (c.net.forgets && time.Since(c.used) > natTimeout)
+	crossesNAT := c.net.forgets && (c.from == branch || c.to == branch)
+	c.dead = c.dead || (crossesNAT && time.Since(c.used) > natTimeout)
 	c.used = time.Now()
 	return !c.dead
 }

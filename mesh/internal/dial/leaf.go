@@ -16,11 +16,21 @@ func (p *Planner) isLeaf(name peer.Name) bool {
 	return e != nil && e.Details.Leaf()
 }
 
+// Relays returns the number of neighbours that are not leaves. Only these neighbours lead anywhere.
+func (p *Planner) Relays() (n int) {
+	for _, c := range p.conns {
+		if !c.Details.Leaf() {
+			n++
+		}
+	}
+	return n
+}
+
 // leafIsDone reports whether a leaf has its connections, and has tried each configured target once. A new
 // target may lead to another mesh.
 func (p *Planner) leafIsDone() bool {
 	pending := func(target string) bool { return p.Outcome(target).Pending }
-	return len(p.conns) >= LeafConns && !slices.ContainsFunc(p.Configured(), pending)
+	return p.atLimit() && !slices.ContainsFunc(p.Configured(), pending)
 }
 
 // discoverForLeaf adds the addresses at which a leaf may get its missing connection. Its successors on the
@@ -29,7 +39,7 @@ func (p *Planner) discoverForLeaf(s *situation) {
 	g := p.topo.Graph()
 	p.targets.identify(g)
 	s.entryPoints = true
-	s.satisfied = len(p.conns) >= LeafConns
+	s.satisfied = p.atLimit()
 	if s.satisfied || s.paused || p.targets.awaitsConfigured() {
 		return
 	}

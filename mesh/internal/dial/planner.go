@@ -207,7 +207,7 @@ func (p *Planner) pass(now time.Time) {
 		p.discover(&s)
 	}
 	s.conns = p.connList()
-	s.satisfied = s.satisfied || p.cfg.ConnLimit > 0 && len(p.conns) >= p.cfg.ConnLimit
+	s.satisfied = s.satisfied || p.atLimit()
 	p.targets.eager = 0
 	if p.partitioned(now) && !p.cfg.Leaf {
 		p.targets.eager = p.targets.spareEager()
@@ -220,6 +220,14 @@ func (p *Planner) pass(now time.Time) {
 	}
 	p.recount()
 	p.cfg.Changed()
+}
+
+// atLimit reports whether this peer has all the connections that it may keep.
+func (p *Planner) atLimit() bool {
+	if p.cfg.Leaf {
+		return p.Relays() >= LeafConns
+	}
+	return p.cfg.ConnLimit > 0 && len(p.conns) >= p.cfg.ConnLimit
 }
 
 // paused reports whether discovery has to wait because the mesh is growing, and if so schedules

@@ -153,8 +153,11 @@ func (t *Tree) Repeat(names []peer.Name) {
 func (t *Tree) rush(e *topology.Entry, chosen func(*Link) bool) {
 	msg, _ := wire.AppendDelta(nil, []*topology.Entry{e}, true, nil)
 	for _, l := range t.links {
+		if !l.details || !chosen(l) {
+			continue
+		}
+
 		switch {
-		case !l.details || !chosen(l):
 		case l.Congestion() == 0:
 			t.Counters.CountSent(len(msg))
 			l.send(msg)

@@ -219,7 +219,7 @@ func (g *Graph) ReachesWithout(name peer.Name, connected func(peer.Name) bool) b
 }
 
 // ReachedAvoiding reports for each peer, in the order of Entries, whether a path leads to it that
-// includes none of the peers to avoid.
+// includes none of the peers to avoid, and does not pass through a leaf.
 func (g *Graph) ReachedAvoiding(avoid []peer.Name) []bool {
 	avoided := make([]bool, len(g.names))
 	for _, name := range avoid {
@@ -227,5 +227,7 @@ func (g *Graph) ReachedAvoiding(avoid []peer.Name) []bool {
 			avoided[p] = true
 		}
 	}
-	return g.searchWith(func(_, q number) bool { return !avoided[q] }).reached()
+
+	relays := func(p number) bool { return p == g.self || !g.IsLeaf(g.names[p]) }
+	return g.searchWith(func(p, q number) bool { return !avoided[q] && relays(p) }).reached()
 }

@@ -172,7 +172,8 @@ func (s *Snapshot) appendRelays(list []Path, dst, hop peer.Name) []Path {
 	}
 	neighbours := s.Routes.Flood(s.Self) // all neighbours that the routes know
 	if s.Leaf(s.Self) {
-		neighbours = s.neighbours()
+		// Relays measure distances through the leaf's uplink, and would drop frames that seem to come closer to it.
+		neighbours, length = s.neighbours(), 1
 	}
 	for _, via := range neighbours {
 		if via == hop || !s.isRelay(via) {
