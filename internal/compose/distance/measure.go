@@ -8,6 +8,7 @@ import (
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/engine/near"
 	"github.com/overweave/overweave/internal/engine/ratelimit"
+	"github.com/overweave/overweave/internal/link/paths"
 )
 
 // A path that has a connection or carries traffic is measured anyway, and reading its round trip is
@@ -20,6 +21,9 @@ const (
 	probeTimeout = 10 * time.Second
 	firstRetry   = 15 * time.Second // doubles up to refreshAfter
 	refreshAfter = 6 * time.Hour
+
+	sessionLife   = 2 * time.Minute // how long the session of a probe stays open at least
+	checkInterval = time.Hour       // outlasts the report of a relay, so that one report causes one probe
 
 	renewInterval = 10 * time.Minute  // see Meter.OnChange
 	unusedAfter   = 3 * renewInterval // a host that nobody asks about gets no more probes
@@ -87,10 +91,25 @@ func (m *Meter) tick(now time.Time) (changed bool) {
 // read updates a host's distance from its path, and reports whether the distance has changed. The
 // caller must hold m.mu.
 func (m *Meter) read(h *host, now time.Time) (changed bool) {
-	best := m.paths.Path(h.name).Best
+	path := m.paths.Path(h.name)
+	best := path.Best
 	if !best.Works || best.RTT <= 0 {
 		return false
 	}
+
+	// After an idle session has closed, the path leads through a relay, whose last report may still be
+	// known. The next frame would open the direct path again, and only a probe shows whether it can.
+	// A relayed session is visible here only if it encrypts the frames.
+	direct := path.Reason != string(paths.NoDirectPath)
+	inSession := !path.RelayCanRead || now.Sub(h.probed) < sessionLife
+	if h.direct && !direct && !inSession {
+		if now.Sub(h.checked) >= checkInterval {
+			h.checked = now
+			h.due = now
+		}
+		return false
+	}
+	h.direct = direct
 
 	before := h.estimate.Distance()
 	h.estimate.Observe(now, best.RTT)
@@ -102,9 +121,13 @@ func (m *Meter) read(h *host, now time.Time) (changed bool) {
 		for _, other := range m.queue {
 			other.due = now
 		}
+		h.rose = now
+	}
+	if before > near.Limit(after) {
+		h.rose = time.Time{}
 	}
 
-	h.due = now.Add(refreshAfter)
+	h.due = h.nextRefresh(now)
 	h.retry = 0
 	return after != before
 }

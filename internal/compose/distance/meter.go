@@ -50,6 +50,22 @@ type host struct {
 	due      time.Time     // the earliest time of the next probe
 	probed   time.Time     // the last probe
 	retry    time.Duration // the pause after the last probe; zero if that probe was answered
+
+	direct  bool      // the last sample was taken while there was a connection or a direct session
+	checked time.Time // when a relayed sample last caused a probe
+	rose    time.Time // when the distance last became much longer; zero if it has fallen since
+}
+
+// nextRefresh returns when to probe a host that has just been measured.
+func (h *host) nextRefresh(now time.Time) time.Time {
+	if h.rose.IsZero() || h.probed.Sub(h.rose) >= refreshAfter {
+		return now.Add(refreshAfter)
+	}
+
+	// A fault may have caused the rise. A host that counts as far gets no traffic that would show the
+	// end of that fault, so it is probed again whenever the time since the rise has doubled.
+	pause := max(2*h.probed.Sub(h.rose), 2*sessionLife)
+	return h.rose.Add(pause)
 }
 
 func (h *host) distance() time.Duration {

@@ -23,6 +23,7 @@ type sparseMesh struct {
 	mu     sync.Mutex
 	rtt    map[peer.Name]time.Duration // a missing host never answers
 	opened map[peer.Name]time.Time
+	relay  time.Duration // if set, the round trip through a relay of all paths that lack another round trip
 	probes int
 	reads  int
 }
@@ -35,6 +36,11 @@ func (s *sparseMesh) Path(name peer.Name) (st overlay.PathStatus) {
 	st.Best.Works = true
 	if age := time.Since(s.opened[name]); age >= time.Second && age < 2*time.Minute {
 		st.Best.RTT = s.rtt[name]
+	}
+	if st.Best.RTT == 0 && s.relay > 0 {
+		st.Best.RTT = s.relay
+		st.Reason = "no_direct_path"
+		st.RelayCanRead = true
 	}
 	return st
 }
@@ -52,6 +58,12 @@ func (s *sparseMesh) set(name peer.Name, rtt time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.rtt[name] = rtt
+}
+
+func (s *sparseMesh) setRelay(rtt time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.relay = rtt
 }
 
 // during returns the numbers of probes and of reads while d passes.
@@ -175,6 +187,56 @@ func TestTravel(t *testing.T) {
 		mesh.KeepBusy(2) // a client connects
 		mesh.during(70 * time.Second)
 		require.Equal(t, []peer.Name{3}, chosen())
+	})
+}
+
+func TestRelayOfIdlePath(t *testing.T) {
+	withMeter(t, true, func(t *testing.T, m *Meter, mesh *sparseMesh) {
+		mesh.set(2, ms)
+		use(m, self, 2)
+		mesh.during(time.Minute)
+
+		mesh.setRelay(60 * ms)
+		total := 0
+		for range 30 {
+			probes, _ := mesh.during(time.Minute)
+			total += probes
+			require.Equal(t, ms, m.Distance(2))
+		}
+		require.Equal(t, 1, total)
+
+		mesh.setRelay(0)
+		mesh.during(time.Hour)
+
+		mesh.set(2, 0)
+		mesh.setRelay(60 * ms)
+		mesh.during(70 * time.Second)
+		require.Equal(t, 60*ms, m.Distance(2), "the direct path is really gone")
+	})
+}
+
+func TestRiseIsMeasuredAgain(t *testing.T) {
+	withMeter(t, true, func(t *testing.T, m *Meter, mesh *sparseMesh) {
+		mesh.set(2, ms)
+		use(m, self, 2)
+		rise := func() {
+			mesh.during(time.Hour)
+			mesh.set(2, 60*ms)
+			mesh.KeepBusy(2) // a client connects
+			mesh.during(10 * time.Minute)
+			require.Equal(t, 60*ms, m.Distance(2))
+		}
+
+		rise()
+		mesh.set(2, ms)
+		mesh.during(10 * time.Minute)
+		require.Equal(t, ms, m.Distance(2))
+		probes, _ := mesh.during(5 * time.Hour)
+		require.Zero(t, probes, "the fault is over")
+
+		rise()
+		probes, _ = mesh.during(24 * time.Hour)
+		require.Less(t, probes, 10, "the probes back off if the host stays far")
 	})
 }
 
