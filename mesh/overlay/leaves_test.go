@@ -121,13 +121,36 @@ func TestLeavesGetFewUnansweredRequests(t *testing.T) {
 	require.Equal(t, map[peer.Name]int{firstLeaf: 120, secondLeaf: 6}, got, "the owner gets all requests")
 }
 
-func TestLeavesGetLittleOfScan(t *testing.T) {
-	p, passed := newLeafParent(), 0
-	for i := range 10_000 {
-		passed += len(p.ask(peerB, addressAt(peerB), fmt.Sprintf("10.1.%d.%d", i/256, i%256))) / 2
-		p.now = p.now.Add(time.Millisecond)
-	}
+// scan has some containers at peer B ask for a new address each millisecond, for 20 seconds. It calls
+// eachSecond meanwhile, and returns how many requests the leaves have got.
+func (p *leafParent) scan(containers int, eachSecond func(second int)) (passed int) {
+	for i := range 20_000 {
+		n := i % containers
+		mac := fmt.Sprintf("02:00:00:00:01:%02x", n)
+		frame := arpRequest(mac, fmt.Sprint("10.0.1.", n+1), fmt.Sprintf("10.1.%d.%d", i/256, i%256))
+		d := p.Resolve(p.now, peerB, frame, p.ReceivedFrame(p.now, peerB, peerA, frame))
+		if i >= containers && slices.Contains(d.Flood, firstLeaf) { // the first frame of a new sender always passes
+			passed++
+		}
 
-	require.InDelta(t, 256+100, passed, 2)
+		p.now = p.now.Add(time.Millisecond)
+		if i%1000 == 999 {
+			eachSecond(i / 1000)
+		}
+	}
+	return passed
+}
+
+func TestLeavesGetLittleOfScans(t *testing.T) {
+	p := newLeafParent()
+	require.InDelta(t, 256+200, p.scan(50, func(int) {}), 2)
 	require.Equal(t, []peer.Name{firstLeaf}, p.ask(peerB, addressAt(peerB), addressAt(firstLeaf)))
+}
+
+func TestScanDoesNotBlockOtherSenders(t *testing.T) {
+	p := newLeafParent()
+	passed := p.scan(1, func(second int) {
+		require.Len(t, p.ask(peerB, addressAt(peerB), fmt.Sprint("10.2.0.", second+1)), 2)
+	})
+	require.InDelta(t, 64+40, passed, 2)
 }

@@ -1,6 +1,7 @@
 package neighbour
 
 import (
+	"maps"
 	"sync"
 	"time"
 
@@ -16,9 +17,13 @@ const (
 	// longest time for which such a request misses an address that appears on a leaf without an announcement.
 	reminderInterval = 30 * time.Second
 
-	// A scan of a subnet is limited to about 10 kbit/s on the uplink of a leaf, after a burst that covers a /24.
+	// All scans together are limited to about 10 kbit/s on the uplink of a leaf, after a burst.
 	scanInterval = 100 * time.Millisecond
 	scanBurst    = 256
+
+	// One sender gets only a part of that, so that its scan does not block the requests of other senders.
+	senderInterval = 5 * scanInterval
+	senderBurst    = scanBurst / 4
 )
 
 // A Throttle limits how many requests for addresses without a known owner are passed to leaves. Such an
@@ -27,6 +32,10 @@ const (
 type Throttle struct {
 	mu    sync.Mutex
 	scans ratelimit.Limiter
+
+	// senders has the buckets that lack tokens. Only a request that scans has allowed takes a token, and
+	// a bucket is full after 32 s, so there are never more than about 600 entries.
+	senders map[MAC]ratelimit.Limiter
 
 	// The requests of the current and the previous retryWindow.
 	current, previous map[request]series
@@ -52,6 +61,7 @@ func (t *Throttle) Allow(now time.Time, m Message) bool {
 		t.current = map[request]series{}
 		t.rotated = now
 		t.scans.Interval, t.scans.Burst = scanInterval, scanBurst
+		maps.DeleteFunc(t.senders, func(_ MAC, l ratelimit.Limiter) bool { return l.Full(now) })
 	}
 
 	key := request{m.Source, m.Target}
@@ -61,7 +71,7 @@ func (t *Throttle) Allow(now time.Time, m Message) bool {
 	}
 
 	due := s.passed < attemptLength || now.Sub(s.last) >= reminderInterval
-	allowed := due && t.scans.Allow(now)
+	allowed := due && t.takeTokens(now, m.Source)
 	if allowed {
 		s = series{passed: s.passed + 1, last: now}
 	}
@@ -70,4 +80,22 @@ func (t *Throttle) Allow(now time.Time, m Message) bool {
 		t.current[key] = s
 	}
 	return allowed
+}
+
+// takeTokens takes a token from the bucket of a sender and a token from the shared bucket. If either bucket is
+// empty, it takes nothing and returns false. The caller must hold t.mu.
+func (t *Throttle) takeTokens(now time.Time, sender MAC) bool {
+	own, known := t.senders[sender]
+	if !known {
+		own = ratelimit.Limiter{Interval: senderInterval, Burst: senderBurst}
+	}
+	if !own.Allow(now) || !t.scans.Allow(now) {
+		return false
+	}
+
+	if t.senders == nil {
+		t.senders = map[MAC]ratelimit.Limiter{}
+	}
+	t.senders[sender] = own
+	return true
 }
