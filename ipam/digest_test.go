@@ -1,6 +1,7 @@
 package ipam_test
 
 import (
+	"fmt"
 	"net/netip"
 	"sync/atomic"
 	"testing"
@@ -137,5 +138,41 @@ func TestFreeCountsCauseNoWholeStates(t *testing.T) {
 
 		w.pass(2 * time.Minute)
 		require.EqualValues(t, 1, seen.messages.Load()-before, "one patch")
+	})
+}
+
+func TestChurnIsLeftToAntiEntropy(t *testing.T) {
+	inCluster(t, func(t *testing.T, w *world) {
+		const hosts = 4
+		var sent [hosts]outlog
+		subnet := netip.MustParsePrefix("10.32.0.0/20")
+		for i := range sent {
+			n := w.start(i+1, func(c *ipam.Config) {
+				c.Bootstrap = ipam.Consensus(hosts)
+				c.Bus = relayBus{c.Bus, &sent[i]}
+			})
+			n.Spread([]netip.Prefix{subnet})
+		}
+
+		allocate := func(round int) {
+			for _, n := range w.sorted() {
+				_, err := n.Allocate(w.within(time.Minute), fmt.Sprint("job", round), subnet)
+				require.NoError(t, err)
+			}
+		}
+		allocate(0)
+		w.pass(15 * time.Minute)
+		sent[0].take()
+
+		for round := 1; round <= 24; round++ {
+			allocate(round)
+			w.pass(5 * time.Second)
+		}
+		w.pass(2 * time.Minute)
+
+		require.LessOrEqual(t, len(sent[0].take()), hosts, "only the first change of a host is broadcast")
+		for _, n := range w.sorted() {
+			require.Equal(t, w.nodes[name(1)].GossipedRing(), n.GossipedRing())
+		}
 	})
 }

@@ -21,6 +21,10 @@ import (
 // state is sent instead.
 const maxQueuedPatches = 32
 
+// minQuietTicks is how long the ring must have been unchanged before a change that is not urgent gets a
+// patch of its own. It is the default interval of anti-entropy.
+const minQuietTicks = int(30 * time.Second / tick)
+
 // An update is the [gossip.Data] of an Allocator.
 type update struct {
 	a       *Allocator
@@ -158,11 +162,23 @@ func (s *patchSupport) everywhere() bool {
 func (a *Allocator) usesPatches() bool { return a.core.is4() && a.support.everywhere() }
 
 // patchUnsent broadcasts the changes of our tokens that were not worth a message when they were made. They
-// would otherwise make the digests differ, and every peer would fetch a whole state.
+// would otherwise make the digests differ, and every peer would fetch a whole state. It is called at each tick.
+//
+// Every peer stores its ring after each patch, so that saves work only while changes are rare. If the ring has
+// changed recently, the new changes are left to anti-entropy, which combines the changes of all peers.
 func (c *core) patchUnsent() {
-	if len(c.unsent) == 0 || c.usesPatches == nil {
+	c.quietTicks++
+	if !c.tokensChanged {
 		return
 	}
+
+	quiet := c.quietTicks > minQuietTicks
+	c.tokensChanged = false
+	c.quietTicks = 0
+	if !quiet || len(c.unsent) == 0 || c.usesPatches == nil {
+		return
+	}
+
 	if count := c.members.Count(); count > 1 && count <= maxBroadcastPeers && c.usesPatches() {
 		c.out.changes = true
 	}
@@ -214,6 +230,7 @@ func (v *snapshot) patches(changed []addr.Range) *wire.Patches {
 // next patches must have.
 func (st *state) changeTokens(next *ring.Ring) {
 	st.unsent = union(st.unsent, next.Changed(st.ring))
+	st.tokensChanged = st.tokensChanged || next != st.ring
 	st.changeRing(next)
 }
 

@@ -31,6 +31,10 @@ type state struct {
 	out       outbox
 	unsent    []addr.Range // the ranges whose tokens we have changed since the last broadcast
 
+	// These fields tell [core.patchUnsent] whether changes are rare.
+	tokensChanged bool // we have changed our tokens since the last tick
+	quietTicks    int  // the ticks since any peer last changed the ring
+
 	// These fields determine the conditions under which actions are blocked.
 	released    bool      // all our ranges were given away
 	unconfirmed bool      // the ring comes from the store or the configuration, and no peer has confirmed it
@@ -100,6 +104,7 @@ func (st *state) view() liveness.View {
 
 // ringChanged is called after the ring has been created, or has been changed by other peers.
 func (st *state) ringChanged() {
+	st.quietTicks = 0
 	st.forgetNicknames()
 	if t, nearLimit := st.ring.NearVersionLimit(); nearLimit && !st.nearLimit {
 		st.nearLimit = true
