@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -175,10 +176,8 @@ func (c *cluster) isAlone() bool {
 
 // leaders returns the first few members that have a Registry of the current format and seem to respond. They
 // do the work that one peer can do for all. The list is never empty, because this peer qualifies.
-//
-// Leaves come last. Earlier releases go by the names alone, which is safe because any number of peers may lead.
 func (c *cluster) leaders() (names []peer.Name) {
-	for _, m := range leavesLast(c.bus.Members()) {
+	for _, m := range c.agreedOrder(c.bus.Members()) {
 		if m.Name == c.self() || c.responds(m.Name) && c.hasRecord(m.Name) && !c.isLegacy(m.Name) {
 			names = append(names, m.Name)
 		}
@@ -190,6 +189,17 @@ func (c *cluster) leaders() (names []peer.Name) {
 		return []peer.Name{c.self()}
 	}
 	return names
+}
+
+// agreedOrder ranks members for a role on which all peers must agree. The leaves come last, unless a member
+// runs an earlier release, which does not know who is a leaf. The result may be members itself.
+func (c *cluster) agreedOrder(members []gossip.Member) []gossip.Member {
+	isLeaf := func(m gossip.Member) bool { return m.Leaf }
+	isOlder := func(m gossip.Member) bool { return c.isOlder(m.Name) }
+	if !slices.ContainsFunc(members, isLeaf) || slices.ContainsFunc(members, isOlder) {
+		return members
+	}
+	return leavesLast(members)
 }
 
 // leavesLast returns a copy of members in which the leaves follow the other members. It keeps the order otherwise.

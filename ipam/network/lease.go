@@ -72,12 +72,7 @@ func (l *leases) arbiters(k serviceKey) (names []peer.Name) {
 	}
 	slices.SortFunc(members, func(a, b gossip.Member) int { return cmp.Compare(weight[a.Name], weight[b.Name]) })
 
-	// Earlier releases do not know who is a leaf, and all peers must ask in the same order.
-	if !slices.ContainsFunc(members, func(m gossip.Member) bool { return l.cluster.isOlder(m.Name) }) {
-		members = leavesLast(members)
-	}
-
-	for _, m := range members {
+	for _, m := range l.cluster.agreedOrder(members) {
 		names = append(names, m.Name)
 	}
 	return names

@@ -83,6 +83,7 @@ func TestLeavesTakeRolesLast(t *testing.T) {
 	// Beside release 0.7, the order is the same as without leaves.
 	c.set(peerKey+peer.Name(9).String(), peerRecord{Run: "A"})
 	mixed := (&leases{cluster: c}).arbiters(service)
+	require.Equal(t, []peer.Name{1, 2, 3}, c.leaders())
 
 	bus.members = slices.Clone(bus.members)
 	for i := range bus.members {
