@@ -275,6 +275,16 @@ func TestWhichBroadcastsCanWait(t *testing.T) {
 		require.False(t, optional.CanWait(urgent.Merge(routine)))
 		require.False(t, optional.CanWait(routine.Merge(first.Receiver().State())))
 
+		// A patch is examined only if the bus asks, which it never does in a cluster without leaves.
+		patch := routine.Encode()[0]
+		receive := func() gossip.Data {
+			data, err := first.Receiver().OnBroadcast(name(3), patch)
+			require.NoError(t, err)
+			return data
+		}
+		unasked := testing.AllocsPerRun(100, func() { receive() })
+		require.Less(t, unasked, testing.AllocsPerRun(100, func() { optional.CanWait(receive()) }))
+
 		subnet := netip.MustParsePrefix("10.32.5.0/24")
 		for _, n := range w.sorted() {
 			n.Spread([]netip.Prefix{subnet})

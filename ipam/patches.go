@@ -30,7 +30,10 @@ type update struct {
 	a       *Allocator
 	whole   bool     // send the latest snapshot, which is read when the bus encodes the update
 	patches [][]byte // encoded messages
-	canWait bool
+
+	// canWait classifies the patches; nil means false. That reads the whole ring, so it is put off until
+	// the bus asks, which it does only before it sends to a leaf.
+	canWait func() bool
 }
 
 var _ gossip.Data = update{}
@@ -44,7 +47,7 @@ func (u update) Encode() [][]byte {
 }
 
 // CanWait implements optional.DeferrableData.
-func (u update) CanWait() bool { return u.canWait }
+func (u update) CanWait() bool { return u.canWait != nil && u.canWait() }
 
 // Merge implements [gossip.Data].
 func (u update) Merge(other gossip.Data) gossip.Data {
@@ -56,12 +59,20 @@ func (u update) Merge(other gossip.Data) gossip.Data {
 	if len(u.patches)+len(later.patches) > maxQueuedPatches {
 		return update{a: u.a, whole: true}
 	}
-	return update{
-		a:       u.a,
-		whole:   u.whole || later.whole,
-		patches: slices.Concat(u.patches, later.patches),
-		canWait: u.canWait && later.canWait,
+
+	merged := update{a: u.a, whole: u.whole || later.whole, patches: slices.Concat(u.patches, later.patches)}
+	if first, second := u.canWait, later.canWait; first != nil && second != nil {
+		merged.canWait = func() bool { return first() && second() }
 	}
+	return merged
+}
+
+// classifyLater returns the function for [update.canWait]. patches may be nil.
+func (v *snapshot) classifyLater(patches *wire.Patches) func() bool {
+	if patches == nil {
+		return nil
+	}
+	return sync.OnceValue(func() bool { return v.isRoutine(patches) })
 }
 
 // isRoutine reports whether patches that the snapshot does not have yet can reach a leaf late. A patch may
@@ -193,8 +204,7 @@ func (a *Allocator) broadcast(out *outbox, before *snapshot) {
 	if out.broadcast {
 		a.sender.Broadcast(update{a: a, whole: true})
 	} else if out.changes {
-		patches := a.published.Load().patches(out.changed)
-		canWait := patches != nil && before.isRoutine(patches)
+		canWait := before.classifyLater(a.published.Load().patches(out.changed))
 		a.sender.Broadcast(update{a: a, patches: [][]byte{a.encodedPatches(out.changed)}, canWait: canWait})
 	}
 	if out.gossip {

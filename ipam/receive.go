@@ -54,7 +54,7 @@ func (r receiver) OnBroadcast(from peer.Name, msg []byte) (gossip.Data, error) {
 	if err != nil {
 		return nil, err
 	}
-	canWait := s.Patches != nil && r.a.published.Load().isRoutine(s.Patches)
+	canWait := r.a.published.Load().classifyLater(s.Patches)
 	b, err := r.a.receive(from, s)
 	if err != nil {
 		return nil, err

@@ -8,7 +8,7 @@ import (
 	"github.com/overweave/overweave/internal/link/optional"
 )
 
-// maxRoutineRecord limits the records that isRoutine decodes, because the map is locked meanwhile.
+// maxRoutineRecord limits the records that isRoutine decodes, because the broadcast waits meanwhile.
 const maxRoutineRecord = 16 << 10
 
 // isRoutine reports whether a write to the map can reach a leaf late. That is the case only for new backends.

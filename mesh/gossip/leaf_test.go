@@ -114,6 +114,55 @@ func TestMapOnALeaf(t *testing.T) {
 	})
 }
 
+// A holdingBus keeps broadcasts instead of sending them. Like a mesh without leaves, it never asks whether
+// they can wait.
+type holdingBus struct {
+	gossip.Bus
+	gossip.Sender
+	receiver gossip.Receiver
+	last     gossip.Data
+}
+
+func (b *holdingBus) Join(channel string, r gossip.Receiver) (_ gossip.Sender, err error) {
+	b.receiver = r
+	b.Sender, err = b.Bus.Join(channel, r)
+	return b, err
+}
+
+func (b *holdingBus) Broadcast(data gossip.Data) { b.last = data }
+
+func TestMapClassifiesOnlyOnDemand(t *testing.T) {
+	simulate(t, gossiptest.Config{Seed: 1}, func(t *testing.T, c *cluster) {
+		var buses []*holdingBus
+		var maps []*gossip.Map
+		for _, s := range c.spies()[:2] {
+			bus := &holdingBus{Bus: s.Node}
+			m, err := gossip.NewMap(gossip.MapConfig{Bus: bus, Channel: "kv"})
+			require.NoError(t, err)
+			c.running.Go(func() { _ = m.Run(t.Context()) })
+			s.Start()
+			buses = append(buses, bus)
+			maps = append(maps, m)
+		}
+		time.Sleep(time.Minute)
+
+		calls := 0
+		for _, m := range maps {
+			optional.SetRoutine(m, func(c optional.Change) bool { calls++; return optional.NewKey(c) })
+		}
+
+		require.NoError(t, maps[0].Set("a", []byte("new")))
+		forwarded, err := buses[1].receiver.OnBroadcast(1, buses[0].last.Encode()[0])
+		require.NoError(t, err)
+		forwarded.Merge(forwarded).Encode()
+		require.Zero(t, calls)
+
+		require.True(t, optional.CanWait(forwarded))
+		require.True(t, optional.CanWait(forwarded))
+		require.Equal(t, 1, calls)
+	})
+}
+
 func TestStateOnALeaf(t *testing.T) {
 	simulate(t, gossiptest.Config{Seed: 1}, func(t *testing.T, c *cluster) {
 		spies := c.spies()

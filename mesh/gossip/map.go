@@ -180,7 +180,7 @@ func (m *Map) write(op string, r replica.Record, ephemeral bool) error {
 	if m.leaving || chans.IsClosed(m.stopped) || chans.IsClosed(m.channel.Stopped()) {
 		return fmt.Errorf("gossip: %s %.64q: %w", op, r.Key, errStopped)
 	}
-	canWait := m.isRoutine(&r)
+	urgency := m.urgencyOf(replica.Section{Records: []replica.Record{r}})
 	span := m.replica.Write(r, ephemeral, time.Now())
 	if m.topic != nil {
 		m.repair.headStart.published(len(r.Value), time.Now())
@@ -191,7 +191,7 @@ func (m *Map) write(op string, r replica.Record, ephemeral bool) error {
 
 	// release broadcasts the held writes. An earlier broadcast could be encoded just afterwards, and overtake them.
 	if !m.replica.Holding() {
-		m.sender.Broadcast(mapUpdate{m: m, spans: []replica.Span{span}, canWait: canWait})
+		m.sender.Broadcast(mapUpdate{m: m, spans: []replica.Span{span}, urgency: urgency})
 	}
 	return nil
 }

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/chans"
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/gossip/internal/replica"
 )
 
@@ -52,11 +51,11 @@ func (s mapState) Diff(digest []byte) (Data, error) { return unlessEqual(s, dige
 type mapUpdate struct {
 	m       *Map
 	spans   []replica.Span
-	canWait bool
+	urgency *urgency // nil if the writes are urgent
 }
 
 // CanWait implements [optional.DeferrableData].
-func (u mapUpdate) CanWait() bool { return u.canWait }
+func (u mapUpdate) CanWait() bool { return u.urgency != nil && u.urgency.canWait(u.m) }
 
 func (u mapUpdate) Merge(other Data) Data {
 	o, _ := other.(mapUpdate)
@@ -64,7 +63,13 @@ func (u mapUpdate) Merge(other Data) Data {
 	for _, s := range o.spans {
 		spans = addSpan(spans, s)
 	}
-	return mapUpdate{m: u.m, spans: spans, canWait: u.canWait && o.canWait}
+
+	// The bus asks about the data for a leaf before it merges that data. Other data need not be examined.
+	merged := mapUpdate{m: u.m, spans: spans}
+	if u.urgency.knownRoutine() && o.urgency.knownRoutine() {
+		merged.urgency = u.urgency
+	}
+	return merged
 }
 
 // maxSpans bounds a pending broadcast. A peer has two writers, or four around a restart.
@@ -90,33 +95,4 @@ func (u mapUpdate) Encode() (messages [][]byte) {
 		messages = append(messages, p.Encode())
 	}
 	return messages
-}
-
-// isRoutine reports whether a write that has not been applied yet can wait. The caller holds mu.
-func (m *Map) isRoutine(r *replica.Record) bool {
-	// A map that has not synchronized cannot tell a new key from a replaced value.
-	if !optional.HasRoutine(m) || r.Kind != replica.Value || !chans.IsClosed(m.first.done) {
-		return false
-	}
-
-	change := optional.Change{Key: r.Key, Value: r.Value}
-	change.Old, change.Replaces = m.replica.Get(r.Key)
-
-	// A pull may have overtaken the broadcast. The value that the write has replaced is then unknown.
-	if change.Replaces && change.Old == change.Value {
-		return false
-	}
-	return optional.IsRoutine(m, change)
-}
-
-// areRoutine is like isRoutine for all writes of a broadcast.
-func (m *Map) areRoutine(sections []replica.Section) bool {
-	for _, s := range sections {
-		for i := range s.Records {
-			if !m.isRoutine(&s.Records[i]) {
-				return false
-			}
-		}
-	}
-	return true
 }

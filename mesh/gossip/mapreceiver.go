@@ -52,7 +52,7 @@ func (r mapReceiver) OnBroadcast(_ peer.Name, b []byte) (forward Data, err error
 		if msg.Type != replica.TypeUpdate {
 			return
 		}
-		canWait := m.areRoutine(msg.Sections)
+		urgency := m.urgencyOf(msg.Sections...)
 		m.replica.Merge(msg.Sections, time.Now())
 		chans.Wake(m.wake)
 		var spans []replica.Span
@@ -60,7 +60,7 @@ func (r mapReceiver) OnBroadcast(_ peer.Name, b []byte) (forward Data, err error
 			spans = addSpan(spans, s.Span())
 			m.repair.announce = m.repair.announce || !m.replica.Complete(s.Writer)
 		}
-		forward = mapUpdate{m: m, spans: spans, canWait: canWait}
+		forward = mapUpdate{m: m, spans: spans, urgency: urgency}
 	})
 	return forward, err
 }
