@@ -15,7 +15,8 @@ import (
 
 // This file sends grants and reports of free addresses as patches, which have only the changed tokens. A
 // patch is never evidence that the receiver knows the sender's ring, so everything that depends on such
-// evidence, such as a reclaim, uses whole states. Anti-entropy also sends whole states, and repairs lost patches.
+// evidence, such as a reclaim, uses whole states. Anti-entropy repairs lost patches: neighbours compare digests,
+// and exchange whole states if the digests differ.
 
 // maxQueuedPatches is the number of messages that may wait for one connection. Beyond that, our whole
 // state is sent instead.

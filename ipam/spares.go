@@ -128,8 +128,8 @@ func (sp *spares) check(now time.Time) {
 // leafDelay returns for how long this peer leaves the spare addresses to other hosts. A leaf lets all turns
 // pass, unless all members are leaves.
 func (sp *spares) leafDelay(members []peer.Name) time.Duration {
-	other := func(p peer.Name) bool { return !sp.isLeaf(p) }
-	if other(sp.self) || !slices.ContainsFunc(members, other) {
+	notLeaf := func(p peer.Name) bool { return !sp.isLeaf(p) }
+	if !sp.isLeaf(sp.self) || !slices.ContainsFunc(members, notLeaf) {
 		return 0
 	}
 	return time.Duration(1+bits.Len(uint(len(members)))) * volunteerDelay
