@@ -152,7 +152,6 @@ func New(c Config) (*Registry, error) {
 	if cluster.records, err = gossip.NewMap(gossip.MapConfig{Bus: c.Bus, Channel: mapChannel}); err != nil {
 		return nil, fmt.Errorf("network: %w", err)
 	}
-	optional.SetRoutine(cluster.records, isRoutine)
 
 	// Every host of a cluster may ask the coordinator for the same network at once.
 	if cluster.calls, err = rpc.New(rpc.Config{Bus: c.Bus, Channel: rpcChannel, Timeout: coordinatorTimeout, MaxHandlers: 1024}); err != nil {
@@ -196,6 +195,7 @@ func assemble(c Config, cluster *cluster, stored state) *Registry {
 		orphaned: make(chan struct{}, 1), updating: make(chan struct{}, 1), changed: make(chan struct{}),
 		held: heldBy(c.IPAM, stored.Expiring), wanted: map[serviceKey]time.Time{}, retiring: map[serviceKey]bool{},
 	}
+	optional.SetRoutine(cluster.records, func(c optional.Change) bool { return services.table().isRoutine(c) })
 	evictor := &evictor{cluster: cluster, catalog: catalog, roster: roster, own: own, services: services, ipam: c.IPAM, log: log}
 	allocator := &serviceAllocator{
 		cluster: cluster, catalog: catalog, services: services, leases: leases, evictor: evictor,

@@ -29,7 +29,32 @@ func TestWhichWritesCanWait(t *testing.T) {
 	}
 	add := func(r *peerRecord) { r.Backends = append(r.Backends, second) }
 
+	onHost := func(backends ...Backend) peerState { return peerState{peerRecord: peerRecord{Backends: backends}} }
+	tableOf := func(peers ...peerState) *serviceTable {
+		return buildServices(peers, newNetworkTable(nil, false), serviceTable{})
+	}
+	isRoutine := tableOf(onHost(first)).isRoutine
+
 	require.True(t, isRoutine(edited(add)))
+	require.True(t, tableOf(onHost(first, second)).isRoutine(edited(add)), "the table has the write already")
+
+	// The record gains the first backend of a service that has run on another host.
+	old := Backend{Service: "db", Addr: netip.MustParsePrefix("10.32.0.3/12")}
+	next := Backend{Service: "db", Addr: netip.MustParsePrefix("10.32.0.4/12")}
+	addNext := edited(func(r *peerRecord) { r.Backends = append(r.Backends, next) })
+	require.True(t, tableOf(onHost(old)).isRoutine(addNext))
+
+	failed := onHost(old)
+	failed.unreachable = true
+	old.NotReady = true
+	for what, table := range map[string]*serviceTable{
+		"the other host has failed":          tableOf(failed),
+		"the table has the replacement":      tableOf(failed, onHost(next)),
+		"the other backend is not ready":     tableOf(onHost(old)),
+		"the other backend has been removed": tableOf(),
+	} {
+		require.False(t, table.isRoutine(addNext), what)
+	}
 
 	for what, change := range map[string]optional.Change{
 		"a removed backend":         edited(func(r *peerRecord) { r.Backends = nil }),

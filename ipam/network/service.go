@@ -83,6 +83,8 @@ type serviceTable struct {
 	held map[serviceKey]bool
 	// hosts has the peer of each backend.
 	hosts map[netip.Addr]peer.Name
+	// ready has the services whose Backends are ready, and are not on suspect peers.
+	ready map[serviceKey]bool
 }
 
 func newServiceTable(list []Service) *serviceTable {
@@ -165,6 +167,7 @@ func buildServices(peers []peerState, networks *networkTable, old serviceTable) 
 		return all[k]
 	}
 	hosts := make(map[netip.Addr]peer.Name, len(old.hosts))
+	ready := make(map[serviceKey]bool, len(old.ready))
 	for _, p := range peers {
 		for _, h := range p.Held {
 			k := h.key()
@@ -179,6 +182,9 @@ func buildServices(peers []peerState, networks *networkTable, old serviceTable) 
 				rank = rankSuspect
 			}
 			s.backends[rank] = append(s.backends[rank], b.Addr.Addr())
+			if rank == rankReady {
+				ready[b.key()] = true
+			}
 
 			// A workload that was recovered from a failed host is in the records of both hosts.
 			if _, listed := hosts[b.Addr.Addr()]; !listed || rank == rankReady {
@@ -212,6 +218,7 @@ func buildServices(peers []peerState, networks *networkTable, old serviceTable) 
 	table := newServiceTable(list)
 	table.held = held
 	table.hosts = hosts
+	table.ready = ready
 	return table
 }
 
