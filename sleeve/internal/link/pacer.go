@@ -81,8 +81,10 @@ func (p *Pacer) run(ctx context.Context) {
 			case <-p.wakeup:
 			case <-ctx.Done():
 			}
+		case pause > 0 && pause <= maxCredit: // too short to delay a stop, and cheaper than a timer
+			time.Sleep(max(pause, minPause))
 		case pause > 0:
-			timer.Reset(max(pause, minPause))
+			timer.Reset(pause)
 			select {
 			case <-timer.C:
 			case <-ctx.Done():

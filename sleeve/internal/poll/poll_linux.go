@@ -38,13 +38,20 @@ var (
 	yielders    sync.Pool // of *yielder
 )
 
+var started = time.Now()
+
+// clock returns the monotonic time. time.Now would read two clocks, and on a machine without a vDSO each
+// costs a system call.
+func clock() time.Duration { return time.Since(started) }
+
 // A Reader reads one file descriptor. It is not safe for concurrent use.
 type Reader struct {
 	try      func(fd uintptr) bool
 	callback func(fd uintptr) bool // bound once, so that Read does not allocate
 	wait     bool
-	sliceEnd time.Time // zero while the reader waits
-	busy     bool      // counted in busyReaders
+	hasRead  bool          // since the reader last had to wait
+	sliceEnd time.Duration // by the clock of this package; zero until the second read in a row
+	busy     bool          // counted in busyReaders
 }
 
 // Init sets the function that reads without blocking. try must return false if there was nothing to
@@ -55,7 +62,7 @@ func (r *Reader) Init(try func(fd uintptr) bool) { r.try, r.callback = try, r.at
 // descriptor becomes readable, until the function returns true.
 func (r *Reader) Read(raw syscall.RawConn, wait bool) error {
 	r.wait = wait
-	if !r.sliceEnd.IsZero() && time.Until(r.sliceEnd) < 0 {
+	if r.sliceEnd != 0 && clock() > r.sliceEnd {
 		r.endSlice()
 	}
 	err := raw.Read(r.callback)
@@ -70,9 +77,12 @@ func (r *Reader) attempt(fd uintptr) bool {
 		r.Idle()
 		return false
 	}
-	if r.sliceEnd.IsZero() {
-		r.sliceEnd = time.Now().Add(timeSlice)
+
+	// A reader that waits after each batch never reads the clock.
+	if r.hasRead && r.sliceEnd == 0 {
+		r.sliceEnd = clock() + timeSlice
 	}
+	r.hasRead = true
 	return true
 }
 
@@ -82,7 +92,7 @@ func (r *Reader) Idle() {
 	if r.busy {
 		busyReaders.Add(-1)
 	}
-	r.sliceEnd, r.busy = time.Time{}, false
+	r.hasRead, r.sliceEnd, r.busy = false, 0, false
 }
 
 // endSlice yields unless a CPU is free. The thread of a free CPU is polling already, and yielding
@@ -92,15 +102,15 @@ func (r *Reader) endSlice() {
 		r.busy = true
 		busyReaders.Add(1)
 	}
-	start := time.Now()
+	start := clock()
 	if int(busyReaders.Load()) >= runtime.GOMAXPROCS(0) {
 		yield()
 	}
-	now, slice := time.Now(), timeSlice
-	if now.Sub(start) >= preemption {
+	now, slice := clock(), timeSlice
+	if now-start >= preemption {
 		slice = preemption / 2
 	}
-	r.sliceEnd = now.Add(slice)
+	r.sliceEnd = now + slice
 }
 
 // A yielder has an eventfd, which the garbage collector closes after the pool has dropped it.

@@ -34,7 +34,7 @@ func TestBusyReaderYields(t *testing.T) {
 	var busy Reader
 	busy.Init(func(uintptr) bool { return true })
 	slice := func() {
-		busy.sliceEnd = time.Unix(1, 0)
+		busy.sliceEnd = time.Nanosecond
 		if err := busy.Read(raw, true); err != nil {
 			t.Error(err)
 		}

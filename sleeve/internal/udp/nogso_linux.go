@@ -26,7 +26,7 @@ func (s *noGSO) has(remote netip.Addr) bool {
 		return false
 	}
 	until, ok := all[remote]
-	return ok && time.Now().Before(until)
+	return ok && time.Until(until) > 0
 }
 
 func (s *noGSO) add(remote netip.Addr) {

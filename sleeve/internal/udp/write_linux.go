@@ -55,11 +55,16 @@ func (w *batchWriter) write(e *endpoint, msgs []Message) (int, error) {
 func (w *batchWriter) writeOnce(e *endpoint, msgs []Message, useGSO bool) (int, error) {
 	msgs = msgs[:min(len(msgs), maxBatch)]
 	w.n = 0
+	singly := 0 // the messages before this index belong to a run that must not use GSO
 	for first, iovec := 0, 0; first < len(msgs); w.n++ {
 		n := 1
-		if useGSO && !e.noGSO.has(msgs[first].Remote.Addr()) {
+		if useGSO && first >= singly {
 			n = runLength(msgs[first:])
 		}
+		if n > 1 && e.noGSO.has(msgs[first].Remote.Addr()) {
+			singly, n = first+n, 1
+		}
+
 		iovecs := w.gather(iovec, msgs[first:first+n])
 		w.setDestination(e, &msgs[first], w.prepare(w.n, iovec, iovecs), n)
 		iovec += iovecs
