@@ -51,6 +51,7 @@ type MapConfig struct {
 //
 // A Map is safe for concurrent use.
 type Map struct {
+	//lint:ignore U1000 package optional calls its method
 	routineField
 
 	config  MapConfig

@@ -28,6 +28,7 @@ type Mergeable[T any] interface {
 // hashes differ, it sends the complete value in one message. A value that grows beyond [MaxMessage] no
 // longer reaches new peers, which [State.Err] reports on both sides. Use a [Map] for large data.
 type State[T Mergeable[T]] struct {
+	//lint:ignore U1000 package optional calls its method
 	routineField
 
 	channel string

@@ -28,7 +28,8 @@ func (r *Routine) routine() *Routine { return r }
 // Replicated is a *gossip.Map or a *gossip.State.
 type Replicated interface{ routine() *Routine }
 
-// SetRoutine sets the rule of r. The rule is called with the locks of r held, and never for a deletion.
+// SetRoutine sets the rule of r. The rule may be called with the locks of r held, or later and concurrently.
+// It is never called for a deletion.
 func SetRoutine(r Replicated, rule func(Change) bool) { r.routine().rule.Store(&rule) }
 
 // HasRoutine reports whether r has a rule.
