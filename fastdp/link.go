@@ -46,6 +46,7 @@ type vxlanLink struct {
 	unaddressable atomic.Uint64 // frames from or to peers without a short ID
 	notOpen       atomic.Uint64 // frames dropped because the link was not open
 	refused       atomic.Uint64 // frames that the kernel rejected
+	receiveOnly   atomic.Bool   // see SetReceiveOnly
 	quality       liveness.Gauge
 
 	// used only by the runner's goroutine
@@ -99,6 +100,7 @@ var (
 	_ overlay.UnicastLink   = (*vxlanLink)(nil)
 	_ overlay.RekeyedLink   = (*vxlanLink)(nil)
 	_ translate.TunnelLink  = (*vxlanLink)(nil)
+	_ optional.KernelLink   = (*vxlanLink)(nil)
 	_ overlay.ProbedLink    = probedLink{}
 	_ optional.BusyLink     = probedLink{}
 	_ optional.MeasuredLink = probedLink{}
@@ -106,6 +108,10 @@ var (
 
 // Tunnel implements [translate.TunnelLink].
 func (l *vxlanLink) Tunnel() *translate.Tunnel { return l.tunnel }
+
+// SetReceiveOnly implements [optional.KernelLink]. The link then gets no reflector, because the host cannot
+// send while its daemon is down.
+func (l *vxlanLink) SetReceiveOnly() { l.receiveOnly.Store(true) }
 
 // Confirm implements [overlay.Link].
 func (l *vxlanLink) Confirm() {
@@ -194,7 +200,7 @@ func (l *vxlanLink) Control(tag byte, payload []byte) {
 	l.Update(func(now time.Time) {
 		switch {
 		case tag == v2.TagEchoes && l.name == nameV2:
-			l.tunnel.Echoes.Store(true)
+			l.tunnel.Echoes.Store(!l.receiveOnly.Load())
 			l.d.absent.wake()
 		case tag != tagInitSARemote:
 			l.protocol.Control(now, tag, payload)

@@ -202,12 +202,7 @@ func (b *builder) hostConfig() hostnet.Config {
 	c.IPv6 = b.ipv6
 	c.Networks = s.IPAM.Universe
 	c.Log = b.log
-	c.CheckVXLAN = func() error {
-		if err := s.pacingForbidsTunnels(b.options.Terms); err != nil {
-			return err
-		}
-		return dataplane.CheckTunnels(b.config.Password != "", s.Overlays, b.options.Terms)
-	}
+	c.CheckVXLAN = func() error { return dataplane.CheckTunnels(b.config.Password != "", s.Overlays, b.options.Terms) }
 	return c
 }
 
@@ -239,7 +234,6 @@ func (b *builder) openHost() (err error) {
 	}
 	plane := dataplane.Config{Self: c.Self, Host: b.host, Encrypt: encrypt, Trusted: s.Mesh.TrustedSubnets, Datapath: s.Datapath, Log: b.log}
 	plane.ESP = b.machine.ESP
-	plane.NoTunnels = s.pacingForbidsTunnels(b.options.Terms)
 	if !s.NoShortcut {
 		config := s.Shortcut
 		config.Subnets, config.Networks, config.Veto, config.Skip = b.workloadSubnets, b.networkSubnets, b.needsNetfilter, b.isRestricted
@@ -249,6 +243,7 @@ func (b *builder) openHost() (err error) {
 		return err
 	}
 	b.onClose(b.plane.Close)
+	b.plane.Fallback = cmp.Or(b.plane.Fallback, s.pacingNote(b.options.Terms))
 	b.hostAddrs, err = hostaddr.Open(hostaddr.Config{
 		Machine: b.machine, Bridge: c.Bridge, Adopted: b.host.Status().Adopted, Store: b.store,
 		Range: s.IPAM.Universe, IPv6: b.ipv6, Expose: s.Expose, Fresh: b.fresh, Imported: b.imported != nil, Terms: b.options.Terms,

@@ -83,8 +83,8 @@ type Settings struct {
 	PortMapping bool
 	// UplinkRate, if not zero, paces the traffic to other hosts, in bits per second. Set it slightly below
 	// the rate of the uplink, so that the backlog forms in a fair queue and not in the modem. The rate must
-	// be between 32 kbit/s and 10 Gbit/s, and covers the outer headers. The host then forwards frames in user
-	// space, so Overlays must list no kernel overlay, and Host.Mode must not be [hostnet.ModeBridgedVXLAN].
+	// be between 32 kbit/s and 10 Gbit/s, and covers the outer headers. The host then sends its frames in user
+	// space, and uses kernel tunnels only to receive.
 	UplinkRate int64
 	// PreferNear makes this host's clients use the nearest healthy backends of a service, and lists the
 	// nearest addresses of a shared name first.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/overlay/internal/multicast"
 	"github.com/overweave/overweave/mesh/overlay/internal/session"
 	"github.com/overweave/overweave/mesh/overlay/internal/table"
@@ -95,6 +96,10 @@ func (s *Switch) RunSessions(ctx context.Context, c SessionConfig) {
 			cfg.TunnelPort = cmp.Or(cfg.TunnelPort, o.MeshPort())
 		}
 	}
+	if slices.ContainsFunc(cfg.Overlays, s.isPaced) {
+		cfg.TunnelPort = 0
+	}
+
 	m := session.New(ctx, cfg)
 	s.forwarder.sessions.Store(m)
 	defer s.forwarder.sessions.Store((*session.Manager[Frame])(nil))
@@ -251,4 +256,10 @@ func (s *Switch) sendHeld(frames []Frame) {
 		s.addToOwnLink(&b, f)
 	}
 	s.flush(&b)
+}
+
+// isPaced reports whether the named overlay limits the rate at which it sends.
+func (s *Switch) isPaced(name string) bool {
+	o, ok := s.overlays[name].(optional.Pacing)
+	return ok && o.Paced()
 }

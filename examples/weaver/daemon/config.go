@@ -90,7 +90,7 @@ type Config struct {
 	Leaf bool
 	// UplinkRate, if not zero, paces the traffic to other hosts, in bits per second. Set it slightly below
 	// the rate of the uplink, so that the backlog forms in a fair queue and not in the modem. The host
-	// then forwards frames in user space. The rate must be between 32 kbit/s and 10 Gbit/s.
+	// then sends its frames in user space. The rate must be between 32 kbit/s and 10 Gbit/s.
 	UplinkRate int64
 	// PreferNear makes this host's clients use the nearest healthy backends of a service, and lists the
 	// nearest addresses of a shared name first.

@@ -19,7 +19,6 @@ const (
 	TermListen        Term = "Settings.Mesh.Listen"
 	TermSetName       Term = "set Settings.Mesh.Name to"
 	TermOverlays      Term = "Settings.Overlays"
-	TermMode          Term = "Settings.Host.Mode"
 	TermUplinkRate    Term = "Settings.UplinkRate"
 	TermResolverAddr  Term = "Settings.ResolverAddr, or set Settings.NoDNS"
 	TermExpose        Term = "set Settings.Expose, or request no default route"

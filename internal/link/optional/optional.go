@@ -84,3 +84,15 @@ type SlowNetwork interface {
 	// the connections, as they do in a large mesh.
 	ChannelDelay(channel string) time.Duration
 }
+
+// Pacing is an overlay.Link or an overlay.SessionOverlay that can limit the rate at which it sends.
+type Pacing interface {
+	// Paced reports whether it does so. The switch then keeps frames out of kernel tunnels, which would bypass the limit.
+	Paced() bool
+}
+
+// KernelLink is an overlay.DatapathLink.
+type KernelLink interface {
+	// SetReceiveOnly tells the link that it will not be given frames. It is called before Confirm.
+	SetReceiveOnly()
+}

@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -25,8 +24,8 @@ func TestKernelUplinkRateAddedAndRemoved(t *testing.T) {
 	testUplinkRateAddedAndRemoved(t)
 }
 
-// testUplinkRateAddedAndRemoved restarts a host that has a container and a kernel tunnel. With the rate,
-// its kernel must stop using the tunnel at once, although the other kernel would still accept the frames.
+// testUplinkRateAddedAndRemoved restarts a host that has a container and a kernel tunnel. With the rate, it
+// must stop sending through the tunnel that it has adopted, while the other host goes on using that tunnel.
 func testUplinkRateAddedAndRemoved(t *testing.T) {
 	m := tunnelHosts(t, "10.99.0.%d", "", "")
 	a, b := m[0], m[1]
@@ -34,37 +33,36 @@ func testUplinkRateAddedAndRemoved(t *testing.T) {
 	mode := a.report().Bridge.Mode
 
 	in, out := openRaw(t, b.container), openRaw(t, a.container)
-	frame := func(text string) []byte {
-		return rawFrame(overlay.MAC(containerMAC(t, b.container)), overlay.MAC(containerMAC(t, a.container)), text)
+	passes := func(text string) bool {
+		frame := rawFrame(overlay.MAC(containerMAC(t, b.container)), overlay.MAC(containerMAC(t, a.container)), text)
+		out.send(frame)
+		return in.received(frame)
 	}
 	requirePasses := func(text string) {
 		requireReach(t, a.container, b.container, b.addr.Addr())
-		waitFor(t, func() bool {
-			out.send(frame(text))
-			return in.received(frame(text))
-		})
+		waitFor(t, func() bool { return passes(text) })
 	}
 	requirePasses("before")
 
-	for _, m := range m {
-		end(t, m.daemon, syscall.SIGKILL)
-		m.daemon = nil
-	}
 	a.peers = []string{"--uplink-rate=9.5 Mbit/s"}
 	a.run(a.program)
 	require.Contains(t, a.report().Bridge.PortNote, "--uplink-rate paces traffic at 9.5 Mbit/s")
-	for range 50 {
-		out.send(frame("unpaced"))
-		require.False(t, in.received(frame("unpaced")))
-	}
-
-	b.run(b.program)
-	awaitOverlay(t, "sleeve2", a, b)
+	require.Equal(t, mode, a.report().Bridge.Mode)
+	waitFor(t, func() bool { return a.linkTo(b).Overlay == "sleeve2" && b.linkTo(a).Overlay == "fastdp2" })
 	requirePasses("paced")
+
+	// The link in user space would not count frames that the kernel still tunnels.
+	waitFor(t, func() bool {
+		const frames = 20
+		before := a.linkTo(b).Sent.Frames
+		for range frames {
+			passes("counted")
+		}
+		return a.linkTo(b).Sent.Frames >= before+frames
+	})
 
 	a.peers = nil
 	a.run(a.program)
 	awaitOverlay(t, "fastdp2", a, b)
-	require.Equal(t, mode, a.report().Bridge.Mode)
 	requirePasses("after")
 }

@@ -11,7 +11,6 @@ var Terms = nodeext.Terms{
 	nodeext.TermListen:        "--host, --port",
 	nodeext.TermSetName:       "launch it with --name",
 	nodeext.TermOverlays:      "--overlays",
-	nodeext.TermMode:          "--mode",
 	nodeext.TermUplinkRate:    "--uplink-rate",
 	nodeext.TermResolverAddr:  "--dns-listen-address, or use --no-dns",
 	nodeext.TermExpose:        `run "weaver expose", launch it with --expose, or set "defaultRoute" to false`,

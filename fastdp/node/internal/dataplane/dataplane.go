@@ -35,9 +35,6 @@ type Config struct {
 	Datapath fastdp.Config
 	Shortcut *shortcut.Config // nil turns the shortcut off
 	Log      *slog.Logger
-
-	// NoTunnels, if not nil, says why all frames for other hosts must pass through user space.
-	NoTunnels error
 }
 
 // Subnets is a set of addresses.
@@ -54,7 +51,7 @@ type Plane struct {
 	Datapath  *fastdp.Datapath   // nil if the kernel does not forward frames
 	Protector *ipsec.Protector   // nil if the kernel does not encrypt
 	Shortcut  *shortcut.Shortcut // nil if it is off, or the mode has no use for it
-	Fallback  string             // why links cannot use Datapath
+	Fallback  string             // why encrypted links cannot use Datapath
 
 	cfg  Config
 	xfrm *ipsec.XFRM // used by Protector, unless Config.ESP is set
@@ -70,23 +67,10 @@ func Open(c Config) (*Plane, error) {
 }
 
 func (p *Plane) build() (err error) {
-	host := p.cfg.Host.Status()
-	mode := host.Mode
-	if p.cfg.NoTunnels != nil {
-		p.Fallback = p.cfg.NoTunnels.Error()
-	}
+	mode := p.cfg.Host.Status().Mode
 	if mode == hostnet.ModeBridge {
 		return nil
 	}
-
-	// An Open vSwitch datapath stays, because workloads may be attached to it, and so that the next run can
-	// use tunnels again. But the flows of the previous run must not be adopted.
-	if p.cfg.NoTunnels != nil && host.Datapath != "" {
-		if err := wiring.RemoveTunnels(host.Datapath); err != nil {
-			return fmt.Errorf("remove tunnels of the previous run: %w", err)
-		}
-	}
-
 	if err := p.buildProtector(mode); err != nil {
 		return err
 	}
@@ -109,7 +93,7 @@ func (p *Plane) build() (err error) {
 
 // Overlays returns the kernel's overlays, if there are any.
 func (p *Plane) Overlays() []overlay.Overlay {
-	if p.Datapath == nil || p.cfg.NoTunnels != nil {
+	if p.Datapath == nil {
 		return nil
 	}
 	return p.Datapath.Overlays()
@@ -135,12 +119,9 @@ func (p *Plane) Start(service func(name string, run func(context.Context) error)
 	}
 }
 
-// InKernel reports whether the kernel carries the frames of the named overlay.
-func InKernel(overlay string) bool { return strings.HasPrefix(overlay, fastdp.Name) }
-
 // CheckTunnels returns why kernel tunnels would carry no frames with these settings, or nil.
 func CheckTunnels(encrypt bool, overlays []string, terms nodeext.Terms) error {
-	if len(overlays) > 0 && !slices.ContainsFunc(overlays, InKernel) {
+	if len(overlays) > 0 && !slices.ContainsFunc(overlays, func(name string) bool { return strings.HasPrefix(name, fastdp.Name) }) {
 		return errors.New(terms.Of(nodeext.TermOverlays) + " lists no kernel overlay")
 	}
 	if encrypt {

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/internal/link/paths"
 	"github.com/overweave/overweave/mesh/overlay/internal/table"
 	"github.com/overweave/overweave/mesh/peer"
@@ -109,12 +110,38 @@ func (b *Bundle) Add(overlay string, l *table.Link, err error) {
 
 // Start makes the first choice, after all links have been added. If it fails, the bundle must be closed.
 func (b *Bundle) Start() error {
+	if slices.ContainsFunc(b.entries.Paths, isPaced) {
+		b.restrictTunnels()
+	}
+
 	b.choose()
 	b.current.Store(b.copyEntries())
 	if b.entries.Best == paths.None {
 		return fmt.Errorf("no common overlay usable: %w", b.reasons(true))
 	}
 	return nil
+}
+
+func isPaced(p table.Path) bool {
+	if p.Handle == nil {
+		return false
+	}
+	l, ok := p.Handle.Methods.(optional.Pacing)
+	return ok && l.Paced()
+}
+
+// restrictTunnels keeps frames out of the kernel's links. The peer still sends through them, so only one
+// direction passes through user space.
+func (b *Bundle) restrictTunnels() {
+	for i, p := range b.entries.Paths {
+		if !p.Handle.InKernel() {
+			continue
+		}
+		b.links[i].err = errReceiveOnly
+		if tunnel, ok := p.Handle.Methods.(optional.KernelLink); ok {
+			tunnel.SetReceiveOnly()
+		}
+	}
 }
 
 // publish copies the entries for readers and for the peer's table. The caller holds mu.
@@ -226,7 +253,7 @@ func (b *Bundle) reasons(all bool) (joined error) {
 	var silent []string // links that have never worked, and so have reported nothing
 	for i, p := range b.entries.Paths {
 		switch err := b.links[i].err; {
-		case !all && (p.Handle == nil || p.Kind == paths.TCP):
+		case !all && (p.Handle == nil || p.Kind == paths.TCP || err == errReceiveOnly):
 		case err != nil && joined != nil:
 			joined = fmt.Errorf("%w; %s: %w", joined, p.Overlay, err)
 		case err != nil:

@@ -28,6 +28,9 @@ var (
 	errFailed = errors.New("failed")
 )
 
+// errReceiveOnly holds a kernel link for good; see Bundle.restrictTunnels.
+var errReceiveOnly = errors.New("only receives, because this host has an uplink rate")
+
 func (l *link) apply(e Event) {
 	l.doubted = false
 	switch {
