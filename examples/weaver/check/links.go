@@ -150,7 +150,11 @@ func checkLinks(_ context.Context, c *Config, o observation) (list []Result) {
 		list = append(list, checkCost(p)...)
 		if p.OnDemand && !p.Connected && p.Kind == paths.Unreachable {
 			indirect--
-			list = append(list, Result{Check: "links", State: Warning, Text: fmt.Sprintf("%s is unreachable: %s; check that the host is running", p.Host(), p.Reason)})
+			remedy := "check that the host is running"
+			if p.Reason == paths.OnlyLeaves {
+				remedy = "start a host without --leaf"
+			}
+			list = append(list, Result{Check: "links", State: Warning, Text: fmt.Sprintf("%s is unreachable: %s; %s", p.Host(), p.Reason, remedy)})
 		}
 	}
 	if indirect > 0 {

@@ -22,6 +22,9 @@ const (
 	Unreachable = "unreachable"
 )
 
+// OnlyLeaves is the reason why a host that has no other neighbours reaches no further peers.
+const OnlyLeaves = "this host is connected only to leaves, which do not relay"
+
 // A Path describes how frames reach one peer. Its texts come from other hosts, and are not escaped.
 type Path struct {
 	Peer     peer.Name
@@ -93,6 +96,9 @@ func Of(r api.Report) (list []Path) {
 	}
 	delete(nicknames, r.Router.Name)
 
+	relays := func(c mesh.ConnStatus) bool { return !leaves[c.Name] }
+	onlyLeaves := len(conns) > 0 && !slices.ContainsFunc(r.Router.Connections, relays)
+
 	for name, nickname := range nicknames {
 		p, via := describe(conns[name], sessions[name], hops[name])
 		p.Peer = name
@@ -104,6 +110,8 @@ func Of(r api.Report) (list []Path) {
 		switch {
 		case p.Costlier():
 			p.Kind, p.Reason = Relayed, p.comparison()
+		case onlyLeaves && !p.Connected && p.Kind != Direct:
+			p.Kind, p.Reason = Unreachable, OnlyLeaves
 		case p.OnDemand && !p.Connected && p.Choice.Reason == reasonNothingWorks:
 			// Idle paths and routes do not notice that a peer has failed.
 			p.Kind, p.Reason = Unreachable, "the peer does not respond"

@@ -78,3 +78,17 @@ func TestCostText(t *testing.T) {
 		require.Equal(t, text, cost.String())
 	}
 }
+
+func TestOnlyLeaves(t *testing.T) {
+	var r api.Report
+	r.Router.Name = 1
+	r.Router.Peers = []mesh.PeerStatus{{Name: 1, Leaf: true}, {Name: 2, Leaf: true}, {Name: 3, Leaf: true}}
+	r.Router.Connections = []mesh.ConnStatus{{Name: 2, State: "established"}}
+
+	list := Of(r)
+	require.Equal(t, Direct, list[0].Kind)
+	require.Equal(t, OnlyLeaves, list[1].Reason)
+
+	r.Router.Peers[1].Leaf = false
+	require.NotEqual(t, OnlyLeaves, Of(r)[1].Reason)
+}
