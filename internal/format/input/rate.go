@@ -70,7 +70,7 @@ func rateNumber(number string) (float64, error) {
 // rateUnit returns the bits per second of a unit. The number is for the error's examples.
 func rateUnit(number, unit string) (float64, error) {
 	if unit == "" {
-		return 0, fmt.Errorf("the unit is missing; write %[1]sbit, %[1]skbit or %[1]smbit", number)
+		return 0, errors.New("the unit is missing; add bit, kbit, mbit or gbit")
 	}
 
 	prefix, factor := "", 1.0

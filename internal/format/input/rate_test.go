@@ -29,7 +29,7 @@ var validRates = map[int64][]string{
 }
 
 var invalidRates = map[string][]string{
-	"the unit is missing; write 10bit, 10kbit or 10mbit":                                 {"10"},
+	"the unit is missing; add bit, kbit, mbit or gbit":                                   {"10"},
 	"could mean bits or bytes per second; write 10mbit for bits or 10mbyte/s for bytes":  {"10M", "10m", "10mb", "10MB", "10Mb", "10mb/s", "10MB/S"},
 	"means bytes to tc, and bits to most people; write 10mbit for bits or 10mbyte/s for": {"10mbps", "10 MBPS"},
 	"write 500kbit for bits": {"500kbps"},
