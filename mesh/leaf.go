@@ -3,6 +3,8 @@ package mesh
 import (
 	"time"
 
+	"github.com/overweave/overweave/internal/link/optional"
+	"github.com/overweave/overweave/internal/link/paths"
 	"github.com/overweave/overweave/mesh/internal/loop"
 	"github.com/overweave/overweave/mesh/internal/transport"
 	"github.com/overweave/overweave/mesh/peer"
@@ -14,6 +16,7 @@ import (
 // uplink is the state of the uplinks at either end. It belongs to the loop.
 type uplink struct {
 	offering loop.Task
+	checking loop.Task
 
 	current  *neighbour // nil unless the local peer is a leaf
 	changeAt time.Time  // when a better connection takes over, if it is still better then; otherwise zero
@@ -28,6 +31,7 @@ const (
 	gradePending       // frames have not passed yet, or the neighbour says that they do not
 	gradeTCP           // only the connection itself carries frames
 	gradeDeadEnd       // the neighbour reaches no further peers, apart from leaves
+	gradeCostly        // measurements have shown that another neighbour is much better
 	gradeGood
 )
 
@@ -46,12 +50,53 @@ func (r *routing) grade(n *neighbour) grade {
 		return gradePending
 	case !onwards:
 		return gradeDeadEnd
+	case r.isCostly(n):
+		return gradeCostly
 	}
 	return gradeGood
 }
 
-// chooseUplink moves a leaf to another connection if its uplink has closed or stays worse. Neither loss nor
-// delay is a reason, because they usually arise on the leaf's own line, and unicast frames find their own paths.
+// isCostly reports whether the path to a neighbour has lost a trial against a relay, or is much longer than the
+// path to another neighbour. Loss and queues on the leaf's own line cause neither.
+func (r *routing) isCostly(n *neighbour) bool {
+	if n.bundle == nil {
+		return false
+	}
+
+	f := r.cfg.Switch.Forwarder()
+	path := f.Path(n.name())
+	if path.Reason == string(paths.Costlier) {
+		return true
+	}
+
+	// An idle link mistakes a queue that other links have caused for a longer path.
+	length := path.Best.RTT - optional.QueueDelay(n.bundle)
+	for _, other := range r.neighbours {
+		best := f.Path(other.name()).Best
+		if !other.leaf && best.Works && best.Via == 0 && best.RTT > 0 && length > 2*best.RTT+uplinkMargin {
+			return true
+		}
+	}
+	return false
+}
+
+// checkUplink reacts to what no event reports: new measurements, and a new address of a leaf. Its idle links
+// would otherwise announce that address only with their next heartbeat.
+func (r *routing) checkUplink(now time.Time) {
+	r.uplink.checking.Schedule(now.Add(uplinkDelay))
+
+	for _, n := range r.neighbours {
+		rerouted := n.Rerouted()
+		if rerouted && !n.rerouted {
+			r.cfg.Switch.Forwarder().KeepBusy(n.name())
+		}
+		n.rerouted = rerouted
+	}
+
+	r.chooseUplink(now)
+}
+
+// chooseUplink moves a leaf to another connection if its uplink has closed or stays worse.
 func (r *routing) chooseUplink(now time.Time) {
 	if !r.cfg.Leaf || len(r.neighbours) == 0 {
 		return

@@ -48,6 +48,7 @@ type neighbour struct {
 	overTCP      bool               // despite failure, frames pass over the connection itself
 	leftTCP      time.Time          // when overTCP last became false
 	standby      bool               // the local peer is a leaf, and uses another connection
+	rerouted     bool               // the local peer is a leaf, and its source address for this neighbour has changed
 	serving      bool               // either end is a leaf, and this connection is its uplink
 	stalled      bool               // the neighbour has not answered a ping in time
 	listedSilent bool               // the result of silent when the routes were last told

@@ -42,6 +42,7 @@ func newRouting(c *core, channels *channelSet) *routing {
 	r.restarts = newRestarts(c, func() { r.updateDataPlane(false) })
 	r.advertising.Run, r.collecting.Run = r.advertise, r.collect
 	r.uplink.offering.Run = r.offerOnUplinks
+	r.uplink.checking.Run = r.checkUplink
 	r.refreshing.Run = func(time.Time) { r.refresh() }
 	r.repeating.Run = func(time.Time) {
 		for _, c := range channels.all() {

@@ -163,10 +163,15 @@ func (r *Router) tasks() []*loop.Task {
 	// Hosts that were started together must not all send their digests to a slow host in the same moment.
 	antiEntropy.Schedule(time.Now().Add(r.cfg.GossipInterval - rand.N(r.cfg.GossipInterval/2+1)))
 
+	if r.cfg.Leaf && r.cfg.Switch != nil {
+		r.routing.uplink.checking.Schedule(time.Now())
+	}
+
 	return slices.Concat(
 		[]*loop.Task{r.routing.members.task(), &r.routing.advertising, &r.routing.collecting, &r.routing.refreshing, &r.routing.repeating, antiEntropy},
 		r.tree.Tasks(),
-		[]*loop.Task{&r.routing.uplink.offering, &r.routing.restarts.task, &r.keys.enforcer, &r.connector.shedder.task, &r.planner.Task},
+		[]*loop.Task{&r.routing.uplink.checking, &r.routing.uplink.offering},
+		[]*loop.Task{&r.routing.restarts.task, &r.keys.enforcer, &r.connector.shedder.task, &r.planner.Task},
 	)
 }
 

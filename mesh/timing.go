@@ -133,6 +133,8 @@ const (
 	// uplinkDelay is how long the standby connection of a leaf has to be better than its uplink. If the
 	// leaf's own line has stalled, the probes of the standby connection have failed too by then.
 	uplinkDelay = time.Second
+	// uplinkMargin keeps the differences within one site from moving the uplink.
+	uplinkMargin = 20 * time.Millisecond
 )
 
 // minCongestion is the delay in queues from which a connection sends less, and its deadlines grow. The

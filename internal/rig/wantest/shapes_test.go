@@ -92,3 +92,76 @@ func TestRelayedChannelIsRarelyRepeatedToLeaf(t *testing.T) {
 		require.Less(t, after-before, 8*size, "every gossip interval would make 20 copies")
 	})
 }
+
+// Two leaves have no direct path. Host 2 is next door, and host 3 is on another continent.
+func TestUplinkReturnsToNearHub(t *testing.T) {
+	lines := func(from, to int) line {
+		switch {
+		case between(from, to, branch, 4):
+			return line{loss: 1}
+		case from == 3 || to == 3:
+			return line{delay: 80 * ms}
+		}
+		return line{delay: 5 * ms}
+	}
+	simulate(t, layout{size: 4, leaves: []int{branch, 4}, lines: lines}, func(t *testing.T, c *cluster) {
+		a, b := c.hosts[branch], c.hosts[4]
+		c.setLines(func(from, to int) line {
+			if from == 2 || to == 2 {
+				return line{loss: 1}
+			}
+			return lines(from, to)
+		})
+		require.Greater(t, a.ping(b, fast, 20*time.Second).median, 300*ms)
+
+		c.setLines(lines)
+		a.ping(b, fast, 45*time.Second)
+		require.Less(t, a.ping(b, fast, 5*time.Second).median, 25*ms)
+	})
+}
+
+func TestLossyUplinkIsLeftInBothDirections(t *testing.T) {
+	bothShapes(t, layout{size: 4}, func(t *testing.T, c *cluster) {
+		leaf := c.hosts[branch]
+		hub := c.uplink(leaf)
+		c.setLines(lossy(0.1, func(from, to int) bool { return between(from, to, branch, hub.number) }))
+
+		leaf.ping(hub, fast, time.Minute)
+		r := leaf.ping(hub, fast, time.Minute)
+		require.Zero(t, r.lost+r.duplicated)
+	})
+}
+
+// The upload goes to a third host, so the links to both neighbours are idle and see its queue at different times.
+func TestQueueDoesNotMoveTheUplink(t *testing.T) {
+	simulate(t, layout{size: 4, leaves: []int{branch}, lines: office}, func(t *testing.T, c *cluster) {
+		leaf := c.hosts[branch]
+		uplink := c.uplink(leaf).number
+		queued := func(from, to int) line {
+			l := office(from, to)
+			if from == branch {
+				l.delay += 400 * ms
+			}
+			return l
+		}
+
+		for _, lines := range []func(from, to int) line{queued, office} {
+			c.setLines(lines)
+			for range 300 {
+				time.Sleep(time.Second)
+				require.Equal(t, uplink, c.uplink(leaf).number)
+			}
+		}
+	})
+}
+
+func TestLeafSurvivesBothNeighbours(t *testing.T) {
+	bothShapes(t, layout{size: 5, nat: true}, func(t *testing.T, c *cluster) {
+		leaf := c.hosts[branch]
+		dead := leaf.neighbours()
+		c.setLines(lossy(1, func(from, to int) bool { return slices.Contains(dead, from) || slices.Contains(dead, to) }))
+
+		time.Sleep(90 * time.Second)
+		require.Zero(t, c.hosts[5].ping(leaf, fast, time.Second).lost)
+	})
+}

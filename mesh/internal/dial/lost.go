@@ -83,6 +83,21 @@ func (p *Planner) lostAddresses() (list []candidate) {
 	return list
 }
 
+// rememberCandidates treats unconnected peers as former neighbours. If all neighbours fail at once, the topology
+// forgets these peers, although they are the way back into the mesh.
+func (p *Planner) rememberCandidates(g *topology.Graph, names []peer.Name, now time.Time) {
+	for _, name := range names {
+		if _, forgotten := p.forgotten[name]; forgotten || p.connected(name) {
+			continue
+		}
+
+		for _, c := range locate(g, name, p.cfg.Port) {
+			c.others = p.dialable(g.Entry(name).Details, c.addr)
+			p.lost.add(c, now)
+		}
+	}
+}
+
 // PeerRemoved records that the entry of a peer has been removed from the topology.
 func (p *Planner) PeerRemoved(e *topology.Entry) {
 	for i := range p.lost {

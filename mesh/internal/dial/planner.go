@@ -143,6 +143,10 @@ func (p *Planner) Disconnected(name peer.Name, cutOff bool) {
 	}
 	c.others = p.dialable(details, c.addr)
 
+	if g := p.topo.Graph(); p.cfg.Leaf && p.cfg.Discovery {
+		p.rememberCandidates(g, g.Ring(0).Successors, time.Now())
+	}
+
 	// A leaf finds its own way back.
 	if _, forgotten := p.forgotten[name]; !forgotten && p.wasMember(name) && !details.Leaf() {
 		p.lost.add(c, time.Now())

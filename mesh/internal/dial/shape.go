@@ -46,15 +46,7 @@ func (p *Planner) Observe(now time.Time) {
 	case p.cfg.FullMesh > 0 && size > p.cfg.FullMesh:
 		h.large = p.topo.Graph()
 	case h.large != nil:
-		// If all neighbours have failed at once, the other candidates are the way back into the mesh.
-		for _, name := range p.successors(h.large) {
-			if _, forgotten := p.forgotten[name]; !forgotten && !p.connected(name) {
-				for _, c := range locate(h.large, name, p.cfg.Port) {
-					c.others = p.dialable(h.large.Entry(name).Details, c.addr)
-					p.lost.add(c, now)
-				}
-			}
-		}
+		p.rememberCandidates(h.large, p.successors(h.large), now)
 		h.large, h.shrunkAt = nil, now
 	}
 }
