@@ -13,11 +13,13 @@ import (
 )
 
 const (
-	// maxCredit is how much unused time of the uplink may be made up for with a burst. It covers
-	// the timers of a busy host, which fire late. The burst waits in the modem for as long.
-	maxCredit = 10 * time.Millisecond
+	// Unused time of the uplink is made up for with a burst, which waits in the modem for as long. A host
+	// that is short of CPU time sends late again and again, and would lose a fifth of the rate with idleCredit.
+	idleCredit = 10 * time.Millisecond // if no frames were waiting
+	lateCredit = 40 * time.Millisecond // if they were
+
 	// minPause keeps a fast uplink from costing a wake-up and a system call for each frame.
-	minPause = time.Millisecond
+	minPause = 2 * time.Millisecond
 
 	// Probes never wait, so on a very slow uplink they could take the whole rate, and frames would
 	// starve. They therefore count for at most probeShare of the rate, with bursts of maxProbeDebt.
@@ -81,7 +83,7 @@ func (p *Pacer) run(ctx context.Context) {
 			case <-p.wakeup:
 			case <-ctx.Done():
 			}
-		case pause > 0 && pause <= maxCredit: // too short to delay a stop, and cheaper than a timer
+		case pause > 0 && pause <= idleCredit: // too short to delay a stop, and cheaper than a timer
 			time.Sleep(max(pause, minPause))
 		case pause > 0:
 			timer.Reset(pause)
@@ -109,7 +111,7 @@ func (p *Pacer) takeTurn() (pause time.Duration, empty bool) {
 		return p.busyUntil.Sub(now), false
 	}
 
-	p.limitCredit(now)
+	p.limitCredit(now, lateCredit)
 	credit := now.Sub(p.busyUntil)
 	p.queue.Take(now, int(credit.Seconds()*p.bitsPerSecond/8))
 	p.forwarding = true
@@ -132,10 +134,13 @@ func (p *Pacer) add(from *fq.Source, frames []overlay.Frame) bool {
 	if slices.Contains(p.bypassing, firstByte(frames)) {
 		return false
 	}
+
+	now := p.now()
 	if p.queue.Empty() {
+		p.limitCredit(now, idleCredit)
 		chans.Wake(p.wakeup)
 	}
-	p.queue.Add(p.now(), from, frames)
+	p.queue.Add(now, from, frames)
 	return true
 }
 
@@ -184,13 +189,15 @@ func (p *Pacer) charge(sent []udp.Message) {
 
 	if !p.forwarding {
 		now := p.now()
-		p.limitCredit(now)
+		p.limitCredit(now, lateCredit)
 		cost = p.limitProbes(now, cost)
 	}
 	p.busyUntil = p.busyUntil.Add(cost)
 }
 
-func (p *Pacer) limitCredit(now time.Time) { p.busyUntil = later(p.busyUntil, now.Add(-maxCredit)) }
+func (p *Pacer) limitCredit(now time.Time, credit time.Duration) {
+	p.busyUntil = later(p.busyUntil, now.Add(-credit))
+}
 
 // limitProbes returns the part of the cost of probes that is within their share of the rate.
 func (p *Pacer) limitProbes(now time.Time, cost time.Duration) time.Duration {
