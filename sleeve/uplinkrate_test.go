@@ -97,9 +97,9 @@ func TestUplinkRate(t *testing.T) {
 			duration time.Duration
 			maxDelay time.Duration // of a small frame, and of the modem's backlog
 		}{
-			{64_000, 4000, 2 * time.Minute, 600 * time.Millisecond}, // a full-size frame or probe takes 190 ms
-			{9_500_000, 60000, 3 * time.Second, 20 * time.Millisecond},
-			{1_000_000_000, 60000, 50 * time.Millisecond, 20 * time.Millisecond},
+			{64_000, 4000, 2 * time.Minute, 600 * time.Millisecond},    // a full-size frame or probe takes 190 ms
+			{9_500_000, 60000, 3 * time.Second, 25 * time.Millisecond}, // the first burst takes 20 ms
+			{1_000_000_000, 60000, 50 * time.Millisecond, 25 * time.Millisecond},
 		} {
 			t.Run(fmt.Sprint(protocol, "/", c.rate), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 const (
 	// Unused time of the uplink is made up for with a burst, which waits in the modem for as long. A host
 	// that is short of CPU time sends late again and again, and would lose a fifth of the rate with idleCredit.
-	idleCredit = 10 * time.Millisecond // if no frames were waiting
+	idleCredit = 20 * time.Millisecond // if no frames were waiting
 	lateCredit = 40 * time.Millisecond // if they were
 
 	// minPause keeps a fast uplink from costing a wake-up and a system call for each frame.
