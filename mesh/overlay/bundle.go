@@ -99,7 +99,7 @@ func (s *Switch) Prepare(p Params, send func(tag byte, payload []byte) error, re
 		b.Close()
 		return nil, err
 	}
-	return &Bundle{sw: s, links: b, queueField: optional.NewQueue(b.QueueDelay)}, nil
+	return &Bundle{sw: s, links: b, queueField: optional.NewQueue(b)}, nil
 }
 
 func (e Event) internal() bundle.Event {
