@@ -220,7 +220,7 @@ func (r roster) connected(e *topology.Entry) bool {
 // address at which one of its neighbours sees it.
 func (r roster) peer(e *topology.Entry) Peer {
 	profile := e.Details.Profile()
-	p := Peer{Member: member(e), Meta: profile.Meta, Addrs: profile.Addrs}
+	p := Peer{Member: member(r.graph, e), Meta: profile.Meta, Addrs: profile.Addrs}
 	if e.Details != "" {
 		return p
 	}

@@ -177,8 +177,9 @@ func (r *Router) Self() gossip.Member {
 
 // Member looks up a peer by name. It implements [gossip.Bus].
 func (r *Router) Member(name peer.Name) (gossip.Member, bool) {
-	if e := r.view.Load().graph.Entry(name); e != nil {
-		return member(e), true
+	g := r.view.Load().graph
+	if e := g.Entry(name); e != nil {
+		return member(g, e), true
 	}
 	return gossip.Member{}, false
 }
@@ -189,14 +190,14 @@ func (r *Router) Member(name peer.Name) (gossip.Member, bool) {
 // replicated state survives short outages. Most programs want [Router.Peers] instead, which drops such
 // a peer within seconds and includes addresses and metadata.
 func (r *Router) Members() []gossip.Member {
-	entries := r.view.Load().graph.Entries()
-	out := make([]gossip.Member, len(entries))
-	for i, e := range entries {
-		out[i] = member(e)
+	g := r.view.Load().graph
+	out := make([]gossip.Member, len(g.Entries()))
+	for i, e := range g.Entries() {
+		out[i] = member(g, e)
 	}
 	return out
 }
 
-func member(e *topology.Entry) gossip.Member {
-	return gossip.Member{Name: e.Name, UID: e.UID, Nickname: e.Nickname, Leaf: e.Details.Leaf()}
+func member(g *topology.Graph, e *topology.Entry) gossip.Member {
+	return gossip.Member{Name: e.Name, UID: e.UID, Nickname: e.Nickname, Leaf: g.IsLeaf(e.Name)}
 }
