@@ -24,4 +24,5 @@ func TestUplinkBench(t *testing.T) {
 		require.GreaterOrEqual(t, m.Figures[1].Median, modemRTT.Seconds()*1000, "%s: the pings must cross the modem", m.Mode)
 		require.Positive(t, m.Figures[2].Median, m.Mode)
 	}
+	require.Positive(t, res.Modes[1].Figures[0].Median, "the daemon's idle traffic must be counted")
 }
