@@ -80,7 +80,7 @@ func (r *routing) isCostly(n *neighbour) bool {
 	return false
 }
 
-// checkUplink reacts to what no event reports: new measurements, and a new address of a leaf. Its idle links
+// checkUplink looks for new measurements and for a new address of the leaf, which cause no events. The idle links
 // would otherwise announce that address only with their next heartbeat.
 func (r *routing) checkUplink(now time.Time) {
 	r.uplink.checking.Schedule(now.Add(uplinkDelay))

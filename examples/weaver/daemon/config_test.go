@@ -23,7 +23,7 @@ import (
 // core and the features can be reached from Config.
 func TestSplit(t *testing.T) {
 	samples := []any{
-		"x", true, 1, uint16(1), time.Second, peer.Name(1), ModeBridge, []string{"x"}, []byte("x"), [][]byte{{}},
+		"x", true, 1, int64(1), uint16(1), time.Second, peer.Name(1), ModeBridge, []string{"x"}, []byte("x"), [][]byte{{}},
 		netip.IPv6Loopback(), netip.MustParsePrefix("10.0.0.0/8"), []netip.Prefix{{}}, ipam.Observer(), mesh.SecurityPAKE, peer.Key{1},
 		func(context.Context, *enforce.Enforcer) error { return nil }, Docker{Plugin: true}, slog.Default(), os.Stdin,
 		netip.MustParseAddrPort("10.0.0.1:1"),

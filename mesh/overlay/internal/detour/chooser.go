@@ -39,7 +39,7 @@ const (
 	maxHold     = 8 * time.Hour
 )
 
-// A situation is what the table and the links say about one destination.
+// A situation holds the paths to one destination, with their measurements.
 type situation struct {
 	direct  route   // its first link is unmeasured unless a direct path works
 	current route   // the route in use; likewise if frames take TCP or no path
@@ -53,7 +53,7 @@ type report struct {
 	asked, received time.Time
 }
 
-// orders are what a chooser wants done.
+// orders are the actions that a chooser asks for.
 type orders struct {
 	ask    []peer.Name // the relays that have to report
 	survey []peer.Name // the routes to probe quickly; zero is the direct path
