@@ -67,7 +67,8 @@ func (p *pair) insertModem() error {
 
 	var ends [2]*os.File
 	for i, h := range p.hosts {
-		if ends[i], err = openWAN(h, p.underlay[i], "cubic"); err != nil {
+		ends[i], err = openWAN(h, p.underlay[i], "cubic")
+		if err != nil {
 			return err
 		}
 		p.add(ends[i].Close)
@@ -147,7 +148,8 @@ func wireGuardSite(ctx context.Context, p *pair, far []farHost) error {
 		c := configs[1]
 		c.Allowed = routedNet(0)
 		var public string
-		if c.PrivateKey, public, err = wireGuardKeys(); err != nil {
+		c.PrivateKey, public, err = wireGuardKeys()
+		if err != nil {
 			return err
 		}
 		configs[0].More += fmt.Sprintf("public_key=%s\nendpoint=%s\n%s", public, netip.AddrPortFrom(h.addr, c.Port), keepalive)

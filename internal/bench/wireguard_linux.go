@@ -63,7 +63,8 @@ func (c wireGuardConfig) start(wg wireGuard) error {
 // wireGuardConfigs returns keys and endpoints for both hosts.
 func (p *pair) wireGuardConfigs() (c [2]wireGuardConfig, err error) {
 	for i := range c {
-		if c[i].PrivateKey, c[1-i].PeerKey, err = wireGuardKeys(); err != nil {
+		c[i].PrivateKey, c[1-i].PeerKey, err = wireGuardKeys()
+		if err != nil {
 			return c, err
 		}
 		c[i].Tailscale, c[i].Port, c[i].Peer = p.mode.name == tailscale, 51820, netip.AddrPortFrom(p.underlay[1-i], 51820)

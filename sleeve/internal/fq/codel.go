@@ -38,7 +38,8 @@ func (c *codel) signal(t *tuning, now time.Time, waited time.Duration, last bool
 	default:
 		// If the flow had a standing queue recently, resume at the signal rate that drained it.
 		added := c.count - c.lastCount
-		if c.count = 1; added > 1 && now.Sub(c.nextAt) < 16*t.interval {
+		c.count = 1
+		if added > 1 && now.Sub(c.nextAt) < 16*t.interval {
 			c.count = added
 		}
 		c.active, c.lastCount, c.nextAt = true, c.count, now

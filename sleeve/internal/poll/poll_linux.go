@@ -92,7 +92,10 @@ func (r *Reader) Idle() {
 	if r.busy {
 		busyReaders.Add(-1)
 	}
-	r.hasRead, r.sliceEnd, r.busy = false, 0, false
+
+	r.hasRead = false
+	r.sliceEnd = 0
+	r.busy = false
 }
 
 // endSlice yields unless a CPU is free. The thread of a free CPU is polling already, and yielding

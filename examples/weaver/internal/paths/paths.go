@@ -154,7 +154,8 @@ func describe(c *mesh.ConnStatus, s *overlay.SessionStatus, hop peer.Name) (p Pa
 	switch {
 	case c != nil:
 		p.Connected, p.Kind, p.Reason, p.Link = true, c.State, c.Reason, c.Link
-		if p.Link.Encrypted = c.Encrypted; c.State == "established" && c.Via == 0 {
+		p.Link.Encrypted = c.Encrypted
+		if c.State == "established" && c.Via == 0 {
 			p.Kind = Direct
 		} else if c.Via != 0 {
 			p.Kind = Relayed
