@@ -21,13 +21,18 @@ func (c *cluster) parkSandbox(newHosts ...string) node.Workload {
 	job := c.attach("a", node.Request{ID: "job", Movable: true, AllowTo: mustParse(c.t, "none")})
 	require.NoError(c.t, c.nodes["a"].Unplug(c.t.Context(), "job"))
 
+	c.cutOff(newHosts...)
+	return job
+}
+
+// cutOff creates hosts that cannot reach the cluster.
+func (c *cluster) cutOff(newHosts ...string) {
 	for _, host := range newHosts {
 		c.Host(host).AddNetNS("job")
 		for _, peer := range []string{"a", "b", "c"} {
 			c.Cut(host, peer)
 		}
 	}
-	return job
 }
 
 // startSandbox makes a request that does not mention the sandbox's list. The host reaches a peer 8 seconds later.
@@ -66,6 +71,16 @@ func (c *cluster) requireWaitsForPeers(host string) {
 	_, err := c.nodes[host].Attach(ctx, node.Request{NetNS: "job", Addresses: outside})
 	require.ErrorContains(c.t, err, "never reached its peers")
 	require.ErrorIs(c.t, err, ipam.ErrNoRing)
+}
+
+// requireWorksAlone crashes all hosts, and then attaches a new workload on the only host that returns.
+func (c *cluster) requireWorksAlone(host string) {
+	for name := range c.nodes {
+		c.Host(name).Crash()
+	}
+
+	c.join(host)
+	c.attach(host, node.Request{ID: "job", Addresses: []netip.Prefix{netip.MustParsePrefix("192.0.2.1/24")}})
 }
 
 func TestNewHostWaitsBeforeItTakesAnID(t *testing.T) {
@@ -122,10 +137,20 @@ func TestHostThatHasMetItsPeersWorksAlone(t *testing.T) {
 		c.join("d")
 		time.Sleep(5 * time.Second)
 
-		for _, host := range []string{"a", "b", "c", "d"} {
-			c.Host(host).Crash()
-		}
-		c.join("d")
-		c.attach("d", node.Request{ID: "job", Addresses: []netip.Prefix{netip.MustParsePrefix("192.0.2.1/24")}})
+		c.requireWorksAlone("d")
+	})
+}
+
+// This host synchronizes its records long before it gets the ring, and never allocates an address for a workload.
+func TestIdleLatecomerWorksAlone(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		c.attach("b", node.Request{ID: "first"})
+		c.cutOff("n1", "n2")
+		c.joinTwoNewHosts()
+
+		c.Heal("n1", "a")
+		time.Sleep(2 * time.Minute)
+
+		c.requireWorksAlone("n1")
 	})
 }

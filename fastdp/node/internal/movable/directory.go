@@ -46,7 +46,6 @@ type Directory struct {
 	shared       *gossip.Map
 	synced       chan struct{} // closed after the first synchronization, or syncTimeout
 	informed     atomic.Bool   // see known.go
-	ringSeen     chan struct{}
 	republishDue chan struct{}
 	holdDue      chan struct{}
 
@@ -72,7 +71,6 @@ func Open(c Config) (*Directory, error) {
 		entries: map[string]entry{}, byAddr: map[netip.Addr][]string{}, outdated: map[string]bool{}, holding: semaphore.NewWeighted(1),
 		chosen: map[*netip.Prefix]netip.Addr{},
 	}
-	d.ringSeen = make(chan struct{}, 1)
 
 	stored, err := c.Store.Movables()
 	if err != nil {

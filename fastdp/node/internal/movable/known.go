@@ -10,7 +10,6 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/engine/backoff"
-	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -21,6 +20,9 @@ import (
 
 // maxWitnesses limits the hosts that a new host asks about an ID.
 const maxWitnesses = 5
+
+// pollInterval is how soon a new host looks again for members or for the ring, which cause no events.
+const pollInterval = 100 * time.Millisecond
 
 // WaitKnown is like WaitSync for a caller that is about to take an unknown ID for a new workload. A host
 // that has peers, but has never reached any of them, waits until it does.
@@ -35,26 +37,28 @@ func (d *Directory) WaitKnown(ctx context.Context) error {
 
 // witnesses returns the hosts to ask about an ID after an allocation, or nil if this host is informed. The
 // ring may have overtaken the records, but the owners of its ranges have them.
-func (d *Directory) witnesses() (hosts []peer.Name) {
+func (d *Directory) witnesses() []peer.Name {
 	if d.informed.Load() {
 		return nil
 	}
 
-	entries := d.readRing().entries
-	for _, e := range entries {
+	ring := d.readRing()
+	hosts := d.reachableOwners(ring)
+	if len(hosts) == 0 && len(ring.entries) > 0 { // this host has founded the cluster
+		d.setInformed()
+	}
+	return hosts[:min(len(hosts), maxWitnesses)]
+}
+
+// reachableOwners returns the other members that own ranges of a ring.
+func (d *Directory) reachableOwners(r ring) (hosts []peer.Name) {
+	for _, e := range r.entries {
 		_, isMember := d.cfg.Bus.Member(e.Peer)
 		if isMember && e.Peer != d.cfg.Bus.Self().Name && !slices.Contains(hosts, e.Peer) {
 			hosts = append(hosts, e.Peer)
 		}
 	}
-
-	switch {
-	case len(hosts) > 0:
-		chans.Wake(d.ringSeen)
-	case len(entries) > 0: // this host has founded the cluster
-		d.setInformed()
-	}
-	return hosts[:min(len(hosts), maxWitnesses)]
+	return hosts
 }
 
 // explainWait returns the error of WaitKnown. A new host usually lacks the address ring too, and callers
@@ -80,14 +84,38 @@ func (d *Directory) becomeInformed(ctx context.Context) {
 		return
 	}
 
-	select {
-	case <-d.ringSeen:
-	case <-ctx.Done():
-		return
-	}
-	if backoff.Sleep(ctx, syncTimeout) == nil { // time for the records to follow the ring
+	if ring.universe.IsValid() && d.awaitOwner(ctx) == nil {
 		d.setInformed()
 	}
+}
+
+// awaitOwner waits until this host has both the ring and the records of one of the ring's owners. Either may
+// arrive first. Call it right after the first synchronization, which has covered the current members.
+func (d *Directory) awaitOwner(ctx context.Context) error {
+	var synced []peer.Name
+	for _, m := range d.cfg.Bus.Members() {
+		synced = append(synced, m.Name)
+	}
+	isSynced := func(name peer.Name) bool { return slices.Contains(synced, name) }
+
+	poll := backoff.Delay{Min: pollInterval, Max: syncTimeout}
+	for !d.informed.Load() {
+		owners := d.reachableOwners(d.readRing())
+		if slices.ContainsFunc(owners, isSynced) {
+			break
+		}
+
+		// An owner that has appeared later counts if it stays for long enough to send its records.
+		pause := poll.Next()
+		if len(owners) > 0 {
+			synced = owners
+			pause = syncTimeout
+		}
+		if err := backoff.Sleep(ctx, pause); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (d *Directory) setInformed() {
@@ -125,10 +153,8 @@ func (d *Directory) awaitPeers(ctx context.Context) error {
 
 // awaitMember waits until the mesh has another member.
 func (d *Directory) awaitMember(ctx context.Context) error {
-	const poll = 100 * time.Millisecond
-
 	for len(d.cfg.Bus.Members()) <= 1 {
-		if err := backoff.Sleep(ctx, poll); err != nil {
+		if err := backoff.Sleep(ctx, pollInterval); err != nil {
 			return err
 		}
 	}
