@@ -3,10 +3,12 @@ package rpc
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
 
+	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/engine/lifecycle"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
@@ -14,6 +16,13 @@ import (
 
 // sendTimeout limits how long a response waits for a congested path, unless the caller waits longer.
 const sendTimeout = 10 * time.Second
+
+// The request of a peer that has just connected can overtake the topology update with the route back to that
+// peer. The response then looks for a route every routeInterval. A large mesh gathers updates for up to routeTimeout.
+const (
+	routeInterval = 20 * time.Millisecond
+	routeTimeout  = 2 * time.Second
+)
 
 var errBusy error = busyError{}
 
@@ -112,14 +121,23 @@ func (s *Service) serve(ctx context.Context, from peer.Name, r message) message 
 	return message{kind: answer, id: r.id, body: body}
 }
 
+// respond sends a response, unless the caller has given up.
 func (s *Service) respond(ctx context.Context, r *incoming, m message) {
-	if context.Cause(r.wanted) == errAbandoned {
-		return
-	}
-
 	ctx, cancel := context.WithTimeout(ctx, max(sendTimeout, s.incoming.timeLeft(r)))
 	defer cancel()
-	_ = s.sender.Unicast(ctx, r.from, m.encode()) // the caller times out
+
+	msg := m.encode()
+	began := time.Now()
+	for context.Cause(r.wanted) != errAbandoned {
+		err := s.sender.Unicast(ctx, r.from, msg)
+		if !errors.Is(err, gossip.ErrUnreachable) || time.Since(began) >= routeTimeout {
+			return // after an error, the caller times out
+		}
+
+		if backoff.Sleep(ctx, routeInterval) != nil {
+			return
+		}
+	}
 }
 
 // receiver keeps the methods of gossip.Receiver out of the API of Service.
