@@ -161,6 +161,19 @@ func (d *Directory) awaitMember(ctx context.Context) error {
 	return nil
 }
 
+// awaitHost waits for up to syncTimeout until a host is a member.
+func (d *Directory) awaitHost(ctx context.Context, name peer.Name) {
+	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
+	defer cancel()
+
+	for {
+		_, isMember := d.cfg.Bus.Member(name)
+		if isMember || backoff.Sleep(ctx, pollInterval) != nil {
+			return
+		}
+	}
+}
+
 // learnShared merges all records in the map, because follow may lag behind.
 func (d *Directory) learnShared() {
 	for _, value := range d.shared.Prefix(recordKey) {

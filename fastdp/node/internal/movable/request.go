@@ -172,6 +172,8 @@ func (v *Mover) CheckUnknown(ctx context.Context, att workload.Record, a workloa
 
 	r := v.directory.Get(att.ID)
 	if means(a.Request, r) {
+		// The record may have overtaken the topology. A repeated request would then take the host for lost.
+		v.directory.awaitHost(ctx, r.Host)
 		return fmt.Errorf("%w: %s has just turned out to be on %s; repeat the request", workload.ErrElsewhere, att.ID, r.Place())
 	}
 	return ctx.Err()
