@@ -1,0 +1,127 @@
+package node
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/overweave/overweave/fastdp/node/internal/dataplane"
+	"github.com/overweave/overweave/fastdp/node/internal/nameservice"
+	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/targets"
+	"github.com/overweave/overweave/internal/compose"
+	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/format/boltfile"
+	"github.com/overweave/overweave/ipam/network"
+	"github.com/overweave/overweave/mesh/overlay"
+)
+
+func (b *builder) buildEngines() (err error) {
+	s := &b.settings
+	if b.targets, err = targets.Open(b.store, b.config.Peers, b.options.Resume, b.options.LaunchID); err != nil {
+		return err
+	}
+	b.dns = nameservice.New(nameservice.Config{
+		Disabled: s.NoDNS, Server: s.Resolver, Listen: s.ResolverAddr, Range: s.IPAM.Universe,
+		Bridge: s.Host.Bridge, DockerBridge: cmp.Or(s.Host.DockerBridge, "docker0"), Restarted: b.host.Status().Adopted,
+		Forwards: b.plane.Forwards, Limit: b.plane.Limit(),
+		Targets: b.targets.Current, Machine: b.machine, HostAddrs: b.hostAddrs, Store: b.store, Files: b.files, Terms: b.options.Terms, Log: b.log,
+	})
+
+	c := b.engineConfig(b.sockets, b.targets.Current())
+	c.Names = b.dns.TableConfig()
+	c.Switch.Port = b.host.Port()
+	c.Switch.Forwarder = b.plane.Forwarder
+	c.Switch.Overlays = b.plane.Overlays()
+	if c.IPAM, c.IPAM6, err = b.allocatorConfigs(); err != nil {
+		return err
+	}
+	if c.Networks, err = b.registryConfig(); err != nil {
+		return err
+	}
+	if b.engines, err = b.compose(c, string(b.host.Status().Mode)); err != nil {
+		return err
+	}
+	b.targets.Router = b.engines.Router
+	b.pools = overlayip.Pools{V4: b.engines.IPAM, V6: b.engines.IPAM6, V6First: s.IPv6First, Terms: b.options.Terms}
+	b.plane.Forwarder.ObserveClaims(b.observeClaim)
+	if err := b.freeOrphans6(); err != nil {
+		return err
+	}
+	if err := b.dns.Open(b.engines, b.pools); err != nil {
+		return err
+	}
+	b.onClose(b.dns.Close)
+	return nil
+}
+
+// engineConfig returns the settings of the engines that do not depend on the host's devices.
+func (b *builder) engineConfig(sockets *compose.Sockets, targets []string) compose.Config {
+	s := &b.settings
+	c := compose.Config{
+		Self:        b.identity.Name,
+		Sockets:     sockets,
+		Uplinks:     &dataplane.Uplinks{Bridge: s.Host.Bridge},
+		PortMapping: s.PortMapping,
+		UplinkRate:  s.UplinkRate,
+		PreferNear:  s.PreferNear,
+		Offer:       s.Overlays,
+		Mesh:        s.Mesh,
+		Switch:      overlay.SwitchConfig{NoSnooping: s.Host.NoMulticastSnooping},
+		Log:         b.log,
+	}
+
+	c.Mesh.ShortID = b.store.ShortID()
+	c.Mesh.IdentityKey = b.key
+	c.Mesh.Password = []byte(b.config.Password)
+	c.Mesh.Targets = targets
+	c.Mesh.DefaultPort = s.Mesh.Listen.Port()
+	return c
+}
+
+// compose builds the engines for a host in the given mode.
+func (b *builder) compose(c compose.Config, mode string) (*compose.Engines, error) {
+	engines, err := compose.Build(c)
+	if errors.Is(err, compose.ErrNoOverlay) {
+		return nil, fmt.Errorf("none of the overlays %s is available in mode %s", strings.Join(c.Offer, ", "), mode)
+	}
+	return engines, err
+}
+
+func (b *builder) registryConfig() (c network.Config, err error) {
+	if !b.settings.IPAM.Universe.IsValid() {
+		return c, nil
+	}
+	var state json.RawMessage
+	if _, err := b.store.Lookup(store.KeyNetworks, &state); err != nil {
+		return c, fmt.Errorf("read the networks in the state file: %w: %w", boltfile.ErrDamaged, err)
+	}
+	archive, archived, err := b.store.OpenArchive()
+	if err != nil {
+		return c, fmt.Errorf("read the removed networks in the state file: %w: %w", boltfile.ErrDamaged, err)
+	}
+	b.routesChanged = make(chan struct{}, 1)
+	return network.Config{
+		Archive: archived, SaveArchive: archive.Add, DeleteArchive: archive.Delete,
+		OnRoutes:   b.routesHaveChanged,
+		Forwards:   b.plane.Forwards,
+		Unenforced: b.host.Status().Unisolated,
+		InUse:      func(n network.Network) string { return b.attachments.NetworkInUse(n) },
+		OnNetworks: func() { b.attachments.RegistryChanged(); b.watchers.markNetworks() },
+		OnServices: func(list []network.Service) { b.attachments.Clients.SetServices(list); b.watchers.setServices(list) },
+		State:      state,
+		SaveState:  func(data []byte) error { return b.store.Set(store.KeyNetworks, json.RawMessage(data)) },
+
+		OnLostOffer: func(o network.Offer, removed bool) { b.routes.Recover(o, removed) },
+	}, nil
+}
+
+func (b *builder) routesHaveChanged() {
+	chans.Wake(b.routesChanged)
+	if b.rules != nil { // the registry reports its stored routes while it is created
+		b.rules.ClusterChanged()
+	}
+}
