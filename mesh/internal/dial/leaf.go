@@ -4,17 +4,11 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/mesh/internal/topology"
-	"github.com/overweave/overweave/mesh/peer"
 )
 
 // LeafConns is the number of connections that a leaf keeps. With a single connection, the leaf would be
 // unreachable for up to a minute after its neighbour has lost power.
 const LeafConns = 2
-
-func (p *Planner) isLeaf(name peer.Name) bool {
-	e := p.topo.Entry(name)
-	return e != nil && e.Details.Leaf()
-}
 
 // Relays returns the number of neighbours that are not leaves. Only these neighbours lead anywhere.
 func (p *Planner) Relays() (n int) {
@@ -39,8 +33,7 @@ func (p *Planner) discoverForLeaf(s *situation) {
 	g := p.topo.Graph()
 	p.targets.identify(g)
 	s.entryPoints = true
-	s.satisfied = p.atLimit()
-	if s.satisfied || s.paused || p.targets.awaitsConfigured() {
+	if p.atLimit() || s.paused || p.targets.awaitsConfigured() {
 		return
 	}
 

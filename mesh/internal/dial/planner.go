@@ -206,7 +206,7 @@ func (p *Planner) pass(now time.Time) {
 		return
 	}
 
-	s := situation{paused: p.paused(now), reachable: p.topo.Graph().Reaches, isLeaf: p.isLeaf, members: p.directory()}
+	s := situation{paused: p.paused(now), reachable: p.topo.Graph().Reaches, isLeaf: p.topo.IsLeaf, members: p.directory()}
 	if p.cfg.Discovery {
 		p.discover(&s)
 	}
@@ -287,7 +287,7 @@ func (p *Planner) discover(s *situation) {
 func (p *Planner) everybody() []candidate {
 	var list []candidate
 	for name, observed := range byPeer(learn(p.topo, p.connected, p.cfg.Port)) {
-		if !p.isLeaf(name) {
+		if !p.topo.IsLeaf(name) {
 			list = append(list, p.withPublished(observed)...)
 		}
 	}

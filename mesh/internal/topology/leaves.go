@@ -18,6 +18,9 @@ func (g *Graph) IsLeaf(name peer.Name) bool {
 	return found
 }
 
+// IsLeaf is like [Graph.IsLeaf], but includes the entries that have arrived since the last Rebuild.
+func (t *Topology) IsLeaf(name peer.Name) bool { return t.leaves[name] }
+
 // Silent reports whether messages avoid the connection to a neighbour.
 func (g *Graph) Silent(neighbour peer.Name) bool {
 	q, known := g.number(neighbour)
