@@ -36,6 +36,19 @@ func (c *site) breakIdleTunnel() {
 	c.resume()
 }
 
+func (c *site) changeAddress() {
+	c.run(c.hosts[2].Namespace, "ip", "addr del 10.99.2.2/24 dev eth0", "addr add 10.99.2.3/24 dev eth0",
+		"route replace 10.99.0.0/16 via 10.99.2.1 metric 2")
+}
+
+// roamWhileIdle changes the address of host 2 while it sends nothing that would reveal the new address.
+func (c *site) roamWhileIdle() {
+	c.ping.paused.Store(true)
+	c.sleep(restTime)
+	c.changeAddress()
+	c.resume()
+}
+
 // resolveAgain continues the ping with empty ARP caches.
 func (c *site) resolveAgain() {
 	c.run(c.containers[2], "ip", "neigh flush all")

@@ -17,6 +17,7 @@ type scenario struct {
 	relays int           // if not zero, hosts 1 and 2 reach each other only through so many relays
 	clear  bool          // no password, because the scenario needs kernel forwarding and ESP may be missing
 	sparse bool          // the mesh is sparse; with relays, hosts 1 and 2 have a session instead of a connection
+	leaf   bool          // host 2 is a leaf
 	alone  bool          // it needs the whole machine, and so runs after the other scenarios
 	size   int           // of the UDP payload; zero means 56 bytes
 	target time.Duration // zero means one second
@@ -62,10 +63,11 @@ func scenarios() []scenario {
 			c.run(c.router.Namespace, "nft", "flush chain ip faults forward")
 			c.since = time.Now()
 		}},
-		{name: "address-change", target: 3 * time.Second, fault: func(c *site) {
-			c.run(c.hosts[2].Namespace, "ip", "addr del 10.99.2.2/24 dev eth0", "addr add 10.99.2.3/24 dev eth0",
-				"route replace 10.99.0.0/16 via 10.99.2.1 metric 2")
-		}},
+		{name: "address-change", target: 3 * time.Second, fault: (*site).changeAddress},
+		{name: "leaf-blackhole", leaf: true, target: 3 * time.Second, fault: func(c *site) { c.drop(between...) }},
+		{name: "leaf-idle-tunnel", leaf: true, clear: true, target: 3 * time.Second, fault: (*site).breakIdleTunnel},
+		{name: "leaf-roams", leaf: true, target: 3 * time.Second, fault: (*site).roamWhileIdle},
+		{name: "leaf-roams-clear", leaf: true, clear: true, target: 3 * time.Second, fault: (*site).roamWhileIdle},
 		{name: "link-lost", fault: func(c *site) { c.run(c.hosts[2].Namespace, "ip", "link set eth0 down") }},
 		{name: "mtu-1300", size: 1348, target: 3 * time.Second, fault: func(c *site) { c.drop("meta length > 1300") }},
 		{name: "container-moves", fault: (*site).moveContainer},

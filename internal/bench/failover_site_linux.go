@@ -202,6 +202,7 @@ func (c *site) spawn(ns *lab.Namespace, kind string, config any) (p *child) {
 
 func (c *site) launch(host int) {
 	config := weaverConfig{Name: hostPeer(host), Socket: c.socket(host), DNSListen: "127.0.0.1:53", Shortcut: c.shortcut, LogLevel: slog.LevelDebug}
+	config.Leaf = c.leaf && host == 2
 	if c.sparse {
 		config.FullMesh = 2
 	}
