@@ -53,3 +53,27 @@ func TestNoReportsBetweenRuns(t *testing.T) {
 		}
 	})
 }
+
+// The link of a leaf probes quickly only if it can tell a stream from single frames.
+func TestSweepCountsEveryUse(t *testing.T) {
+	bubble(t, func(t *testing.T, r *bench) {
+		r.stop()
+		r.start(func(c *Config) { c.Sweep = time.Second })
+		r.Mesh()
+		r.Forwarder.LearnRemote(time.Now(), testbed.AtB, testbed.NameB)
+		r.Miss("a", testbed.AtB, testbed.Here1)
+		r.Settle()
+
+		tunnel := r.translator.Tunnels.Arriving(testbed.FromB, 6784)[0]
+		before := tunnel.Uses.Load()
+
+		const frames = 50
+		toB := translate.FlowKey{Kind: translate.KindToPeer, MAC: testbed.AtB}
+		for range frames {
+			require.True(t, r.Kernel.Hit(r.Index(), toB.UFID(), 100))
+		}
+		time.Sleep(2 * time.Second)
+
+		require.EqualValues(t, frames, tunnel.Uses.Load()-before)
+	})
+}

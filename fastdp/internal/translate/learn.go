@@ -106,7 +106,6 @@ func (t *Translator) Account(k FlowKey, actions []Action, packets, bytes uint64)
 			tunnel.Received.Add(packets, bytes)
 		}
 	}
-	t.NoteUse(k, actions, packets)
 	if k.Kind == KindFromPort {
 		t.Forwarder.NoteSent(k.MAC, packets)
 	}
@@ -115,6 +114,8 @@ func (t *Translator) Account(k FlowKey, actions []Action, packets, bytes uint64)
 			tunnel.Sent.Add(packets, bytes)
 		}
 	}
+
+	t.NoteUse(k, actions, packets) // last, because the counters decide on the length of the probe
 }
 
 // BusyFrames returns the number of frames per sweep at which a flow marks its tunnels as busy. For
@@ -141,7 +142,7 @@ func (t *Translator) NoteUse(k FlowKey, actions []Action, frames uint64) {
 		switch tunnel := t.tunnelTo(a); {
 		case tunnel == nil:
 		case frames >= k.BusyFrames():
-			tunnel.Use(1)
+			tunnel.Use(frames)
 		default:
 			tunnel.Flood()
 		}
