@@ -14,6 +14,9 @@ const (
 	// streamFrames is how many frames in one sweep make the tunnel of a leaf busy. For fewer frames, one
 	// probe for each frame is cheaper.
 	streamFrames = 16
+
+	// shortFrame fits through every IPv4 path, together with the outer headers of VXLAN and ESP.
+	shortFrame = 480
 )
 
 // probeSizes decides which probes are full. A full probe is worth its bytes only if frames depend on the
@@ -23,6 +26,7 @@ type probeSizes struct {
 	credit   int       // in bytes
 	sent     uint64    // the tunnel's counter when credit was last added
 	lastFull time.Time // when the last full probe was sent
+	long     bool      // a frame since lastFull may have been longer than shortFrame
 
 	frames  uint64 // unicast frames since counted
 	counted time.Time
@@ -32,6 +36,7 @@ type probeSizes struct {
 func (m *Machine) Carried(sent, received uint64) {
 	s := &m.sizes
 	s.credit = int(min(uint64(s.credit)+sent-s.sent, uint64(maxCredit*m.full)))
+	s.long = s.long || sent-s.sent > shortFrame
 	s.sent = sent
 
 	m.live.Carried(sent + received)
@@ -72,6 +77,7 @@ func (m *Machine) sendProbes(now time.Time) {
 
 	m.send(now, m.full)
 	m.sizes.lastFull = now
+	m.sizes.long = false
 	m.sizes.credit = max(0, m.sizes.credit-m.full)
 	if m.live.Unanswered() <= 2 {
 		return
@@ -91,6 +97,12 @@ func (m *Machine) wantsFull(now time.Time) bool {
 		return true
 	}
 	if !m.sent && !m.IsBusy(now) {
+		return false
+	}
+
+	// On a resting link, a full probe would cost ten times as much as the ping or keepalive that caused it.
+	trickles := m.live.Rest() > heartbeat && !m.IsBusy(now)
+	if trickles && !m.sizes.long {
 		return false
 	}
 

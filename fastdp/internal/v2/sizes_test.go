@@ -86,5 +86,18 @@ func TestFullProbesFollowTheTraffic(t *testing.T) {
 
 	require.InDelta(t, 300, fullPerMinute(0, 1000, 1e6), 5, "a transfer")
 	require.InDelta(t, 60, fullPerMinute(0, 10, 980), 10, "pings")
-	require.LessOrEqual(t, fullPerMinute(25*time.Second, 1, 98), 1, "pings from a leaf")
+	require.InDelta(t, 300, fullPerMinute(25*time.Second, 1000, 1e6), 5, "a transfer from a leaf")
+}
+
+func TestLeafVerifiesMTUOnlyForLongFrames(t *testing.T) {
+	p := newFastPair(t)
+	p.machine.Rest(p.Now, 25*time.Second)
+	p.limit = 1000 + overlay.HeaderLen
+
+	p.carry(t, 60, 1, 98)
+	require.Zero(t, p.long)
+	require.Empty(t, p.Events(0))
+
+	p.carry(t, 1, 1, 1200)
+	require.Equal(t, []overlay.EventKind{overlay.OnHold}, p.Events(0))
 }
