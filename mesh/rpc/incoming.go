@@ -20,6 +20,7 @@ var (
 type incoming struct {
 	message
 	from     peer.Name
+	arrived  time.Time
 	refused  bool            // the queue was full when the request arrived
 	patience *time.Timer     // fires when the request should stop waiting for a handler
 	wanted   context.Context // done when the handler should stop
@@ -74,7 +75,7 @@ func (s *incomingSet) add(from peer.Name, m message) error {
 		return nil
 	}
 
-	r := &incoming{message: m, from: from}
+	r := &incoming{message: m, from: from, arrived: time.Now()}
 	switch {
 	case s.admitted-s.maxHandlers < maxWaiting && s.queuedBytes+len(m.body) <= maxWaitingBytes:
 		r.queued = true

@@ -18,9 +18,11 @@ import (
 const sendTimeout = 10 * time.Second
 
 // The request of a peer that has just connected can overtake the topology update with the route back to that
-// peer. The response then looks for a route every routeInterval. A large mesh gathers updates for up to routeTimeout.
+// peer. The response then waits for that route, for as long as a large mesh gathers updates. The time counts
+// from the request's arrival, so that a queue of such requests holds up the handlers only once.
 const (
-	routeInterval = 20 * time.Millisecond
+	minRoutePause = 20 * time.Millisecond
+	maxRoutePause = 320 * time.Millisecond
 	routeTimeout  = 2 * time.Second
 )
 
@@ -127,14 +129,14 @@ func (s *Service) respond(ctx context.Context, r *incoming, m message) {
 	defer cancel()
 
 	msg := m.encode()
-	began := time.Now()
+	pause := backoff.Delay{Min: minRoutePause, Max: maxRoutePause}
 	for context.Cause(r.wanted) != errAbandoned {
 		err := s.sender.Unicast(ctx, r.from, msg)
-		if !errors.Is(err, gossip.ErrUnreachable) || time.Since(began) >= routeTimeout {
+		if !errors.Is(err, gossip.ErrUnreachable) || time.Since(r.arrived) >= routeTimeout {
 			return // after an error, the caller times out
 		}
 
-		if backoff.Sleep(ctx, routeInterval) != nil {
+		if backoff.Sleep(ctx, pause.Next()) != nil {
 			return
 		}
 	}

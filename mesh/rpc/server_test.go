@@ -44,12 +44,17 @@ func TestResponseWaitsForRoute(t *testing.T) {
 	})
 }
 
-func TestUnreachableCallerFreesItsSlot(t *testing.T) {
+func TestUnreachableCallerFreesItsSlots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := startWithLateRoute(t, time.Hour)
-		go func() { _ = a.Call(t.Context(), 2, "echo", "hello", nil) }()
+		for range 3 * cap(b.slots) {
+			go func() { _ = a.Call(t.Context(), 2, "echo", "hello", nil) }()
+		}
 
-		time.Sleep(routeTimeout + time.Second)
+		time.Sleep(time.Second)
+		require.Len(t, b.slots, cap(b.slots))
+
+		time.Sleep(routeTimeout)
 		require.Empty(t, b.slots)
 	})
 }
