@@ -51,9 +51,7 @@ func (h *handler) reported(f *translate.FrameKey) {
 	if !h.flows.Update(k, func(e *flowtable.Entry) { e.Recent++; flow = *e }) {
 		return // the flow is held for a peer that has left; the next sweep ends its reports
 	}
-
-	// Reports go on until the flow has been rewritten, and must not count the earlier frames each time.
-	h.translator.NoteUse(k, flow.Actions, min(flow.Recent, k.BusyFrames()))
+	h.translator.NoteReport(k, flow.Actions, flow.Recent)
 	if flow.Recent == k.BusyFrames() {
 		h.Changed(overlay.Change{Station: k.MAC})
 	}

@@ -75,5 +75,8 @@ func TestSweepCountsEveryUse(t *testing.T) {
 		time.Sleep(2 * time.Second)
 
 		require.EqualValues(t, frames, tunnel.Uses.Load()-before)
+
+		r.translator.NoteReport(toB, r.Flows()[toB], frames)
+		require.EqualValues(t, frames+1, tunnel.Uses.Load()-before, "a report is one frame")
 	})
 }

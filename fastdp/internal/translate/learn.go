@@ -132,6 +132,15 @@ func (k FlowKey) Floods() bool { return k.Kind != KindToPeer && k.Kind != KindRe
 
 // NoteUse records that a flow has sent a number of frames into its tunnels, which are then probed sooner.
 func (t *Translator) NoteUse(k FlowKey, actions []Action, frames uint64) {
+	t.noteUse(k, actions, frames, frames >= k.BusyFrames())
+}
+
+// NoteReport is like NoteUse for one frame of a flow that has recently sent the given number of frames.
+func (t *Translator) NoteReport(k FlowKey, actions []Action, recent uint64) {
+	t.noteUse(k, actions, 1, recent >= k.BusyFrames())
+}
+
+func (t *Translator) noteUse(k FlowKey, actions []Action, frames uint64, busy bool) {
 	if k.Floods() && !t.Rests() {
 		return // the heartbeat of a full mesh is fast enough
 	}
@@ -141,7 +150,7 @@ func (t *Translator) NoteUse(k FlowKey, actions []Action, frames uint64) {
 	for _, a := range actions {
 		switch tunnel := t.tunnelTo(a); {
 		case tunnel == nil:
-		case frames >= k.BusyFrames():
+		case busy:
 			tunnel.Use(frames)
 		default:
 			tunnel.Flood()

@@ -13,7 +13,7 @@ const (
 
 	// streamFrames is how many frames in one sweep make the tunnel of a leaf busy. For fewer frames, one
 	// probe for each frame is cheaper.
-	streamFrames = 16
+	streamFrames = 25
 
 	// shortFrame fits through every IPv4 path, together with the outer headers of VXLAN and ESP.
 	shortFrame = 480
@@ -49,8 +49,9 @@ func (m *Machine) Used(now time.Time, frames uint64, span time.Duration) {
 		return
 	}
 
+	// The span is longer than a sweep, and the frames of two sweeps must not add up.
 	s := &m.sizes
-	if now.Sub(s.counted) > span {
+	if now.Sub(s.counted) > span/2 {
 		s.frames, s.counted = 0, now
 	}
 	s.frames += frames
@@ -100,8 +101,8 @@ func (m *Machine) wantsFull(now time.Time) bool {
 		return false
 	}
 
-	// On a resting link, a full probe would cost ten times as much as the ping or keepalive that caused it.
-	trickles := m.live.Rest() > heartbeat && !m.IsBusy(now)
+	// On the link of a leaf, a full probe would cost ten times as much as the ping or keepalive that caused it.
+	trickles := m.live.Metered() && !m.IsBusy(now)
 	if trickles && !m.sizes.long {
 		return false
 	}

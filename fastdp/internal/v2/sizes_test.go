@@ -101,3 +101,23 @@ func TestLeafVerifiesMTUOnlyForLongFrames(t *testing.T) {
 	p.carry(t, 1, 1, 1200)
 	require.Equal(t, []overlay.EventKind{overlay.OnHold}, p.Events(0))
 }
+
+func TestLightTrafficLeavesLeafAtRest(t *testing.T) {
+	p := newFastPair(t)
+	p.machine.Rest(p.Now, 25*time.Second)
+
+	for range 4 {
+		p.carry(t, 1, 20, 2000)
+		require.False(t, p.machine.IsBusy(p.Now))
+	}
+}
+
+// The kernel reports a flooded frame long before its bytes show in the counters.
+func TestFloodVerifiesMTUInSparseMesh(t *testing.T) {
+	p := newFastPair(t)
+	p.machine.Rest(p.Now, 20*time.Second)
+
+	p.machine.Sent()
+	p.Run(t, time.Second)
+	require.Equal(t, 1, p.long)
+}

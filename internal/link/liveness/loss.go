@@ -71,13 +71,16 @@ func (h *lossHistory) add(lost int) {
 // Lossy reports whether the path keeps losing probes. Late answers from a busy peer do not count.
 func (m *Monitor) Lossy() bool { return m.loss.lossy }
 
+// Metered reports whether the path rests for as long as only the path of a leaf or a dormant path does.
+func (m *Monitor) Metered() bool { return m.rest > maxAttentiveRest }
+
 // idleInterval returns the time between probes while the path works and carries no frames.
 func (m *Monitor) idleInterval(now time.Time) time.Duration {
 	interval := m.heartbeat()
 	switch {
 	case now.Before(m.surveyUntil):
 		interval = m.Retry
-	case m.rest > maxAttentiveRest: // the path keeps its slow heartbeat, whatever it loses
+	case m.Metered(): // the path keeps its slow heartbeat, whatever it loses
 	case m.loss.lossy:
 		interval = max(m.Busy, lossyInterval)
 	case bits.TrailingZeros32(m.loss.probes) <= followUpProbes && m.FollowUp > 0:
