@@ -36,6 +36,12 @@ func (c *site) breakIdleTunnel() {
 	c.resume()
 }
 
+// breakSteadyPath cuts the path between hosts 1 and 2 once a sweep of the kernel's counters has seen the ping.
+func (c *site) breakSteadyPath() {
+	c.sleep(5 * time.Second)
+	c.drop(between...)
+}
+
 func (c *site) changeAddress() {
 	c.run(c.hosts[2].Namespace, "ip", "addr del 10.99.2.2/24 dev eth0", "addr add 10.99.2.3/24 dev eth0",
 		"route replace 10.99.0.0/16 via 10.99.2.1 metric 2")

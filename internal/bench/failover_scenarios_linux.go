@@ -64,8 +64,8 @@ func scenarios() []scenario {
 			c.since = time.Now()
 		}},
 		{name: "address-change", target: 3 * time.Second, fault: (*site).changeAddress},
-		{name: "leaf-blackhole", leaf: true, target: 3 * time.Second, fault: func(c *site) { c.drop(between...) }},
-		{name: "leaf-blackhole-clear", leaf: true, clear: true, target: 3 * time.Second, fault: func(c *site) { c.drop(between...) }},
+		{name: "leaf-blackhole", leaf: true, target: 3 * time.Second, fault: (*site).breakSteadyPath},
+		{name: "leaf-blackhole-clear", leaf: true, clear: true, target: 3 * time.Second, fault: (*site).breakSteadyPath},
 		{name: "leaf-idle-tunnel", leaf: true, clear: true, target: 3 * time.Second, fault: (*site).breakIdleTunnel},
 		{name: "leaf-roams", leaf: true, target: 3 * time.Second, fault: (*site).roamWhileIdle},
 		{name: "leaf-roams-clear", leaf: true, clear: true, target: 3 * time.Second, fault: (*site).roamWhileIdle},
