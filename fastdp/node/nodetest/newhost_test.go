@@ -62,13 +62,18 @@ func (c *cluster) killDuring(host string, r node.Request) {
 	c.Host(host).Kill()
 }
 
-func (c *cluster) requireWaitsForPeers(host string) {
+func (c *cluster) attachWithoutAllocator(host string) error {
 	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
 	defer cancel()
 
 	// This request needs no allocator, which would wait too.
 	outside := []netip.Prefix{netip.MustParsePrefix("192.0.2.1/24")}
 	_, err := c.nodes[host].Attach(ctx, node.Request{NetNS: "job", Addresses: outside})
+	return err
+}
+
+func (c *cluster) requireWaitsForPeers(host string) {
+	err := c.attachWithoutAllocator(host)
 	require.ErrorContains(c.t, err, "never reached its peers")
 	require.ErrorIs(c.t, err, ipam.ErrNoRing)
 }
@@ -135,7 +140,7 @@ func TestHostThatHasMetItsPeersWorksAlone(t *testing.T) {
 		c.attach("b", node.Request{ID: "first"})
 		c.Host("d").AddNetNS("job")
 		c.join("d")
-		time.Sleep(5 * time.Second)
+		time.Sleep(6 * time.Second) // after a late ring, the host allows five seconds for the records
 
 		c.requireWorksAlone("d")
 	})
@@ -152,5 +157,25 @@ func TestIdleLatecomerWorksAlone(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 
 		c.requireWorksAlone("n1")
+	})
+}
+
+// A silent owner remains a member until its connection times out, but its records may not have arrived.
+func TestBriefContactDoesNotInform(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		c.attach("b", node.Request{ID: "first"})
+		c.cutOff("n1", "n2")
+		c.joinTwoNewHosts()
+
+		c.Heal("n1", "b")
+		hasRing := func() bool { return len(c.nodes["n1"].Parts().IPAM.Status().Entries) > 0 }
+		require.Eventually(t, hasRing, 5*time.Minute, 100*time.Millisecond)
+		c.Cut("n1", "b")
+		time.Sleep(2 * time.Minute)
+
+		c.Host("n2").Crash()
+		c.Host("n1").Crash()
+		c.join("n1")
+		require.ErrorContains(t, c.attachWithoutAllocator("n1"), "never reached its peers")
 	})
 }

@@ -121,6 +121,7 @@ func (m *Manager) joinMoves(guests machine.Guests) (err error) {
 	c := m.cfg
 	m.Directory, err = movable.Open(movable.Config{
 		Bus:         c.Bus,
+		Calls:       m.calls,
 		Store:       c.Store,
 		Pools:       c.Pools,
 		Networks:    c.Networks,

@@ -21,11 +21,13 @@ import (
 	"github.com/overweave/overweave/internal/format/boltfile"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/rpc"
 )
 
 // Config configures a Directory.
 type Config struct {
 	Bus      gossip.Bus
+	Calls    *rpc.Service
 	Store    *store.Store
 	Pools    overlayip.Pools
 	Networks *network.Registry // nil if there are no IPv4 addresses
@@ -46,6 +48,7 @@ type Directory struct {
 	shared       *gossip.Map
 	synced       chan struct{} // closed after the first synchronization, or syncTimeout
 	informed     atomic.Bool   // see known.go
+	ringSeen     chan struct{}
 	republishDue chan struct{}
 	holdDue      chan struct{}
 
@@ -71,6 +74,7 @@ func Open(c Config) (*Directory, error) {
 		entries: map[string]entry{}, byAddr: map[netip.Addr][]string{}, outdated: map[string]bool{}, holding: semaphore.NewWeighted(1),
 		chosen: map[*netip.Prefix]netip.Addr{},
 	}
+	d.ringSeen = make(chan struct{}, 1)
 
 	stored, err := c.Store.Movables()
 	if err != nil {
@@ -99,6 +103,7 @@ func (d *Directory) Run(ctx context.Context) error {
 	defer wg.Wait()
 	wg.Go(func() { d.follow(ctx) })
 	wg.Go(func() { d.becomeInformed(ctx) })
+	wg.Go(func() { d.retireWitnesses(ctx) })
 	wg.Go(func() { d.followExpected(ctx) })
 	wg.Go(func() { d.followReports(ctx) })
 	wg.Go(func() { d.republish(ctx) })

@@ -10,13 +10,18 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/rpc"
 )
 
 // A host is informed once it has received the records of a cluster that has addresses. Until then, it cannot tell
 // whether an unknown ID is new. The answer of another new host does not count, because two new hosts may
 // meet before they reach the cluster.
+
+// informedMethod asks a host whether it is informed.
+const informedMethod = "informed"
 
 // maxWitnesses limits the hosts that a new host asks about an ID.
 const maxWitnesses = 5
@@ -44,13 +49,16 @@ func (d *Directory) witnesses() []peer.Name {
 
 	ring := d.readRing()
 	hosts := d.reachableOwners(ring)
-	if len(hosts) == 0 && len(ring.entries) > 0 { // this host has founded the cluster
+	switch {
+	case len(hosts) > 0:
+		chans.Wake(d.ringSeen)
+	case len(ring.entries) > 0: // this host has founded the cluster
 		d.setInformed()
 	}
-	return hosts[:min(len(hosts), maxWitnesses)]
+	return hosts
 }
 
-// reachableOwners returns the other members that own ranges of a ring.
+// reachableOwners returns up to maxWitnesses other members that own ranges of a ring.
 func (d *Directory) reachableOwners(r ring) (hosts []peer.Name) {
 	for _, e := range r.entries {
 		_, isMember := d.cfg.Bus.Member(e.Peer)
@@ -58,7 +66,7 @@ func (d *Directory) reachableOwners(r ring) (hosts []peer.Name) {
 			hosts = append(hosts, e.Peer)
 		}
 	}
-	return hosts
+	return hosts[:min(len(hosts), maxWitnesses)]
 }
 
 // explainWait returns the error of WaitKnown. A new host usually lacks the address ring too, and callers
@@ -89,33 +97,53 @@ func (d *Directory) becomeInformed(ctx context.Context) {
 	}
 }
 
-// awaitOwner waits until this host has both the ring and the records of one of the ring's owners. Either may
-// arrive first. Call it right after the first synchronization, which has covered the current members.
+// awaitOwner waits for the ring, and until an informed owner has had the time to send its records. The
+// first synchronization proves nothing, because its source may have been another new host.
 func (d *Directory) awaitOwner(ctx context.Context) error {
-	var synced []peer.Name
-	for _, m := range d.cfg.Bus.Members() {
-		synced = append(synced, m.Name)
-	}
-	isSynced := func(name peer.Name) bool { return slices.Contains(synced, name) }
-
 	poll := backoff.Delay{Min: pollInterval, Max: syncTimeout}
+	grace := backoff.Delay{Min: syncTimeout, Max: time.Hour} // a leaf pays for each question
+
 	for !d.informed.Load() {
 		owners := d.reachableOwners(d.readRing())
-		if slices.ContainsFunc(owners, isSynced) {
-			break
-		}
-
-		// An owner that has appeared later counts if it stays for long enough to send its records.
 		pause := poll.Next()
 		if len(owners) > 0 {
-			synced = owners
-			pause = syncTimeout
+			pause = grace.Next()
 		}
 		if err := backoff.Sleep(ctx, pause); err != nil {
 			return err
 		}
+
+		for _, host := range owners {
+			if d.isInformed(ctx, host) {
+				return nil
+			}
+		}
 	}
 	return nil
+}
+
+// isInformed asks another host whether it is informed. A host of an earlier release only has to respond.
+func (d *Directory) isInformed(ctx context.Context, host peer.Name) (informed bool) {
+	err := d.cfg.Calls.Call(ctx, host, informedMethod, struct{}{}, &informed)
+	return informed || errors.Is(err, rpc.ErrUnknownMethod)
+}
+
+func (d *Directory) handleInformed(context.Context, peer.Name, struct{}) (bool, error) {
+	return d.informed.Load(), nil
+}
+
+// retireWitnesses makes this host informed soon after a request has asked witnesses. Otherwise owners that
+// never respond, such as Weave Net, would delay every further request.
+func (d *Directory) retireWitnesses(ctx context.Context) {
+	select {
+	case <-d.ringSeen:
+	case <-ctx.Done():
+		return
+	}
+
+	if backoff.Sleep(ctx, syncTimeout) == nil { // time for the records to follow the ring
+		d.setInformed()
+	}
 }
 
 func (d *Directory) setInformed() {

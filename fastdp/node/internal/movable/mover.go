@@ -63,6 +63,7 @@ func NewMover(c MoverConfig) *Mover {
 
 	rpc.Handle(c.Calls, fetchMethod, v.handleFetch)
 	rpc.Handle(c.Calls, announceMethod, v.handleAnnounce)
+	rpc.Handle(c.Calls, informedMethod, c.Directory.handleInformed)
 	return v
 }
 
