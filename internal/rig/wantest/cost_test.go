@@ -106,12 +106,13 @@ func TestPathThatGetsLongerUnderLoadIsLeft(t *testing.T) {
 func TestDetourInOneDirection(t *testing.T) {
 	simulate(t, layout{size: 3, lines: office}, func(t *testing.T, c *cluster) {
 		a, b, relay := c.hosts[1], c.hosts[2], c.hosts[3]
-		a.ping(b, fast, time.Second)
-		c.setLines(lossy(0.1, direct))
 
-		// Frames to an address that is known at host 2, but does not answer.
+		// An address at host 2 that does not answer. Its only frame has to arrive before the loss begins.
 		silent := nameOf(99)
 		require.NoError(t, b.port.Inject(ping{to: broadcast, from: silent}.frame(pingLength)))
+		a.ping(b, fast, time.Second)
+
+		c.setLines(lossy(0.1, direct))
 		for i := range time.Minute / fast {
 			if i == 20*time.Second/fast {
 				relay.exposed.Store(0)
