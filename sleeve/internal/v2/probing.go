@@ -243,6 +243,11 @@ func (m *machine) roundTrip(now time.Time, seq uint64) (rtt time.Duration) {
 			rtt = max(rtt, now.Sub(later.at))
 		}
 	}
+
+	// After a stall, the only unanswered ping may be new. Such a bound would pass for the length of the path.
+	if rtt < m.live.Quality().Base {
+		return 0
+	}
 	return rtt
 }
 
