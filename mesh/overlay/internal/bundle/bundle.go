@@ -137,8 +137,6 @@ func (b *Bundle) restrictTunnels() {
 		if !p.Handle.InKernel() {
 			continue
 		}
-
-		b.links[i].receiveOnly = true
 		b.links[i].err = errReceiveOnly
 		if tunnel, ok := p.Handle.Methods.(optional.KernelLink); ok {
 			tunnel.SetReceiveOnly()
@@ -255,7 +253,7 @@ func (b *Bundle) reasons(all bool) (joined error) {
 	var silent []string // links that have never worked, and so have reported nothing
 	for i, p := range b.entries.Paths {
 		switch err := b.links[i].err; {
-		case !all && (p.Handle == nil || p.Kind == paths.TCP || b.links[i].receiveOnly):
+		case !all && (p.Handle == nil || p.Kind == paths.TCP || err == errReceiveOnly):
 		case err != nil && joined != nil:
 			joined = fmt.Errorf("%w; %s: %w", joined, p.Overlay, err)
 		case err != nil:

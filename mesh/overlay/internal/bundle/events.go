@@ -44,7 +44,7 @@ const (
 func (b *Bundle) Handle(index int, e Event) {
 	b.update(func() Event {
 		l := &b.links[index]
-		if l.failed || (l.receiveOnly && e.Kind != Failed) {
+		if l.failed || (l.err == errReceiveOnly && e.Kind != Failed) {
 			return Event{}
 		}
 		wasInUse := index == b.entries.Current && l.works()

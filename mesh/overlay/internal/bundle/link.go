@@ -17,7 +17,6 @@ type link struct {
 	established bool // it has worked at some time; a fallback link has worked since it became active
 	failed      bool
 	lossy       bool
-	receiveOnly bool  // it is on hold for good; see Bundle.restrictTunnels
 	doubted     bool  // the fate of another link suggests that it is down, until it reports
 	late        bool  // the answer to an urgent probe is overdue
 	err         error // why the link is on hold or has failed
@@ -29,7 +28,7 @@ var (
 	errFailed = errors.New("failed")
 )
 
-// errReceiveOnly tells the operator why a link with the flag receiveOnly is on hold.
+// errReceiveOnly holds a kernel link for good; see Bundle.restrictTunnels.
 var errReceiveOnly = errors.New("only receives, because this host has an uplink rate")
 
 func (l *link) apply(e Event) {
