@@ -36,7 +36,9 @@ func (b *builder) buildEngines() (err error) {
 	c.Switch.Port = b.host.Port()
 	c.Switch.Forwarder = b.plane.Forwarder
 	c.Switch.Overlays = b.plane.Overlays()
-	if c.IPAM, c.IPAM6, err = b.allocatorConfigs(); err != nil {
+
+	c.IPAM, c.IPAM6, err = b.allocatorConfigs()
+	if err != nil {
 		return err
 	}
 	if c.Networks, err = b.registryConfig(); err != nil {

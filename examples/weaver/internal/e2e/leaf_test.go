@@ -11,9 +11,6 @@ import (
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
-// beforeLeaves is release 0.7, the last release that does not know leaves.
-const beforeLeaves = "29aa9fcf"
-
 func TestLeaf(t *testing.T) {
 	labtest.Heavy(t)
 	t.Parallel()
@@ -21,7 +18,7 @@ func TestLeaf(t *testing.T) {
 }
 
 func TestKernelLeaf(t *testing.T) {
-	weaverAt(t, beforeLeaves) // built outside of the guest
+	weaverAt(t, release07) // built outside of the guest
 	if !labtest.RequireKernel(t, lab.OpenVSwitch) {
 		return
 	}
@@ -30,7 +27,7 @@ func TestKernelLeaf(t *testing.T) {
 
 func testLeafAmongVersions(t *testing.T) {
 	t.Run("current", func(t *testing.T) { testLeaf(t, weaverPath(t)) })
-	t.Run(beforeLeaves, func(t *testing.T) { testLeaf(t, weaverAt(t, beforeLeaves)) })
+	t.Run(release07, func(t *testing.T) { testLeaf(t, weaverAt(t, release07)) })
 }
 
 // testLeaf joins a leaf to three hosts that run the given program. A TCP stream to the third host
