@@ -35,7 +35,7 @@ const (
 	undamaged        damage = "None"
 	stopped          damage = "The daemon stops"
 	stoppedAndSysctl damage = "`bridge-nf-call-iptables=0` while it is stopped"
-	stoppedAndFlush  damage = "A flush while it is stopped"
+	stoppedAndFlush  damage = "A flush while the daemon is stopped"
 	startedAgain     damage = "The daemon starts after that flush"
 	rolledBack       damage = "A rollback to 0.6"
 	upgraded         damage = "An upgrade from 0.6"
@@ -45,11 +45,11 @@ const (
 type effect string
 
 const (
-	holds   effect = "Holds"    // only allowed packets pass
-	cutsOff effect = "Cuts off" // allowed packets are dropped too
-	opens   effect = "Open"     // a denied packet passes
+	holds   effect = "Only allowed packets pass"
+	cutsOff effect = "Allowed packets are dropped too"
+	opens   effect = "Denied packets pass"
 
-	cutsOffWithTCX effect = "Cuts off; open before Linux 6.6"
+	cutsOffWithTCX effect = "Allowed packets are dropped too; before Linux 6.6, denied packets pass instead"
 )
 
 // onThisKernel resolves the effects that depend on the kernel.
@@ -93,20 +93,20 @@ func recordedEffects(d damage) map[protection]effect {
 	return effects
 }
 
+// TestManualHasGateMatrix checks the manual's table of exceptions. The manual says that every
+// protection holds, so the table must have exactly the cells of gateMatrix with another effect.
 func TestManualHasGateMatrix(t *testing.T) {
 	var table strings.Builder
-	table.WriteString("| Event |")
-	for _, p := range protections {
-		fmt.Fprintf(&table, " %s |", p)
-	}
-	table.WriteString("\n|" + strings.Repeat(" --- |", len(protections)+1) + "\n")
+	table.WriteString("| Event | Protection | Effect |\n| --- | --- | --- |\n")
 	for _, row := range gateMatrix {
-		fmt.Fprintf(&table, "| %s |", row.damage)
-		for _, e := range row.effects {
-			fmt.Fprintf(&table, " %s |", e)
+		for i, p := range protections {
+			if e := row.effects[i]; e != holds {
+				fmt.Fprintf(&table, "| %s | %s | %s |\n", row.damage, p, e)
+			}
 		}
-		table.WriteString("\n")
 	}
+	table.WriteString("\n") // no further row may follow
+
 	page, err := os.ReadFile("../../../../docs/reference/protections.md")
 	require.NoError(t, err)
 	if !strings.Contains(string(page), table.String()) {
