@@ -33,7 +33,8 @@ type Record struct {
 	Sent     Counters `json:"sent"`
 	Received Counters `json:"received"`
 
-	// Denied reports that a network policy dropped the connection. The Recorder does not set it.
+	// Denied reports that a network policy or an access rule dropped the connection. The Recorder
+	// does not set it.
 	Denied bool `json:"denied,omitempty"`
 	// DeniedName is set if the record describes DNS queries for a name that an access rule has denied. Such a
 	// record has no source port and no byte counts. The Recorder does not set it.
