@@ -19,13 +19,15 @@ const referenceIntro = `# Metrics
 The daemon serves Prometheus metrics at ~/metrics~ on its control socket, and on the addresses given
 by ~--metrics-addr~ and ~--status-addr~:
 
-    weaver launch --metrics-addr 127.0.0.1:6786 host2
+    weaver set --metrics-addr 127.0.0.1:6786
     curl -s http://127.0.0.1:6786/metrics
 
 Metrics that start with ~weave_~ or ~weavenpc_~ have the same names as in Weave Net, so existing
 dashboards keep working. A service that is disabled has no series. The standard ~go_~ and ~process_~
 metrics are served as well. [examples/weaver/monitoring](../../examples/weaver/monitoring) has a
 dashboard and alert rules.
+
+Unless the table names a type, a metric that ends in ~_total~ is a counter, and any other metric is a gauge.
 
 `
 
@@ -40,19 +42,32 @@ func TestReference(t *testing.T) {
 	families, err := registry.Gather()
 	require.NoError(t, err)
 
-	page := strings.ReplaceAll(referenceIntro, "~", "`") + pagetest.TableHeader("Metric", "Type", "Labels", "Description")
+	page := strings.ReplaceAll(referenceIntro, "~", "`") + pagetest.TableHeader("Metric and labels", "Description")
 	for _, family := range families {
 		var labels []string
 		for _, label := range family.Metric[0].Label {
 			labels = append(labels, label.GetName())
 		}
-		page += pagetest.TableRow("`"+family.GetName()+"`", strings.ToLower(family.GetType().String()), strings.Join(labels, ", "), family.GetHelp())
+		series := "`" + family.GetName() + "`"
+		if len(labels) > 0 {
+			series = "`" + family.GetName() + "{" + strings.Join(labels, ",") + "}`"
+		}
+
+		implied := "gauge"
+		if strings.HasSuffix(family.GetName(), "_total") {
+			implied = "counter"
+		}
+		if kind := strings.ToLower(family.GetType().String()); kind != implied {
+			series += " (" + kind + ")"
+		}
+
+		page += pagetest.TableRow(series, family.GetHelp())
 	}
 
 	source, err := os.ReadFile("metrics.go")
 	require.NoError(t, err)
 	for _, match := range regexp.MustCompile(`describe\("(\w+)"`).FindAllSubmatch(source, -1) {
-		require.True(t, strings.Contains(page, "`"+string(match[1])+"`"), "the report in this test produces no %s", match[1])
+		require.Regexp(t, "`"+string(match[1])+"[`{]", page, "the report in this test produces no %s", match[1])
 	}
 	pagetest.CheckPage(t, "../../../docs/reference/metrics.md", page)
 }

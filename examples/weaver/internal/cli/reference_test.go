@@ -15,7 +15,7 @@ import (
 
 const referenceIntro = `# Commands and flags
 
-This page lists every ~weaver~ command with its flags. ~weaver COMMAND --help~ prints the same text, with examples.
+~weaver COMMAND --help~ prints the same text as this page, with examples.
 For the ~weave~ command, see [weave-command.md](weave-command.md).
 
 A boolean flag takes its value after an equals sign: write ~--expose~ or ~--expose=false~.
@@ -26,7 +26,7 @@ Commands that talk to the daemon accept ~--http-addr~, the path or host:port of 
 
 ## Configuration file
 
-~weaver launch --config FILE~ reads flags from a YAML file of at most 64 KiB. ~check~, ~reset~ and
+[~weaver launch --config FILE~](#weaver-launch) reads flags from a YAML file of at most 64 KiB. ~check~, ~reset~ and
 ~downgrade~ accept the same file.
 
 ~~~yaml
@@ -37,12 +37,10 @@ trusted-subnets:
   - 192.168.0.0/16
 ~~~
 
-Each key is the name of a flag of ~launch~, or ~peers~. Unknown keys, duplicate keys and keys without a
-value are errors. A flag on the command line replaces the key of the same name, and peers on the
-command line replace ~peers~. The daemon reads the file once, at startup.
+Duplicate keys and keys without a value are errors. Peers on the command line replace ~peers~.
+The daemon reads the file once, at startup.
 
-The password comes from the command line if it is given there, otherwise from the configuration
-file, otherwise from ~WEAVE_PASSWORD~.
+A password on the command line or in this file overrides ~WEAVE_PASSWORD~.
 Newlines at the end of a password file are not part of the password.
 
 ## Shell completion
@@ -58,18 +56,19 @@ func TestReference(t *testing.T) {
 	var b strings.Builder
 	b.WriteString(strings.ReplaceAll(referenceIntro, "~", "`"))
 	root := newRoot(io.Discard, io.Discard)
+	seen := flagIndex{}
 	for _, group := range root.Groups() {
 		fmt.Fprintf(&b, "\n## %s\n", group.Title)
 		for _, top := range root.Commands() {
 			if top.GroupID == group.ID {
-				walk(top, func(cmd *cobra.Command) { describeCommand(&b, cmd) })
+				walk(top, func(cmd *cobra.Command) { describeCommand(&b, cmd, seen) })
 			}
 		}
 	}
 	pagetest.CheckPage(t, "../../../../docs/reference/flags.md", b.String())
 }
 
-func describeCommand(b *strings.Builder, cmd *cobra.Command) {
+func describeCommand(b *strings.Builder, cmd *cobra.Command, seen flagIndex) {
 	if cmd.Hidden || cmd.HasSubCommands() {
 		return
 	}
@@ -80,12 +79,12 @@ func describeCommand(b *strings.Builder, cmd *cobra.Command) {
 	// The introduction covers the names of containers, which many commands repeat in their help.
 	description = strings.TrimSpace(strings.Replace(description, "\n"+containerHelp, "", 1))
 	fmt.Fprintf(b, "\n### %s\n\n", cmd.CommandPath())
-	if strings.TrimSuffix(useLine(cmd), " [flags]") != cmd.CommandPath() { // the command takes arguments
-		fmt.Fprintf(b, "    %s\n\n", useLine(cmd))
+	if usage := strings.Replace(useLine(cmd), " [flags]", "", 1); usage != cmd.CommandPath() { // the command takes arguments
+		fmt.Fprintf(b, "    %s\n\n", usage)
 	}
 	fmt.Fprintln(b, description)
 	if cmd.Flags().Lookup(helpAll) != nil {
-		b.WriteString("\n" + describeFlags(beyondLaunch(cmd.Flags())))
+		b.WriteString("\n" + seen.describe(cmd, beyondLaunch(cmd.Flags())))
 		return
 	}
 	sections := flagSections(cmd)
@@ -93,7 +92,7 @@ func describeCommand(b *strings.Builder, cmd *cobra.Command) {
 		if len(sections) > 1 {
 			fmt.Fprintf(b, "\n#### %s\n", section.title)
 		}
-		if list := describeFlags(section.flags); list != "" {
+		if list := seen.describe(cmd, section.flags); list != "" {
 			b.WriteString("\n" + list)
 		}
 	}
@@ -112,24 +111,56 @@ func beyondLaunch(flags *pflag.FlagSet) *pflag.FlagSet {
 	return own
 }
 
-// describeFlags lists the flags, except for the clients' --http-addr, which the introduction covers.
-func describeFlags(flags *pflag.FlagSet) string {
+// A flagIndex maps the description of a flag to the first command that has it.
+type flagIndex map[string]*cobra.Command
+
+// describe lists flags of cmd. A flag that an earlier command describes identically gets a link to that
+// command. The clients' --http-addr is omitted, because the introduction covers it.
+func (seen flagIndex) describe(cmd *cobra.Command, flags *pflag.FlagSet) string {
 	var b strings.Builder
-	escape := strings.NewReplacer("$", `\$`, "*", `\*`)
+	var earlier []*cobra.Command
+	shared := map[*cobra.Command][]string{}
+
 	flags.VisitAll(func(f *pflag.Flag) {
-		kind, usage := pflag.UnquoteUsage(f)
-		if f.Name == "http-addr" && strings.HasPrefix(usage, "the daemon's control socket") {
+		if f.Name == "http-addr" && strings.HasPrefix(f.Usage, "the daemon's control socket") {
 			return
 		}
-		name := strings.TrimSpace("--" + f.Name + " " + kind)
-		if f.Shorthand != "" {
-			name = "-" + f.Shorthand + ", " + name
+
+		// The text of --json is hardly longer than a link, and describes each command's own output.
+		line := describeFlag(f)
+		first := seen[line]
+		if first == nil || f.Name == "json" {
+			seen[line] = cmd
+			fmt.Fprintln(&b, line)
+			return
 		}
-		fmt.Fprintf(&b, "- `%s`: %s", name, escape.Replace(usage))
-		if !slices.Contains([]string{"", "0", "0s", "false", "[]"}, f.DefValue) {
-			fmt.Fprintf(&b, " (default: `%s`)", strings.Replace(f.DefValue, ":"+version, ":VERSION", 1))
+
+		if shared[first] == nil {
+			earlier = append(earlier, first)
 		}
-		b.WriteString("\n")
+		shared[first] = append(shared[first], "`--"+f.Name+"`")
 	})
+
+	for _, first := range earlier {
+		name := strings.TrimPrefix(first.CommandPath(), "weaver ")
+		anchor := strings.ReplaceAll(first.CommandPath(), " ", "-")
+		fmt.Fprintf(&b, "- %s: see [`%s`](#%s)\n", strings.Join(shared[first], ", "), name, anchor)
+	}
 	return b.String()
+}
+
+// describeFlag returns the list item for a flag.
+func describeFlag(f *pflag.Flag) string {
+	kind, usage := pflag.UnquoteUsage(f)
+	name := strings.TrimSpace("--" + f.Name + " " + kind)
+	if f.Shorthand != "" {
+		name = "-" + f.Shorthand + ", " + name
+	}
+
+	escape := strings.NewReplacer("$", `\$`, "*", `\*`)
+	line := fmt.Sprintf("- `%s`: %s", name, escape.Replace(usage))
+	if !slices.Contains([]string{"", "0", "0s", "false", "[]"}, f.DefValue) {
+		line += fmt.Sprintf(" (default: `%s`)", strings.Replace(f.DefValue, ":"+version, ":VERSION", 1))
+	}
+	return line
 }

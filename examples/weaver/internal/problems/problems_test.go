@@ -13,11 +13,7 @@ import (
 const referenceIntro = `# Problems
 
 Each host keeps one list of everything that needs your attention. ~weaver status~ and ~weaver check~ show it, and
-~weaver status problems~ prints only the list:
-
-    $ weaver status problems
-    error   subnet-full: subnet 10.47.255.0/29 of network shop has no free address
-         -> remove workloads, remove the hosts that are gone for good with ~weaver rmpeer~, or use a larger subnet
+~weaver status problems~ prints only the list.
 
 An *error* makes the host unhealthy, and makes ~weaver check~ fail. A *warning* may be deliberate, or is not known to
 affect a container. A problem disappears from the list when its cause does.
@@ -33,16 +29,33 @@ Codes are stable, but texts and remedies may change. Use the codes in scripts an
 
 // TestReference checks that docs/reference/problems.md lists every kind.
 func TestReference(t *testing.T) {
-	page, kinds, ofNode := strings.ReplaceAll(referenceIntro, "~", "`"), Kinds(), len(problem.Kinds())
-	for i, k := range kinds {
-		if title := map[int]string{0: "Problems of every node", ofNode: "Problems of the daemon's features"}[i]; title != "" {
-			page += "\n## " + title + "\n\n" + pagetest.TableHeader("Code", "Severity", "Meaning", "Remedy")
-		}
+	kinds, ofNode := Kinds(), len(problem.Kinds())
+
+	page := strings.ReplaceAll(referenceIntro, "~", "`")
+	page += "\n## Problems of every node\n" + describeKinds(kinds[:ofNode])
+	page += "\n## Problems of the daemon's features\n" + describeKinds(kinds[ofNode:])
+
+	for _, k := range kinds {
 		require.Regexp(t, `^[a-z0-9]+(-[a-z0-9]+)+$`, k.Code)
-		require.NotContains(t, page, "| `"+k.Code+"`", "the code is used twice")
-		remedy := Terms.Reword(k.Remedy)
-		require.NotRegexp(t, `\b(Config|Settings|Node|Parts|Request|Allocator)\.[A-Z]`, remedy, "add the term to Terms")
-		page += pagetest.TableRow("`"+string(k.Code)+"`", map[bool]string{false: "error", true: "warning"}[k.Warning], k.Meaning, strings.ToUpper(remedy[:1])+remedy[1:])
+		require.Equal(t, 1, strings.Count(page, "| `"+string(k.Code)+"`"), "the code %s is used twice", k.Code)
+		require.NotRegexp(t, `\b(Config|Settings|Node|Parts|Request|Allocator)\.[A-Z]`, Terms.Reword(k.Remedy), "add the term to Terms")
 	}
 	pagetest.CheckPage(t, "../../../../docs/reference/problems.md", page)
+}
+
+// describeKinds returns a table of the errors, and a table of the warnings.
+func describeKinds(kinds []problem.Kind) string {
+	errs := pagetest.TableHeader("Error", "Meaning", "Remedy")
+	warnings := pagetest.TableHeader("Warning", "Meaning", "Remedy")
+
+	for _, k := range kinds {
+		remedy := Terms.Reword(k.Remedy)
+		row := pagetest.TableRow("`"+string(k.Code)+"`", k.Meaning, strings.ToUpper(remedy[:1])+remedy[1:])
+		if k.Warning {
+			warnings += row
+		} else {
+			errs += row
+		}
+	}
+	return "\n" + errs + "\n" + warnings
 }
