@@ -24,6 +24,8 @@ import (
 // until they get a response. The key of a flow is its reply tuple, which the last and the first hook see unchanged.
 //
 // A counter records the packets of flows that are not listed, because the list is full or they have another protocol.
+// Reviews walk the whole table for flowLifetime after such a packet, and after the list was created in a namespace that
+// already had connections. They also walk it if the client uses conntrack zones, or if its exit gateway may have changed.
 
 const (
 	// maxListed is about the number of flows that can be looked up in the time of one dump.
