@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/rules"
 	"github.com/overweave/overweave/fastdp/node/internal/settings"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
+	"github.com/overweave/overweave/internal/compose/nodeext"
 )
 
 // Decide returns the verdict of the access rules of this host's workloads on a new connection. Each
@@ -55,9 +56,11 @@ func (b *builder) buildRules() error {
 		return err
 	}
 
-	// A hypervisor may recreate a missing device at any time, and put it on our bridge.
+	// A hypervisor may recreate a missing device at any time, and put it on our bridge. If a user has
+	// parked the guest, however, the device has been given back, and its name may belong to another guest.
 	for _, att := range b.found.Known {
-		if att.Existing && att.Phase.Forwards() && !b.machine.Present(att) {
+		released := att.Health == nodeext.Exited
+		if att.Existing && att.Phase.Forwards() && !released && !b.machine.Present(att) {
 			running = append(running, att)
 		}
 	}
