@@ -120,12 +120,7 @@ func (a *absentPeers) update(now time.Time) {
 		a.d.driver.Changed(overlay.Change{})
 	}
 
-	a.silent = map[peer.Name]bool{}
-	for _, tunnel := range t.Tunnels.All() {
-		if tunnel.Silent.Load() {
-			a.silent[tunnel.Remote] = true
-		}
-	}
+	a.updateSilent()
 
 	echoes, lost := map[overlay.MAC]*v2.Echo{}, map[overlay.MAC]time.Time{}
 	for mac, r := range t.Reflectors.All() {
@@ -152,6 +147,25 @@ func (a *absentPeers) update(now time.Time) {
 		}
 	}
 	a.echoes, a.lost = echoes, lost
+}
+
+// updateSilent finds the peers that answer no probes, and updates the kernel if frames may now have to leave
+// a tunnel that the routes avoid. See [translate.Translator.Unresponsive].
+func (a *absentPeers) updateSilent() {
+	before := a.silent
+	a.silent = map[peer.Name]bool{}
+
+	for _, tunnel := range a.d.translator.Tunnels.All() {
+		if !tunnel.Silent.Load() {
+			continue
+		}
+
+		name := tunnel.Remote
+		a.silent[name] = true
+		if !before[name] && a.d.cfg.Forwarder.Path(name).Best.Via != 0 {
+			a.d.driver.Changed(overlay.Change{})
+		}
+	}
 }
 
 // usesTunnel reports whether the link in use to a peer is a tunnel.

@@ -367,7 +367,7 @@ func (p *planner) expectsTunnel(e *entry, link overlay.Link) bool {
 		inbound := translate.Outer{Src: e.Remote, Dst: e.Local}
 		return p.t.SetsUpTunnel(e.Peer) && len(p.t.Tunnels.Arriving(inbound, e.Port)) > 0
 	}
-	if pathOf(t) != e.Path {
+	if pathOf(t) != e.Path || p.t.Unresponsive(t) {
 		return false
 	}
 

@@ -281,6 +281,15 @@ func TestRoutesChangeBeforeLinkCloses(t *testing.T) {
 		b, _ := bypassed(t)
 		require.False(t, b.offloaded(translate.SettleTime), "the other end holds the link down")
 	})
+	t.Run("the tunnel is unresponsive", func(t *testing.T) {
+		b, _ := bypassed(t)
+		b.translator.Tunnels.Connection(1).Silent.Store(true)
+		b.translator.SetEchoAnswers(map[overlay.MAC]translate.EchoAnswer{translate.EchoMAC(testbed.NameB): {}})
+		require.True(t, b.offloaded(0), "the peer's kernel still answers")
+
+		b.translator.SetEchoAnswers(nil)
+		require.False(t, b.offloaded(0))
+	})
 	t.Run("the link closes", func(t *testing.T) {
 		b, bundle := bypassed(t)
 		bundle.Close()

@@ -147,6 +147,14 @@ func (t *Translator) Frozen(name peer.Name) bool {
 	return ok && a.Frozen
 }
 
+// Unresponsive reports whether neither the daemon nor the kernel at the other end of a tunnel is answering.
+// That is known early in a burst of probes, and is too little evidence for a failure on its own. It suffices
+// if the routes avoid the tunnel too, because the peer has then seen a whole burst go unanswered.
+func (t *Translator) Unresponsive(tunnel *Tunnel) bool {
+	_, echoes := t.EchoAnswer(tunnel.Remote)
+	return tunnel.Silent.Load() && !echoes
+}
+
 // Flow returns the key and the action of the Open vSwitch flow that implements the reflector of an echo
 // address. ok is false if the datapath has no port for the tunnel.
 func (r Reflector) Flow(mac overlay.MAC, ports *Ports) (k FlowKey, a Action, ok bool) {
