@@ -1,5 +1,5 @@
 // Command hello joins the replicas behind a DNS name, greets them, and prints the members. Run it as
-// "PASSWORD=secret hello web.default.svc.cluster.local".
+// "PASSWORD=secret MIN_SECURITY=pake hello web.default.svc.cluster.local".
 package main
 
 import (
@@ -16,7 +16,8 @@ import (
 )
 
 func main() {
-	ctx, c := context.Background(), mesh.Config{Password: []byte(os.Getenv("PASSWORD"))}
+	ctx := context.Background()
+	c := mesh.Config{Password: []byte(os.Getenv("PASSWORD")), MinSecurity: mesh.Security(os.Getenv("MIN_SECURITY"))}
 	flag.StringVar(&c.Nickname, "name", must(os.Hostname()), "unique name of this replica")
 	flag.TextVar(&c.Listen, "listen", netip.MustParseAddrPort("[::]:6783"), "address to listen on")
 	flag.Parse()

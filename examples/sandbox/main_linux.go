@@ -26,6 +26,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/resolvconf"
 	"github.com/overweave/overweave/ipam/network"
+	"github.com/overweave/overweave/mesh"
 )
 
 // A job is an entry of the JSON file. A list that is missing denies everything, and "any" allows everything.
@@ -65,8 +66,10 @@ func readJobs(file string) (jobs []job, err error) {
 func run(ctx context.Context, jobs []job, peers []string, password string) error {
 	n, err := node.Join(ctx, node.Config{
 		Dir: ".", Peers: peers, Password: password, Plaintext: password == "",
-		// A rule that names a client is only as good as the client's address.
-		Tune: func(s *node.Settings) { s.Host.SpoofGuard = true },
+		Tune: func(s *node.Settings) {
+			s.Mesh.MinSecurity = mesh.Security(os.Getenv("MIN_SECURITY"))
+			s.Host.SpoofGuard = true // a rule that names a client is only as good as the client's address
+		},
 		Setup: func(n *node.Node) error {
 			n.Hook(node.Hooks{Denied: func(d allow.Denial) { log.Printf("denied %v: %s", d.Connection, d.Reason) }})
 			return nil
