@@ -69,13 +69,13 @@ lint apidiff: export GOGC = 400
 # No target is a file.
 .PHONY: $(shell sed -n 's/^\([a-z-]*\):.* \#\# .*/\1/p' Makefile)
 
-##@ The further stages of the gate, which .ci/run runs in this order
+##@ The further stages of .ci/run, in their order
 
 apidiff: ## check that the API of the last release is intact, and builds with the oldest dependencies
 	@$(WORKSPACE) apidiff
 	GOWORK=off go build ./fastdp/node/nodetest
 
-test-pin: ## check that "go install" gets the SDK of the committed HEAD; the gate does so only on the published main
+test-pin: ## check that "go install" gets the SDK of the committed HEAD; .ci/run does so only on the published main
 	go test -tags importers -count=1 -run TestImporters/Pin ./internal/tools/workspace
 
 test-large: ## run the quick tests that "make test" omits, because they import Kubernetes, Docker or a browser
