@@ -16,8 +16,7 @@ import (
 )
 
 func main() {
-	ctx := context.Background()
-	c := mesh.Config{Password: []byte(os.Getenv("PASSWORD")), MinSecurity: mesh.Security(os.Getenv("MIN_SECURITY"))}
+	ctx, c := context.Background(), mesh.Config{Password: []byte(os.Getenv("PASSWORD")), MinSecurity: mesh.Security(os.Getenv("MIN_SECURITY"))}
 	flag.StringVar(&c.Nickname, "name", must(os.Hostname()), "unique name of this replica")
 	flag.TextVar(&c.Listen, "listen", netip.MustParseAddrPort("[::]:6783"), "address to listen on")
 	flag.Parse()
