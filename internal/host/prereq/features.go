@@ -25,6 +25,7 @@ const (
 	SharedGateways
 	AccessRules
 	Denials
+	SharedDNSPort
 	DockerNames
 	DockerOutage
 	KubernetesServices
@@ -165,6 +166,12 @@ var features = [...]Description{
 		Page:    "access-rules.md#refusing-instead-of-dropping",
 		Needs:   []Requirement{NFLog, NFTLog, NFTLimit},
 		Without: "They are dropped silently",
+	},
+	SharedDNSPort: {
+		Name:    "sharing port 53",
+		Page:    "../guides/dns.md#other-name-servers",
+		Needs:   []Requirement{NFTSocket, NFTNAT},
+		Without: "The DNS server binds that port",
 	},
 	DockerNames: {
 		Name:    "Docker names without --dns",

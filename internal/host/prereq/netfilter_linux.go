@@ -74,6 +74,8 @@ func netfilterProbe(r Requirement) func() error {
 		return rule(nft.Expr{&expr.Log{Key: 1 << unix.NFTA_LOG_GROUP, Group: 1}})
 	case NFTXFRM:
 		return rule(nft.OutboundReqID().Load(unix.NFT_REG_1))
+	case NFTSocket:
+		return rule(nft.Expr{&expr.Socket{Key: expr.SocketKeyTransparent, Register: unix.NFT_REG_1}})
 
 	case NFLog:
 		return bindLogGroup

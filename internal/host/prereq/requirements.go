@@ -42,6 +42,7 @@ const (
 	NFTLimit
 	NFTLog
 	NFTXFRM
+	NFTSocket
 	NFLog
 	ConntrackMarks
 	ConntrackZones
@@ -107,6 +108,7 @@ var requirements = [...]requirement{
 	NFTLimit:         {option: "CONFIG_NFT_LIMIT", module: "nft_limit", parent: NFTCounter},
 	NFTLog:           {option: "CONFIG_NFT_LOG", module: "nft_log", parent: NFLog},
 	NFTXFRM:          {option: "CONFIG_NFT_XFRM", module: "nft_xfrm", parent: NFTCounter},
+	NFTSocket:        {option: "CONFIG_NFT_SOCKET", module: "nft_socket", parent: NFTCounter},
 	NFLog:            {option: "CONFIG_NETFILTER_NETLINK_LOG", module: "nfnetlink_log", parent: NFTCounter},
 	ConntrackMarks:   {option: "CONFIG_NF_CONNTRACK_MARK", parent: NFTConntrack},
 	ConntrackZones:   {option: "CONFIG_NF_CONNTRACK_ZONES", parent: NFTConntrack},
