@@ -125,8 +125,8 @@ type Workload struct {
 	Router        bool              `json:"router,omitempty"`
 	Labels        map[string]string `json:"labels,omitempty"`
 
-	// These fields describe the workload's last device. As after a reboot, the request that
-	// resumes the workload has to repeat them.
+	// These fields describe the workload's last device. A request that resumes a guest gets
+	// the options that it omits from here.
 	Interface string `json:"interface,omitempty"`
 	DHCP      bool   `json:"dhcp,omitempty"`
 	Owner     int    `json:"owner,omitempty"`
