@@ -10,18 +10,7 @@
 // information elements that Antrea has defined under enterprise number 56506. Collectors that do not
 // know these elements skip them. Names are cut at 100 bytes.
 //
-// # Information elements
-//
-//	8, 12, 27, 28, 7, 11, 4  addresses, ports and protocol; the destination is a Service's backend
-//	32, 139                  ICMP type and code; for older collectors also in the destination port
-//	152, 153                 start and end; a further record starts where the previous record ended
-//	1, 2                     bytes and packets since the connection's previous record
-//	233 firewallEvent        2 for an ended, 3 for a denied and 5 for an open connection
-//	239 biflowDirection      1 from the connection's source, 2 for the replies
-//	56506/100 to 105         namespace, name and host of both ends
-//	56506/106 to 109         address, port and name of the Service
-//	56506/110 to 113         name and namespace of the ingress and egress policies
-//	56506/141, 142           rule numbers of those policies
+// docs/protocol/weaver-flows.md lists all elements.
 package ipfix
 
 import (
