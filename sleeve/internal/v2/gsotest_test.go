@@ -2,6 +2,7 @@ package v2
 
 import (
 	"net/netip"
+	"slices"
 	"testing"
 	"time"
 
@@ -56,6 +57,35 @@ func TestGSOTest(t *testing.T) {
 			require.Less(t, tests, 500, "it costs little")
 			require.Equal(t, tt.singly, m.gso.singly)
 			require.Equal(t, tt.singly, told > 1, "and is repeated, since the socket forgets")
+		})
+	}
+}
+
+// TestWritesAskForProbes checks that a link tests the path for whatever it has written to the socket.
+func TestWritesAskForProbes(t *testing.T) {
+	packets := func(count, length int) []overlay.Frame {
+		frame := overlay.Frame{Data: linktest.IPFrame(t, length, false, false), Src: linktest.A, Dst: linktest.B}
+		return slices.Repeat([]overlay.Frame{frame}, count)
+	}
+
+	const both = sentLongFrames | sentTrain
+	for name, tt := range map[string]struct {
+		frames []overlay.Frame
+		want   demand
+	}{
+		"a short frame":                  {packets(1, 100), 0},
+		"a long frame":                   {packets(1, 1000), sentLongFrames},
+		"two long frames":                {packets(2, 1000), both},
+		"a frame that is fragmented":     {packets(1, 10_000), both},
+		"short frames in one datagram":   {packets(10, 100), sentLongFrames},
+		"short frames in many datagrams": {packets(30, 100), both},
+	} {
+		t.Run(name, func(t *testing.T) {
+			e := newEnds(t, &[32]byte{1}, fastAES)
+			e.a.Params.FastFailover = true
+
+			e.send(tt.frames...)
+			require.Equal(t, tt.want, e.a.demand.Load()&both)
 		})
 	}
 }

@@ -222,12 +222,10 @@ func (l *Link) send(frames []overlay.Frame) {
 		l.Drops.Add(link.DropNoAddress, len(frames))
 		return
 	}
+
 	sent := sentFrames
 	for i := range frames {
-		if len(frames[i].Data) > pathFloor {
-			if sent&sentLongFrames != 0 || frames[i].Segments.Protocol != 0 {
-				sent |= sentTrain
-			}
+		if len(frames[i].Data) > pathFloor { // even a refused frame is a reason to look for a larger MTU
 			sent |= sentLongFrames
 		}
 		if !frames[i].Flooded {
@@ -235,12 +233,14 @@ func (l *Link) send(frames []overlay.Frame) {
 		}
 		s.frame(&frames[i])
 	}
+	replies := s.end()
+	sent |= s.wrote
+	l.overlay.senders.Put(s)
+
 	if l.Params.FastFailover && l.demand.Load()&sent != sent { // true only once for each probe
 		l.demand.Or(sent)
 		l.Wake()
 	}
-	replies := s.end()
-	l.overlay.senders.Put(s)
 	if len(replies) > 0 {
 		l.Params.Receive(replies)
 	}

@@ -39,7 +39,7 @@ const (
 	sentFrames     demand = 1 << iota
 	sentLongFrames        // longer than every path is assumed to carry
 	sentUnicast           // not flooded
-	sentTrain             // several long frames at once, for which the socket may use segmentation offload
+	sentTrain             // several datagrams at once, for which the socket may use segmentation offload
 )
 
 // sentPing records when a ping was sent, to measure the round trip.

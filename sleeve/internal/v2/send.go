@@ -25,6 +25,7 @@ type sender struct {
 	filling  bool // more frames can be added to the current datagram
 	messages []udp.Message
 	nonce    [nonceLen]byte
+	wrote    demand // the probes that the writes since begin depend on
 
 	// These fields describe the current frame.
 	named bool // the datagram must include the frame's source and destination peers
@@ -66,6 +67,7 @@ func (s *sender) begin(l *link.Base, r *route, e *sendEpoch, gsoFrames *atomic.U
 	}
 	s.template = udp.Message{Remote: r.remote, Local: r.local, DontFragment: true}
 	s.filling = false
+	s.wrote = 0
 	s.outbound.Begin(l)
 	return true
 }
@@ -249,6 +251,16 @@ func (s *sender) seal() {
 // flush writes all datagrams.
 func (s *sender) flush() {
 	s.finish()
+
+	// The frames do not show what the path must carry, because short frames share a datagram, and
+	// a long frame can become many datagrams.
+	if len(s.arena) > pathFloor {
+		s.wrote |= sentLongFrames
+		if len(s.messages) > 1 {
+			s.wrote |= sentTrain
+		}
+	}
+
 	if len(s.messages) > 0 {
 		s.base.WriteTo(s.route.out, s.messages)
 	}
