@@ -33,9 +33,9 @@ func TestWatchSeesMove(t *testing.T) {
 
 	require.NoError(t, host.Do(func() error {
 		// The devices stay down, so that the move is the only change.
-		run(ip, "link add br type bridge")
-		run(ip, "link add a master br type veth")
-		run(ip, "link add b master br type veth")
+		run(ip, "link add name br type bridge")
+		run(ip, "link add name a master br type veth")
+		run(ip, "link add name b master br type veth")
 		run(bridge, "fdb add 02:00:00:00:00:01 dev a master static")
 		require.Equal(t, "a", portName())
 

@@ -46,7 +46,10 @@ func (h *host) client() *api.Client { return api.NewClient(h.socket()) }
 // attach attaches a container, which must succeed.
 func (h *host) attach(r api.AttachRequest) api.Attachment {
 	h.t.Helper()
-	a, err := h.client().Attach(h.t.Context(), r)
+	ctx, cancel := context.WithTimeout(h.t.Context(), waitAtMost)
+	defer cancel()
+
+	a, err := h.client().Attach(ctx, r)
 	require.NoError(h.t, err)
 	return a
 }

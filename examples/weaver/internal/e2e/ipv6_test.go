@@ -370,13 +370,24 @@ func TestIPv6DuplicateName(t *testing.T) {
 	t.Parallel()
 	hosts := threeInLine(t, underlay4, "--mode=bridge", "--ipalloc-range", range6)
 	original, hub, clone := hosts[0], hosts[1], hosts[2]
-	original.start()
-	daemon := clone.start("--name=02::1")
-	_, first := original.attachNamed("web")
-	_, second := clone.attachNamed("copy")
+
+	// A new host would wait for its peers before it attaches a container.
+	attachAlone := func(h *host, name string) api.Attachment {
+		args := h.args
+		h.args = slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return arg == "10.99.0.2" })
+		daemon := h.start("--name=02::1")
+		h.args = args
+
+		_, att := h.attachNamed(name)
+		end(t, daemon, syscall.SIGTERM)
+		return att
+	}
+	first := attachAlone(original, "web")
+	second := attachAlone(clone, "copy")
 	require.Equal(t, first.Addresses, second.Addresses)
-	end(t, daemon, syscall.SIGTERM)
+
 	hub.start()
+	original.start()
 	hub.awaitPeer("10.99.0.1")
 
 	out, err := clone.command("--name=02::1").CombinedOutput()
