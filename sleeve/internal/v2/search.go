@@ -63,6 +63,7 @@ type search struct {
 	roundAt  time.Time // zero between attempts
 	ended    time.Time
 	birthday birthday
+	usualRTT time.Duration // of the current path before the rounds began; zero if unknown
 
 	chosen    time.Time // when the link last moved to a direct path
 	holdDown  backoff.Delay
@@ -139,7 +140,7 @@ func (m *machine) receiveSignal(now time.Time, in signal) {
 	case stepAnswer:
 		if !s.offered.IsZero() {
 			m.setRemote(in.addrSet)
-			birthday := m.paths.current == relayed && s.birthdayDue()
+			birthday := m.paths.current == relayed && !m.relayIsFaster() && s.birthdayDue()
 			m.do(action{kind: sendSignal, signal: &signal{step: stepStart, birthday: birthday}})
 			m.attempt(now.Add(min(now.Sub(s.offered)/2, maxSyncDelay)), birthday)
 			s.offered = time.Time{}
@@ -178,6 +179,7 @@ func (m *machine) attempt(at time.Time, birthday bool) {
 func (m *machine) beginRounds(at time.Time) {
 	s := m.search
 	m.paths.entries, s.round, s.roundAt = nil, 0, at
+	s.usualRTT = m.live.Quality().Smoothed
 	m.paths.add(relayed)
 	m.paths.add(m.paths.current)
 }
@@ -243,6 +245,7 @@ func (m *machine) heard(now time.Time, path endpoints) {
 func (m *machine) moveSession(now time.Time, path endpoints, size int) {
 	s := m.search
 	m.paths.current, m.path, m.maintained = path, newPath(true), time.Time{}
+	s.usualRTT = 0
 	if path == relayed {
 		m.live.Idle = relayHeartbeat
 		m.path.assume(minRelaySize, overlay.MTUFromSystem)
@@ -277,6 +280,12 @@ func (m *machine) fallBack(now time.Time) {
 	m.moveSession(now, relayed, 0)
 }
 
+// relayIsFaster reports whether the last attempt has found a direct path, but has preferred the relay.
+// Birthday probing would then only find more ports on the same path.
+func (m *machine) relayIsFaster() bool {
+	return paths.Choose(m.paths.entries, paths.None).Reason == paths.Costlier
+}
+
 // whyRelayed explains why the link has no direct path.
 func (m *machine) whyRelayed(now time.Time) string {
 	s, entries := m.search, m.paths.entries
@@ -286,7 +295,7 @@ func (m *machine) whyRelayed(now time.Time) string {
 		return "discovery is disabled on one of the peers"
 	case now.Before(s.heldUntil):
 		return "the direct path is " + errHeldDown.Error()
-	case paths.Choose(entries, paths.None).Reason == paths.Costlier:
+	case m.relayIsFaster():
 		return "the relay is faster than the direct path"
 	case slices.ContainsFunc(entries, func(e paths.Path[*measurement]) bool { return e.Handle.loops }):
 		return "the peer answers only through a VPN that may run over the overlay"

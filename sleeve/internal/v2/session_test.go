@@ -128,6 +128,30 @@ func newSession() (*machine, time.Time) {
 	return &m, now
 }
 
+// The relay usually answers in 10 ms and the direct path in 50 ms, but the relay's probes have met a queue.
+func TestQueuedProbesKeepFasterRelay(t *testing.T) {
+	m, now := newSession()
+	m.live.Answered(now, 10*time.Millisecond, false)
+	remote := addrSet{addrs: addrPorts("198.51.100.1:1"), nat: natSymmetric}
+	m.receiveSignal(now, signal{step: stepOffer, addrSet: remote})
+	m.receiveSignal(now, signal{step: stepStart})
+
+	for _, e := range m.paths.entries {
+		p := e.Handle
+		p.answers = answersToMove
+		p.longAnswers = answersToMove
+		p.size = usualSize
+		p.rtt = 50 * time.Millisecond
+	}
+	m.choosePath(now)
+	require.Equal(t, relayed, m.paths.current)
+
+	require.True(t, m.search.birthdayDue())
+	m.search.offered = now
+	m.receiveSignal(now, signal{step: stepAnswer, addrSet: remote})
+	require.False(t, m.search.birthday.active(), "the next attempt has no NAT to get through")
+}
+
 // Frames go to an announced address only after answers that prove that the probes arrived there.
 func TestCandidateMustAnswer(t *testing.T) {
 	for _, knowsNonce := range []bool{false, true} {

@@ -139,17 +139,28 @@ func (m *machine) assess(now time.Time, p *measurement) (state paths.State, cost
 			state = paths.Down
 		}
 	case p.endpoints == relayed:
-		if cost = paths.Cost(p.rtt + relayPenalty); p.answers == 0 {
+		cost = paths.Cost(m.competingRTT(p) + relayPenalty)
+		if p.answers == 0 {
 			state = paths.Untested
 		}
 	case current:
-		cost = paths.Cost(p.rtt*3/4 - minGain)
+		cost = paths.Cost(m.competingRTT(p)*3/4 - minGain)
 	case now.Before(m.search.heldUntil):
 		state = paths.Held
 	default:
 		cost = paths.Cost(p.rtt)
 	}
 	return state, cost
+}
+
+// competingRTT returns the round trip by which a session's path competes. On a slow uplink, the probes of an
+// attempt form a queue. It can delay all probes of the current path, and miss one probe of a longer path.
+func (m *machine) competingRTT(p *measurement) time.Duration {
+	usual := m.search.usualRTT
+	if p.endpoints != m.paths.current || usual == 0 {
+		return p.rtt
+	}
+	return min(p.rtt, usual)
 }
 
 // choosePath moves the link to the best path in its table.
