@@ -1,8 +1,9 @@
 // Command sandbox runs untrusted commands, each in its own network namespace and with its own access rules. It reads
 // them from a JSON file, keeps its state in the working directory, needs root, and fails if any command fails:
 //
-//	sandbox jobs.json [PEER...]
+//	PASSWORD=... MIN_SECURITY=pake sandbox jobs.json [PEER...]
 //
+// Without a password, any host can join the network.
 // docs/guides/access-rules.md explains the file. The program isolates only the network and the processes; a real
 // sandbox also needs its own file system and resource limits.
 package main

@@ -33,6 +33,7 @@ type Config struct {
 	// cluster divides its address range, it needs a majority of this host and the listed hosts.
 	Peers []string
 	// Password is the secret that all hosts share. It authenticates the peers and encrypts all traffic.
+	// It is used verbatim, so trim the final newline if you read it from a file.
 	Password string
 	// Plaintext must be set to run without a password. Any host that reaches this host can then join.
 	Plaintext bool

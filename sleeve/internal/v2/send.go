@@ -25,7 +25,7 @@ type sender struct {
 	filling  bool // more frames can be added to the current datagram
 	messages []udp.Message
 	nonce    [nonceLen]byte
-	wrote    demand // the probes that the writes since begin depend on
+	wrote    demand // the probes required by the datagrams written since begin
 
 	// These fields describe the current frame.
 	named bool // the datagram must include the frame's source and destination peers

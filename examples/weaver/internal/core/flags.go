@@ -77,7 +77,7 @@ func (c *Config) AddFlags(s *userinput.FlagSet) {
 	userinput.Var(s, &c.Mode, "mode", "", "how containers connect to the overlay: bridged_fastdp, bridged_vxlan, bridge or fastdp (default: the first that the kernel supports)", parseMode)
 	userinput.ListVar(s, &c.Overlays, "overlays", "overlays to offer to peers: fastdp2, fastdp, sleeve2, sleeve, and tcp as their last resort (default: all available)", parseOverlay)
 	s.IntVar(&c.MTU, "mtu", 0, "MTU of the bridge and containers in bytes (default: the existing bridge's MTU, or 1376)")
-	userinput.Var(s, &c.Shortcut, "shortcut", shortcutAuto, "in mode bridged_vxlan, bypass the bridge and the IP stack with eBPF: auto (unless a firewall rule or another setting could apply), on (only the bridge), off, or direct (tunnel packets always bypass the host's firewall)", parseShortcut)
+	userinput.Var(s, &c.Shortcut, "shortcut", shortcutAuto, "in mode bridged_vxlan, bypass the bridge and the IP stack with eBPF: auto (unless a firewall rule or another setting could apply), on (bypass only the bridge), off, or direct (tunnel packets always bypass the host's firewall)", parseShortcut)
 	s.BoolVar(&c.NoTAP, "no-tap", false, "connect to the bridge with a packet socket instead of a TAP device")
 	s.BoolVar(&c.NoMulticastSnooping, "no-multicast-snooping", false, "receive and send all multicast groups, for containers whose firewall drops IGMP queries, and flood all ARP requests")
 	s.BoolVar(&c.RAGuard, "ra-guard", false, "drop IPv6 router advertisements from containers (default with IPv6 addresses)")
