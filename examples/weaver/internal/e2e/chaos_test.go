@@ -124,13 +124,18 @@ func newChaosCluster(t *testing.T) *chaosCluster {
 		h.args = append(h.args, "--mode", "bridge", "--name", fmt.Sprint("0a::", number), "--nickname", fmt.Sprint("h", number),
 			"--resolv-conf", "/dev/null", "--password", randomPassword, "--ipalloc-init", "seed=0a::1,0a::2,0a::3,0a::4,0a::5", "198.51.100.1", "198.51.100.2")
 		h.daemon = h.start()
+		c.hosts = append(c.hosts, h)
+	}
+
+	// A new host waits for its peers before it attaches a container.
+	for _, h := range c.hosts {
 		h.fixed = c.attach(h)
 		h.socket, err = h.fixed.ListenPacket("udp4", ":7000")
 		require.NoError(t, err)
 		t.Cleanup(func() { _ = h.socket.Close() })
 		h.replaced = c.attach(h).Name()
-		c.hosts = append(c.hosts, h)
 	}
+
 	for i, h := range c.hosts {
 		next := c.next(i)
 		h.stream = labtest.NewStream(t, h.fixed, next.fixed, c.addresses[next.fixed.Name()])
@@ -152,7 +157,7 @@ func (c *chaosCluster) attach(h *chaosHost) *lab.Namespace {
 
 // TestChaos causes up to three random faults at a time on real daemons, repairs them, and checks that the
 // cluster is then as healthy as before. It asserts outcomes; the simulation in internal/rig/failovertest
-// asserts the times. Only `make soak` runs it.
+// asserts the times. `make soak-fresh` and `make soak` run it.
 func TestChaos(t *testing.T) {
 	c, random := newChaosCluster(t), rand.New(rand.NewPCG(*chaosSeed, 0))
 	c.requireHealthy()
