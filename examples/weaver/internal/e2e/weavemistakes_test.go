@@ -109,8 +109,6 @@ func TestReplaceChecksFirst(t *testing.T) {
 		{junk + ".missing", []string{"--no-dns=false", "--resolv-conf", junk + ".missing"}},
 		{"none of the overlays fastdp is available in mode bridge", []string{"--overlays", "fastdp"}},
 		{"--plugin-mesh-socket", []string{"--plugin", "--plugin-mesh-socket", junk + "/plugin.sock"}},
-		{"exists and is not a socket", []string{"--proxy", "-H", junk}},
-		{"proxy certificate", []string{"--proxy", "-H", "tcp://127.0.0.1:12375", "--tls", "--tlscert", junk, "--tlskey", junk}},
 
 		// Without Open vSwitch the kernel refuses this mode, and otherwise Weave Net's bridge is in the way.
 		{"Weave Net is still running", []string{"--mode", "fastdp"}},
@@ -118,6 +116,17 @@ func TestReplaceChecksFirst(t *testing.T) {
 	if lab.Missing(lab.OpenVSwitch) != nil {
 		mistakes = append(mistakes, mistake{"mode bridged_fastdp: no Open vSwitch", []string{"--mode", "bridged_fastdp", "--mtu", "1376"}})
 	}
+
+	// The race detector needs dynamic linking, which rules out the proxy before its flags are checked.
+	if labtest.RaceEnabled {
+		mistakes = append(mistakes, mistake{"not statically linked", []string{"--proxy"}})
+	} else {
+		mistakes = append(mistakes,
+			mistake{"exists and is not a socket", []string{"--proxy", "-H", junk}},
+			mistake{"proxy certificate", []string{"--proxy", "-H", "tcp://127.0.0.1:12375", "--tls", "--tlscert", junk, "--tlskey", junk}},
+		)
+	}
+
 	for _, mistake := range mistakes {
 		m.refuse(h, mistake.says, mistake.flags...)
 	}
