@@ -175,6 +175,11 @@ func (w week) followGuides() {
 	for _, command := range commands {
 		w.both(command)
 	}
+
+	// The guide on IPv6 also shows the way back. The rest of the week runs with both families.
+	require.NotContains(w.t, w.a.sh("weaver set"), "--ipv6")
+	w.both("weaver set --ipv6")
+
 	for _, flag := range []string{"--plugin", "--spoof-guard", "--flow-records", "--ipv6", "--min-security=pake", "192.0.2.2"} {
 		require.Contains(w.t, w.a.sh("weaver set"), "\n  "+flag+"\n")
 	}
