@@ -14,14 +14,9 @@ import (
 	"github.com/overweave/overweave/internal/lab"
 )
 
-const (
-	// maxTests is the number of tests that may run concurrently in a guest. A guest uses at most
-	// one of this machine's CPUs.
-	maxTests = 4
-	// maxEmulated replaces maxTests in an emulated guest. With more tests, their heartbeats and
-	// polling would use up all CPU time.
-	maxEmulated = 2
-)
+// maxTests is the number of tests that may run concurrently in a guest. A guest uses at most
+// one of this machine's CPUs.
+const maxTests = 4
 
 // guests is the pool of guests that the tests of this process share. It is a package variable
 // because tests have no other shared state.
@@ -42,11 +37,10 @@ type pool struct {
 // there concurrently. The caller must call leave after the test.
 func (p *pool) enter(t testing.TB, guest lab.Guest, quiet bool) (leave func()) {
 	places := int64(1)
-	if quiet {
+	if quiet || guest.Emulated() { // the two daemons of one test already keep an emulated guest busy
 		places = maxTests
-	} else if guest.Emulated() {
-		places = maxTests / maxEmulated
 	}
+
 	if err := p.turn.begin(); err != nil { // before Acquire, so that the slot is kept between two tests
 		t.Logf("other processes may run tests in a guest at the same time: %v", err)
 	}

@@ -22,7 +22,7 @@ const (
 	bootFor   = 10 * time.Minute // emulated CPUs are slow, especially on a busy machine
 	idleFor   = 3 * time.Second
 	pollEvery = 5 * time.Millisecond
-	awaitPoll = 20 * time.Millisecond // in the guest, where file access is expensive
+	awaitPoll = 100 * time.Millisecond // in the guest; under emulation, each poll costs several milliseconds
 
 	// collectFor is how long a guest waits for the host to collect a result. Without a limit, a guest
 	// could outlive a host process that was killed.
