@@ -49,6 +49,20 @@ func scenarioRotation(t *testing.T, c *pathCluster) {
 	stream.GoOn()
 }
 
+// scenarioOneOuterFlow checks a limit that the README states: routers and network cards see all encrypted
+// connections from one host to another as a single flow.
+func scenarioOneOuterFlow(t *testing.T, c *pathCluster) {
+	const connections = 8
+	hop := underlayHop{c.a.public, c.b.public, c.path.wire}
+
+	start := len(c.underlay.packets())
+	for range connections {
+		c.awaitDataPath(c.echoBetween(c.a, c.b), distinctSize)
+	}
+
+	require.Len(t, countFlows(c.underlay.packets()[start:], hop), 1)
+}
+
 // scenarioRejectingFirewall rejects the tunnel port, but not ESP. The firewall sees packets after their
 // decryption, so its ICMP errors would quote them unencrypted.
 func scenarioRejectingFirewall(t *testing.T, c *pathCluster) {

@@ -25,6 +25,7 @@ var scenarios = []scenario{
 	{name: "IPv6", run: scenarioIPv6, quick: true},
 	{name: "multicast", run: scenarioMulticast, quick: true},
 	{name: "full-size", run: scenarioFullSize, quick: true},
+	{name: "one-outer-flow", run: scenarioOneOuterFlow, password: true},
 	{name: "relaying", run: scenarioRelaying}, // precedes the address conflicts that "networks" provokes
 	{name: "networks", run: scenarioNetworks, quick: true},
 	{name: "services", run: scenarioServices, quick: true},

@@ -75,6 +75,17 @@ func countHops(packets [][]byte, payload int) map[underlayHop]int {
 	return counts
 }
 
+// countFlows counts the packets of a hop by the four bytes after the IP header: the UDP ports, or ESP's SPI.
+func countFlows(packets [][]byte, hop underlayHop) map[[4]byte]int {
+	counts := map[[4]byte]int{}
+	for _, p := range packets {
+		if hopOf(p) == hop {
+			counts[[4]byte(p[20:])]++
+		}
+	}
+	return counts
+}
+
 // An underlayWatcher records every packet that enters a switch. It captures there, and not on the hosts,
 // because a host's packet sockets also see packets after decryption.
 type underlayWatcher struct {
