@@ -101,14 +101,15 @@ func tryBridgeNetfilter() error {
 	return err
 }
 
-// tryEBPF creates a map of a type that needs the same privileges as a tc program. A user namespace does not grant them.
+// tryEBPF asks for the ID of the first map, which needs privileges that a user namespace does not grant.
+// Creating a map could fail before Linux 5.11, where the maps of running daemons use up the user's locked memory.
 func tryEBPF() error {
-	request := [4]uint32{unix.BPF_MAP_TYPE_LRU_HASH, 4, 4, 1} // the type, the sizes of keys and values, and the number of entries
-	fd, _, errno := unix.Syscall(unix.SYS_BPF, unix.BPF_MAP_CREATE, uintptr(unsafe.Pointer(&request)), unsafe.Sizeof(request))
-	if errno != 0 {
+	var request struct{ startID, nextID uint32 }
+	_, _, errno := unix.Syscall(unix.SYS_BPF, unix.BPF_MAP_GET_NEXT_ID, uintptr(unsafe.Pointer(&request)), unsafe.Sizeof(request))
+	if errno != 0 && errno != unix.ENOENT {
 		return unix.ENOSYS
 	}
-	return unix.Close(int(fd))
+	return nil
 }
 
 // tryTCX lists the tcx programs of the loopback device.
