@@ -158,7 +158,8 @@ type TargetStatus struct {
 	//   - "waiting": the router will dial the address at Next.
 	//   - "attempting": the router is dialling it.
 	//   - "connected": the attempt has succeeded.
-	//   - "suspended": the router currently needs no connection to it.
+	//   - "suspended": the router currently needs no connection to it, for example because the peer
+	//     has dialled this router. Reason may still describe an earlier failure.
 	//   - "never": the peer at the address has this peer's name, so it is not dialled again.
 	State  string    `json:"state"`
 	Reason string    `json:"reason,omitempty"` // why the last attempt or connection failed

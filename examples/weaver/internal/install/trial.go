@@ -79,12 +79,24 @@ func (t Trial) isDecided(r api.Report, elapsed time.Duration) bool {
 // wasConnected reports whether a target leads to a former neighbour.
 func (t Trial) wasConnected(target mesh.TargetStatus) bool {
 	for _, old := range t.Before.Router.Targets {
-		if old.Address == target.Address {
-			return old.Reason == ""
+		if old.Address != target.Address {
+			continue
+		}
+
+		// A target keeps the reason of its last failure while the neighbour's own connection makes it
+		// unnecessary. That happens whenever two hosts dial each other at once.
+		suspended := old.State == "suspended"
+		switch {
+		case old.Reason == "":
+			return true
+		case suspended && !HasRefused(old):
+			return true
+		case !suspended && HasRefused(old):
+			return false
 		}
 	}
 
-	// The daemon lists no target for a neighbour that has dialled it.
+	// The target is missing or says too little, so look for a connection that the neighbour has dialled.
 	addr, err := netip.ParseAddrPort(target.Address)
 	return err == nil && slices.ContainsFunc(t.Before.Router.Connections, func(c mesh.ConnStatus) bool {
 		return c.Address.Addr().Unmap() == addr.Addr()

@@ -2,6 +2,7 @@ package install
 
 import (
 	"context"
+	"net/netip"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -99,6 +100,46 @@ func TestTrial(t *testing.T) {
 
 				_, err := Trial{Report: report, Before: reportWith(c.before...)}.Run(t.Context())
 				require.ErrorIs(t, err, c.err)
+				require.Equal(t, c.takes, time.Since(began))
+			})
+		})
+	}
+}
+
+// Traffic is down until a trial ends, so the refusal of a neighbour must end it at once, whichever end had dialled.
+func TestTrialAfterInboundConnection(t *testing.T) {
+	const address = "192.0.2.2:6783"
+	const duplicate = "another connection to the same peer was kept"
+
+	for name, c := range map[string]struct {
+		old   mesh.TargetStatus
+		from  string // the neighbour's address
+		takes time.Duration
+	}{
+		"never dialled":           {from: "192.0.2.2"},
+		"duplicate":               {old: mesh.TargetStatus{State: "suspended", Reason: duplicate}, from: "192.0.2.2"},
+		"duplicate, just now":     {old: mesh.TargetStatus{State: "waiting", Reason: duplicate}, from: "192.0.2.2"},
+		"from a second uplink":    {old: mesh.TargetStatus{State: "suspended", Reason: duplicate}, from: "198.51.100.2"},
+		"its password was fixed":  {old: mesh.TargetStatus{State: "suspended", Reason: "refused", Refused: true}, from: "192.0.2.2"},
+		"stale peer of a leaf":    {old: mesh.TargetStatus{State: "suspended", Reason: "refused", Refused: true}, from: "192.0.2.3", takes: returnTime},
+		"stale peer in their NAT": {old: mesh.TargetStatus{State: "waiting", Reason: "refused", Refused: true}, from: "192.0.2.2", takes: returnTime},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				before := reportWith(working)
+				before.Router.Connections[0].Address = netip.MustParseAddrPort(c.from + ":40000")
+				before.Router.Targets[0] = c.old
+				if c.old.State != "" {
+					before.Router.Targets[0].Address = address
+				}
+
+				after := reportWith(refusing)
+				after.Router.Targets[0].Address = address
+				report := func(context.Context) (api.Report, error) { return after, nil }
+
+				began := time.Now()
+				_, err := Trial{Report: report, Before: before}.Run(t.Context())
+				require.ErrorIs(t, err, ErrCutOff)
 				require.Equal(t, c.takes, time.Since(began))
 			})
 		})
