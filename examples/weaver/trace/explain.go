@@ -231,7 +231,7 @@ func (a *Agent) unreachable(report api.Report, p peer.Name) string {
 		}
 	}
 	for _, t := range report.Router.Targets {
-		if t.Reason != "" {
+		if t.Reason != "" && t.State != "suspended" { // the reason of a suspended target is from the past
 			return t.Address + ": " + t.Reason
 		}
 	}
