@@ -33,7 +33,8 @@ type cluster struct {
 	hosts map[int]*clusterHost
 	downs atomic.Int64 // paths that any host has declared down
 
-	password string
+	password  string
+	advertise bool // each host advertises an address that the others neither list nor see
 
 	mu            sync.Mutex
 	rand          *rand.Rand
@@ -111,9 +112,15 @@ func (c *cluster) startWith(n int, spec hostSpec) {
 	require.NoError(c.t, err)
 	h.sw, err = overlay.NewSwitch(overlay.SwitchConfig{Self: name, Overlays: append(o.Overlays(), tcp.New()), Port: spec.port})
 	require.NoError(c.t, err)
+
+	var public netip.AddrPort
+	if c.advertise {
+		public = netip.AddrPortFrom(netip.AddrFrom4([4]byte{203, 0, 113, byte(n)}), 7000)
+	}
 	h.router, err = mesh.New(mesh.Config{
 		Name: name, Listen: netip.AddrPortFrom(uplink(0, n), 6783), Network: c.tcp.Host(uplink(0, n)), Switch: h.sw,
 		Password: []byte(c.password), NoDeltas: spec.legacy, Log: slog.New(slog.NewTextHandler(c, &slog.HandlerOptions{Level: slog.LevelDebug})),
+		Advertise: public,
 	})
 	require.NoError(c.t, err)
 	for _, other := range spec.targets {

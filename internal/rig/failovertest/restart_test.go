@@ -84,10 +84,11 @@ type restartCluster struct {
 
 // A layout describes a cluster of three hosts.
 type layout struct {
-	name     string
-	password string
-	relayed  bool // hosts 1 and 2 cannot connect to each other
-	noUDP    bool // nor can they open a direct path
+	name      string
+	password  string
+	relayed   bool // hosts 1 and 2 cannot connect to each other
+	noUDP     bool // nor can they open a direct path
+	advertise bool // see cluster.advertise
 }
 
 var encrypted = layout{name: "encrypted", password: simulationPassword}
@@ -96,6 +97,7 @@ func newRestartCluster(t *testing.T, l layout) *restartCluster {
 	const size = 3
 	c := &restartCluster{cluster: newEmptyCluster(t, l.relayed), ports: map[int]*keptPort{}, quiet: make(chan struct{}), pending: map[string]time.Time{}}
 	c.password = l.password
+	c.advertise = l.advertise
 	if l.noUDP {
 		c.dropUDP(between)
 	}
@@ -233,6 +235,7 @@ func TestRestartLosesNoFrame(t *testing.T) {
 	for _, l := range []layout{
 		encrypted,
 		{name: "unencrypted"},
+		{name: "advertised", password: simulationPassword, advertise: true},
 		{name: "relayed", password: simulationPassword, relayed: true, noUDP: true},
 		{name: "through NAT", password: simulationPassword, relayed: true},
 	} {

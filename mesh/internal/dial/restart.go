@@ -23,6 +23,21 @@ type Former struct {
 	Name  peer.Name      `json:"name"`
 	Addr  netip.AddrPort `json:"addr"`  // of its listener
 	Dials bool           `json:"dials"` // the neighbour restores the connection
+
+	// Aliases are further addresses at which targets lead to the neighbour. For example, it may be
+	// listed by its private address, and advertise its public address.
+	Aliases []netip.AddrPort `json:"aliases,omitempty"`
+}
+
+// isAt reports whether the neighbour is known by an address.
+func (f *Former) isAt(addr netip.AddrPort) bool {
+	return addr == f.Addr || slices.Contains(f.Aliases, addr)
+}
+
+func (f *Former) addAlias(addr netip.AddrPort) {
+	if !f.isAt(addr) {
+		f.Aliases = append(f.Aliases, addr)
+	}
 }
 
 // expectation is a connection that is about to be restored.
@@ -35,7 +50,19 @@ type expectation struct {
 
 // FormerOf describes an open connection.
 func (p *Planner) FormerOf(c Conn) Former {
-	return Former{Name: c.Name, Addr: p.listener(c).addr, Dials: !c.Outbound}
+	f := Former{Name: c.Name, Addr: p.listener(c).addr, Dials: !c.Outbound}
+
+	// A target without a port is never tried while its host is connected; see neighbourAt.
+	if !c.Outbound && c.Details.Advertised().IsValid() {
+		f.addAlias(netip.AddrPortFrom(c.Addr.Addr(), p.cfg.Port))
+	}
+
+	for _, t := range p.targets.targets {
+		if t.answered == c.Name {
+			f.addAlias(t.endpoint.addrPort(p.cfg.Port))
+		}
+	}
+	return f
 }
 
 // Configured returns the configured targets.
@@ -94,10 +121,12 @@ func (p *Planner) Restored(t Target, err error) {
 	p.restore(time.Now())
 }
 
-// reservedUntil returns until when a target must not be dialled, because an expected connection uses its address.
+// reservedUntil returns until when a target must not be dialled, because it would duplicate an expected connection.
 func (d *targetSet) reservedUntil(t *Target) (until time.Time) {
+	addr := t.endpoint.addrPort(d.port)
 	for _, e := range d.expected {
-		if e.Addr == t.endpoint.addrPort(d.port) && e.until.After(until) {
+		samePeer := e.isAt(addr) || t.Sought == e.Name
+		if samePeer && e.until.After(until) {
 			until = e.until
 		}
 	}
