@@ -96,7 +96,7 @@ func (t Trial) wasConnected(target mesh.TargetStatus) bool {
 		}
 	}
 
-	// The target is missing or says too little, so look for a connection that the neighbour has dialled.
+	// The target is missing, or its failure may precede a connection that the neighbour has dialled.
 	addr, err := netip.ParseAddrPort(target.Address)
 	return err == nil && slices.ContainsFunc(t.Before.Router.Connections, func(c mesh.ConnStatus) bool {
 		return c.Address.Addr().Unmap() == addr.Addr()

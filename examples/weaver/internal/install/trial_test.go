@@ -116,13 +116,13 @@ func TestTrialAfterInboundConnection(t *testing.T) {
 		from  string // the neighbour's address
 		takes time.Duration
 	}{
-		"never dialled":           {from: "192.0.2.2"},
-		"duplicate":               {old: mesh.TargetStatus{State: "suspended", Reason: duplicate}, from: "192.0.2.2"},
-		"duplicate, just now":     {old: mesh.TargetStatus{State: "waiting", Reason: duplicate}, from: "192.0.2.2"},
-		"from a second uplink":    {old: mesh.TargetStatus{State: "suspended", Reason: duplicate}, from: "198.51.100.2"},
-		"its password was fixed":  {old: mesh.TargetStatus{State: "suspended", Reason: "refused", Refused: true}, from: "192.0.2.2"},
-		"stale peer of a leaf":    {old: mesh.TargetStatus{State: "suspended", Reason: "refused", Refused: true}, from: "192.0.2.3", takes: returnTime},
-		"stale peer in their NAT": {old: mesh.TargetStatus{State: "waiting", Reason: "refused", Refused: true}, from: "192.0.2.2", takes: returnTime},
+		"never dialled":          {from: "192.0.2.2"},
+		"duplicate":              {old: mesh.TargetStatus{State: "suspended", Reason: duplicate}, from: "192.0.2.2"},
+		"duplicate, just now":    {old: mesh.TargetStatus{State: "waiting", Reason: duplicate}, from: "192.0.2.2"},
+		"from a second uplink":   {old: mesh.TargetStatus{State: "suspended", Reason: duplicate}, from: "198.51.100.2"},
+		"its password was fixed": {old: mesh.TargetStatus{State: "suspended", Reason: "refused", Refused: true}, from: "192.0.2.2"},
+		"stale peer of a leaf":   {old: mesh.TargetStatus{State: "suspended", Reason: "refused", Refused: true}, from: "192.0.2.3", takes: returnTime},
+		"stale peer, same IP":    {old: mesh.TargetStatus{State: "waiting", Reason: "refused", Refused: true}, from: "192.0.2.2", takes: returnTime},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
