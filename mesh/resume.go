@@ -111,7 +111,7 @@ func (r *Router) resume(s resumeState) {
 		if !former.Dials {
 			until = now.Add(overlay.RestartTimeout)
 		}
-		r.planner.Expect(former, until)
+		r.planner.Resume(former, until)
 		expected = append(expected, former.Name)
 	}
 	if r.cfg.Switch == nil {

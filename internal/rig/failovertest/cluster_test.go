@@ -34,6 +34,7 @@ type cluster struct {
 	downs atomic.Int64 // paths that any host has declared down
 
 	password  string
+	withPorts bool // the targets have a port
 	advertise bool // each host advertises an address that the others neither list nor see
 
 	mu            sync.Mutex
@@ -124,7 +125,11 @@ func (c *cluster) startWith(n int, spec hostSpec) {
 	})
 	require.NoError(c.t, err)
 	for _, other := range spec.targets {
-		require.NoError(c.t, h.router.Connect(false, uplink(0, other).String()))
+		target := uplink(0, other).String()
+		if c.withPorts {
+			target += ":6783"
+		}
+		require.NoError(c.t, h.router.Connect(false, target))
 	}
 	if spec.resume != nil {
 		require.NoError(c.t, h.router.Resume(spec.resume))

@@ -88,6 +88,7 @@ type layout struct {
 	password  string
 	relayed   bool // hosts 1 and 2 cannot connect to each other
 	noUDP     bool // nor can they open a direct path
+	withPorts bool // see cluster.withPorts
 	advertise bool // see cluster.advertise
 }
 
@@ -97,6 +98,7 @@ func newRestartCluster(t *testing.T, l layout) *restartCluster {
 	const size = 3
 	c := &restartCluster{cluster: newEmptyCluster(t, l.relayed), ports: map[int]*keptPort{}, quiet: make(chan struct{}), pending: map[string]time.Time{}}
 	c.password = l.password
+	c.withPorts = l.withPorts
 	c.advertise = l.advertise
 	if l.noUDP {
 		c.dropUDP(between)
@@ -265,6 +267,31 @@ func TestRestartLosesNoFrame(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+// Closing a duplicate connection loses frames only now and then, so this test looks at the connections.
+func TestRestartOpensNoDuplicateConnection(t *testing.T) {
+	for _, l := range []layout{
+		{name: "advertised", advertise: true},
+		{name: "with ports", withPorts: true},
+		{name: "advertised, with ports", advertise: true, withPorts: true},
+	} {
+		t.Run(l.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newRestartCluster(t, l)
+				c.silence()
+
+				for _, n := range []int{2, 3} {
+					c.restart(time.Millisecond, n)
+					time.Sleep(2 * overlay.RestartTimeout)
+
+					status := c.hosts[n].router.Status()
+					require.Len(t, status.Connections, 2)
+					require.Empty(t, status.Ended)
+				}
+			})
+		})
 	}
 }
 

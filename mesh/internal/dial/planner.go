@@ -147,12 +147,17 @@ func (p *Planner) Disconnected(name peer.Name, cutOff bool) {
 		p.rememberCandidates(g, g.Ring(0).Successors, time.Now())
 	}
 
-	// A leaf finds its own way back.
-	if _, forgotten := p.forgotten[name]; !forgotten && p.wasMember(name) && !details.Leaf() {
+	if p.wantsBack(name, details) {
 		p.lost.add(c, time.Now())
 	}
 	delete(p.conns, name)
 	p.restore(time.Now())
+}
+
+// wantsBack reports whether a neighbour has to be dialled if it is lost. A leaf finds its own way back.
+func (p *Planner) wantsBack(name peer.Name, details topology.Details) bool {
+	_, forgotten := p.forgotten[name]
+	return !forgotten && p.wasMember(name) && !details.Leaf()
 }
 
 // wasMember reports whether a neighbour has ever taken part in this mesh. A peer of another mesh, which has

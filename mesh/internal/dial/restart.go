@@ -24,20 +24,13 @@ type Former struct {
 	Addr  netip.AddrPort `json:"addr"`  // of its listener
 	Dials bool           `json:"dials"` // the neighbour restores the connection
 
-	// Aliases are further addresses at which targets lead to the neighbour. For example, it may be
-	// listed by its private address, and advertise its public address.
-	Aliases []netip.AddrPort `json:"aliases,omitempty"`
-}
+	// Wanted is set if the neighbour has to be dialled in case it does not restore the connection.
+	Wanted bool `json:"wanted,omitempty"`
 
-// isAt reports whether the neighbour is known by an address.
-func (f *Former) isAt(addr netip.AddrPort) bool {
-	return addr == f.Addr || slices.Contains(f.Aliases, addr)
-}
-
-func (f *Former) addAlias(addr netip.AddrPort) {
-	if !f.isAt(addr) {
-		f.Aliases = append(f.Aliases, addr)
-	}
+	// Targets can lead to the neighbour by other addresses than Addr. For example, it may be listed by
+	// its private address, and advertise its public address.
+	Source   netip.Addr `json:"source,omitzero"`    // from which it had dialled; zero if this peer had dialled
+	Answered []string   `json:"answered,omitempty"` // the keys of the configured addresses at which it has answered
 }
 
 // expectation is a connection that is about to be restored.
@@ -50,16 +43,14 @@ type expectation struct {
 
 // FormerOf describes an open connection.
 func (p *Planner) FormerOf(c Conn) Former {
-	f := Former{Name: c.Name, Addr: p.listener(c).addr, Dials: !c.Outbound}
-
-	// A target without a port is never tried while its host is connected; see neighbourAt.
-	if !c.Outbound && c.Details.Advertised().IsValid() {
-		f.addAlias(netip.AddrPortFrom(c.Addr.Addr(), p.cfg.Port))
+	f := Former{Name: c.Name, Addr: p.listener(c).addr, Dials: !c.Outbound, Wanted: p.wantsBack(c.Name, c.Details)}
+	if !c.Outbound {
+		f.Source = c.Addr.Addr()
 	}
 
-	for _, t := range p.targets.targets {
-		if t.answered == c.Name {
-			f.addAlias(t.endpoint.addrPort(p.cfg.Port))
+	for key, t := range p.targets.targets {
+		if t.Direct && t.address == nil && t.answered == c.Name {
+			f.Answered = append(f.Answered, key)
 		}
 	}
 	return f
@@ -75,6 +66,28 @@ func (p *Planner) Expect(f Former, until time.Time) {
 	if !forgotten && (p.cfg.Discovery || configured || f.Dials) {
 		p.targets.expected[f.Name] = &expectation{Former: f, until: until}
 	}
+}
+
+// Resume is like Expect, for a neighbour of the previous run. It also restores what that run knew.
+func (p *Planner) Resume(f Former, until time.Time) {
+	now := time.Now()
+
+	// A target with a port does not match an inbound connection, and would be dialled again.
+	for _, key := range f.Answered {
+		if e, ok := p.targets.configuredKeys()[key]; ok {
+			t := p.targets.configured(e)
+			t.answered = f.Name
+			t.next = now
+			p.targets.targets[key] = t
+		}
+	}
+
+	// If this peer has a new address, the neighbour cannot restore the connection.
+	if f.Dials && f.Wanted {
+		p.lost.add(candidate{name: f.Name, addr: f.Addr}, now)
+	}
+
+	p.Expect(f, until)
 }
 
 // Expected returns the connections that are about to be restored.
@@ -123,14 +136,30 @@ func (p *Planner) Restored(t Target, err error) {
 
 // reservedUntil returns until when a target must not be dialled, because it would duplicate an expected connection.
 func (d *targetSet) reservedUntil(t *Target) (until time.Time) {
-	addr := t.endpoint.addrPort(d.port)
 	for _, e := range d.expected {
-		samePeer := e.isAt(addr) || t.Sought == e.Name
-		if samePeer && e.until.After(until) {
+		if d.reserves(e, t) && e.until.After(until) {
 			until = e.until
 		}
 	}
 	return until
+}
+
+// reserves reports whether a target has to wait for an expected connection.
+func (d *targetSet) reserves(e *expectation, t *Target) bool {
+	addr := t.endpoint.addrPort(d.port)
+	if addr == e.Addr {
+		return true
+	}
+
+	// This peer dials in the neighbour's place, at an address that it has never tried. The targets may
+	// be the only addresses that work.
+	if e.Source.IsValid() && !e.Dials {
+		return false
+	}
+
+	// These are the rules of neighbourAt.
+	dialledUs := t.endpoint.port == 0 && addr.Addr() == e.Source
+	return dialledUs || t.answered == e.Name
 }
 
 // redial dials the target of an expected connection until it answers or the time is up.
