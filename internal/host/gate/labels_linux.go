@@ -64,33 +64,39 @@ func (s *Source) proofs(labels ...func(kindSet) uint32) (matches []nft.Expr) {
 	return matches
 }
 
-// describeLabels adds the base chains that label the packets of restricted workloads.
-func (s *Source) describeLabels(b *nft.Batch) {
-	const prerouting, forward, postrouting = "label-prerouting", "label-forward", "label-postrouting"
+// The base chains that label the packets of restricted workloads.
+const labelPrerouting, labelForward, labelPostrouting = "label-prerouting", "label-forward", "label-postrouting"
+
+// addLabelChains adds those chains. They must precede the chains that judge; see [addOpeningChains].
+func (s *Source) addLabelChains(b *nft.Batch) {
 	priority := lastPriority - nftables.ChainPriority(kinds-1-s.cfg.Kind) // each source adds itself to the label of the earlier sources
-	b.BaseChain(prerouting, nftables.ChainTypeFilter, nftables.ChainHookPrerouting, priority)
-	b.BaseChain(forward, nftables.ChainTypeFilter, nftables.ChainHookForward, priority)
-	b.BaseChain(postrouting, nftables.ChainTypeFilter, nftables.ChainHookPostrouting, priority)
+	b.BaseChain(labelPrerouting, nftables.ChainTypeFilter, nftables.ChainHookPrerouting, priority)
+	b.BaseChain(labelForward, nftables.ChainTypeFilter, nftables.ChainHookForward, priority)
+	b.BaseChain(labelPostrouting, nftables.ChainTypeFilter, nftables.ChainHookPostrouting, priority)
+}
+
+// describeLabels adds the rules of those chains.
+func (s *Source) describeLabels(b *nft.Batch) {
 	check, release := s.labeller(b, checkedLabeller, s.checked), s.labeller(b, releasedLabeller, released)
 	s.enableLabellers(b)
 	bridge := append([]byte(s.keeper.cfg.Bridge), 0)
-	b.Rule(prerouting, nft.InputName.Compare(expr.CmpOpNeq, bridge...), nft.Accept())
-	b.Rule(forward, nft.OutputName.Compare(expr.CmpOpNeq, bridge...), nft.Accept())
-	b.Rule(postrouting, nft.OutputName.Compare(expr.CmpOpNeq, bridge...), nft.Accept())
+	b.Rule(labelPrerouting, nft.InputName.Compare(expr.CmpOpNeq, bridge...), nft.Accept())
+	b.Rule(labelForward, nft.OutputName.Compare(expr.CmpOpNeq, bridge...), nft.Accept())
+	b.Rule(labelPostrouting, nft.OutputName.Compare(expr.CmpOpNeq, bridge...), nft.Accept())
 	for _, ip := range versions {
 		// This label precedes the judgement, and only proves that this table exists.
-		b.Rule(prerouting, nftacl.IsSubject(ip, acl.Egress, ip.Source), check)
-		b.Rule(forward, nftacl.IsSubject(ip, acl.Ingress, ip.Destination), check)
+		b.Rule(labelPrerouting, nftacl.IsSubject(ip, acl.Egress, ip.Source), check)
+		b.Rule(labelForward, nftacl.IsSubject(ip, acl.Ingress, ip.Destination), check)
 		// For a packet from the host's IP stack, this is the label that the bridge table reads. A bridged packet gets
 		// here after the bridge table has released it, and another rule may have overwritten that release.
-		b.Rule(postrouting, nftacl.IsSubject(ip, acl.Ingress, ip.Destination), release)
+		b.Rule(labelPostrouting, nftacl.IsSubject(ip, acl.Ingress, ip.Destination), release)
 	}
 	for _, message := range linkMessages() {
-		b.Rule(postrouting, message.ip.Only(), message.match, release)
+		b.Rule(labelPostrouting, message.ip.Only(), message.match, release)
 	}
 	if s.cfg.Kind == Policies {
 		for _, groups := range multicastRanges {
-			b.Rule(postrouting, nft.IPOf(groups.Addr()).Only(), nft.To(expr.CmpOpEq, groups), release)
+			b.Rule(labelPostrouting, nft.IPOf(groups.Addr()).Only(), nft.To(expr.CmpOpEq, groups), release)
 		}
 	}
 }
@@ -101,7 +107,7 @@ const checkedLabeller, releasedLabeller = "labelled", "released"
 // labeller adds a chain that adds this source to a packet's label, and returns the statement that calls the chain.
 //
 // The call depends on a verdict map, for two reasons. The map stays empty until the connections that began while the
-// rules were missing have been reviewed. And when the table is deleted, the kernel empties all verdict maps at once,
+// rules were missing have been reviewed. And when the table is deleted, a recent kernel empties all verdict maps at once,
 // whereas the chains and plain sets can keep working for a moment. Packets would then be labelled without being judged.
 func (s *Source) labeller(b *nft.Batch, name string, label func(kindSet) uint32) nft.Expr {
 	own := s.cfg.Kind.bit()

@@ -53,6 +53,10 @@ func (s *Source) describePassage(b *nft.Batch) {
 	if !s.shape.guarded {
 		return
 	}
+	if s.shape.listed {
+		addOpeningChains(b)
+	}
+
 	// The table repeats the spoof guard of the host's guard table. After a rollback, release 0.6 replaces that table and the
 	// tc filters at once, but this table only when it has loaded its lists.
 	nftchecks.Guards{Spoof: true, Broadcast: s.cfg.Kind == Policies}.Describe(b)
@@ -69,6 +73,17 @@ func (s *Source) describePassage(b *nft.Batch) {
 	for _, p := range s.keeper.ports {
 		s.replacePort(b, Port{}, p)
 	}
+}
+
+// The base chains that let frames through the seals.
+const unsealChain, releaseChain = "unseal", "postrouting"
+
+// addOpeningChains adds those chains, and must precede all other base chains. The kernel removes the base chains of a
+// deleted table in their order of creation, and Linux 5.10 keeps the remaining chains fully working meanwhile. A frame
+// could otherwise be let through after the chains that check it are gone.
+func addOpeningChains(b *nft.Batch) {
+	b.BaseChain(releaseChain, nftables.ChainTypeFilter, nftables.ChainHookPostrouting, lastPriority)
+	b.BaseChain(unsealChain, nftables.ChainTypeFilter, nftables.ChainHookPrerouting, unsealPriority)
 }
 
 // replacePort edits the table for a changed record.
@@ -101,7 +116,7 @@ func (s *Source) checksOf(p Port) checks.Port {
 
 // unseal adds the rules that restore the Ethernet header of the frames from a sealed port; see [tcchecks.SealSent].
 func (s *Source) unseal(b *nft.Batch) {
-	const base, restore = "unseal", "restore"
+	const base, restore = unsealChain, "restore"
 	write := func(offset, size uint32, value nft.Field) nft.Expr {
 		return nft.Write(expr.PayloadBaseLLHeader, offset, size, value)
 	}
@@ -110,7 +125,6 @@ func (s *Source) unseal(b *nft.Batch) {
 	b.Chain(restore)
 	// The destination moves in two halves, because nft could not load a saved rule that assigns raw bytes to a whole address.
 	b.Rule(restore, write(0, 3, nft.Link(8, 3)), write(3, 3, nft.Link(11, 3)), write(6, 6, nft.Mapped(mapOwners, nft.InputName)), write(12, 2, protocol))
-	b.BaseChain(base, nftables.ChainTypeFilter, nftables.ChainHookPrerouting, unsealPriority)
 	b.Rule(base, nft.NotIn(setSenders, nft.InputName), nft.Accept())
 	b.Rule(base, nft.Link(6, 2).Is16(tcchecks.Sealed), callFor(b, restore, unix.ETH_P_IP, unix.ETH_P_IPV6, unix.ETH_P_ARP))
 	s.bridge = s.bridgeMAC()
@@ -119,8 +133,8 @@ func (s *Source) unseal(b *nft.Batch) {
 	}
 }
 
-// callFor returns a statement that calls a chain for some EtherTypes. It uses a verdict map, because those stop working
-// first when the table is deleted.
+// callFor returns a statement that calls a chain for some EtherTypes. It uses a verdict map, because recent kernels
+// disable those first when the table is deleted.
 func callFor(b *nft.Batch, chain string, types ...uint16) nft.Expr {
 	b.Set(nftables.Set{Name: chain, KeyType: nftables.TypeEtherType, IsMap: true, DataType: nftables.TypeVerdict})
 	for _, t := range types {
@@ -216,7 +230,7 @@ func (s *Source) requireReceived(b *nft.Batch) {
 
 // release adds the rules that let a frame through the seal if requireReceived has not dropped it.
 func (s *Source) release(b *nft.Batch) {
-	const base, release = "postrouting", "release"
+	const base, release = releaseChain, "release"
 	// A packet that is under way while the table is restored has skipped requireReceived, so IP waits for the review.
 	types := []uint16{unix.ETH_P_ARP}
 	if s.lapses == s.reviewed {
@@ -224,7 +238,6 @@ func (s *Source) release(b *nft.Batch) {
 	}
 	b.Chain(release)
 	b.Rule(release, setPriority(tcchecks.Released), nft.Accept())
-	b.BaseChain(base, nftables.ChainTypeFilter, nftables.ChainHookPostrouting, lastPriority)
 	b.Rule(base, nft.In(nftchecks.SetNoBroadcast, nft.OutputName), callFor(b, release, types...))
 	s.clearLabels(b, base)
 	b.Rule(base, hasPriority(viaHost), setPriority(0))

@@ -301,6 +301,7 @@ func (s *Source) describeRules(b *nft.Batch) {
 	}
 	s.range6 = c.Range6
 	s.unlogged.Replaced()
+	s.addLabelChains(b)
 	s.edit(b, c)
 	s.describeLabels(b)
 }
