@@ -157,9 +157,8 @@ func (d *targetSet) reserves(e *expectation, t *Target) bool {
 		return false
 	}
 
-	// These are the rules of neighbourAt.
-	dialledUs := t.endpoint.port == 0 && addr.Addr() == e.Source
-	return dialledUs || t.answered == e.Name
+	restored := Conn{Name: e.Name, Addr: netip.AddrPortFrom(e.Source, 0)}
+	return d.neighbourAt(t, []Conn{restored}) != 0
 }
 
 // redial dials the target of an expected connection until it answers or the time is up.
