@@ -165,7 +165,8 @@ func (t *Tree) sendVersions(l *Link, now time.Time) {
 		return
 	}
 	l.versionsAt = now
-	entries := t.topo.Entries()
+
+	entries := slices.DeleteFunc(t.topo.Entries(), func(e *topology.Entry) bool { return t.topo.Unreachable(e.Name) })
 	if now.Sub(t.changedAt) < digestDelay && now.Sub(t.comparedAt) < t.interval {
 		l.send(wire.KnownMessage(entries))
 		return
@@ -177,10 +178,20 @@ func (t *Tree) sendVersions(l *Link, now time.Time) {
 // reconcile sends the entries named in ours and requests the entries named in theirs.
 func (t *Tree) reconcile(l *Link, ours, theirs []peer.Name) {
 	if len(ours) > 0 {
-		l.out.AddTopology(topology.Whole(ours))
-		<-t.loop.Do(t.flushSoon)
+		<-t.loop.Do(func() { t.sendReachable(l, ours) })
 	}
 	if len(theirs) > 0 {
 		l.send(wire.WantMessage(theirs))
 	}
+}
+
+// sendReachable queues the entries of the named peers, except for unreachable peers.
+func (t *Tree) sendReachable(l *Link, names []peer.Name) {
+	names = slices.DeleteFunc(names, t.topo.Unreachable)
+	if len(names) == 0 {
+		return
+	}
+
+	l.out.AddTopology(topology.Whole(names))
+	t.flushSoon()
 }

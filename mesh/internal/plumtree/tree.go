@@ -10,6 +10,9 @@
 //     topology, after changes and periodically. If the digests differ, one side sends its versions,
 //     and the other side responds with newer entries and requests the entries that it lacks.
 //
+// Anti-entropy leaves out unreachable peers. Each peer removes them at a different moment and keeps no
+// tombstones, so the peers would otherwise keep returning dead peers to each other.
+//
 // An entry that replaces an earlier version travels as a patch, which holds only the connections that
 // have changed. A neighbour to whose version the patch does not apply requests the whole entry.
 //

@@ -254,6 +254,14 @@ func (t *Topology) Release(name peer.Name) {
 	}
 }
 
+// Unreachable reports whether the last Rebuild found no route to a peer that is not held. Collect will
+// remove such a peer, unless an entry that lists it arrives first. A peer that was added since the last
+// Rebuild counts as reachable.
+func (t *Topology) Unreachable(name peer.Name) bool {
+	p, known := t.graph.number(name)
+	return known && t.graph.listed().dist[p] < 0 && t.refs[name] == 0
+}
+
 // Collect removes and returns the peers that are unreachable in g and not held. g must be up to
 // date.
 func (t *Topology) Collect(g *Graph) (gone []*Entry) {
