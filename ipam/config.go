@@ -102,6 +102,12 @@ type Config struct {
 	// needs another address. Replaceable is called with locks held, so it must return quickly and must
 	// not call the allocator. Nil means that no address is replaceable.
 	Replaceable func(owner string) bool
+	// Kept says that workloads on this peer or on other peers must keep their addresses however long
+	// the cluster is switched off, as virtual machines do. By default, a peer that starts without
+	// allocations, or after more than ReclaimAfter, may be all that is left of its cluster, so its
+	// stored ring yields even to the ring of a single working host. With Kept, the stored ring ranks
+	// as it does after a short restart.
+	Kept bool
 	// ReclaimAfter is how long a peer must be unreachable before other peers reclaim its ranges.
 	// The minimum is one minute. Zero means [DefaultReclaimAfter]. A negative value disables
 	// reclaiming on every peer that knows the local peer.

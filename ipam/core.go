@@ -55,7 +55,7 @@ func newCore(cfg Config, members liveness.Members) (*core, error) {
 	err = c.restore(saved, cfg.Now())
 	c.merging.emptyStore = c.ring == seeded
 	if c.hasRing() {
-		c.tentative = c.storedTentative(cfg.Now())
+		c.tentative = c.storedTentative(cfg.Kept, cfg.Now())
 	}
 	return c, err
 }

@@ -17,16 +17,17 @@ type tentative struct {
 	active  bool
 	stored  int64 // see [conflict.Standing]
 	expired bool  // likewise
+	kept    bool  // Config.Kept
 	shared  bool  // we have met a peer without a competing ring
 }
 
 // storedTentative returns the state for a ring that has just been loaded from the store.
-func (st *state) storedTentative(now time.Time) tentative {
+func (st *state) storedTentative(kept bool, now time.Time) tentative {
 	contact := st.liveness.Contact()
 	known := st.liveness.Enabled() && !contact.IsZero()
 	expired := known && now.Sub(contact) >= st.liveness.OwnDelay()
 
-	return tentative{active: true, stored: contact.Unix(), expired: expired}
+	return tentative{active: true, stored: contact.Unix(), expired: expired, kept: kept}
 }
 
 // standing returns the standing that we announce with our ring.
@@ -37,6 +38,11 @@ func (st *state) standing() conflict.Standing {
 	}
 	if !st.hasRing() || conflict.Unused(st.ring) {
 		return conflict.Standing{}
+	}
+
+	// Only a user ends a kept workload, so neither time nor an idle host suggests that its cluster is gone.
+	if st.tentative.kept {
+		return conflict.Standing{Tentative: true, Stored: st.tentative.stored}
 	}
 
 	idle := st.idle() && st.allReplaceable(st.unverified)

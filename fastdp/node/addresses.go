@@ -129,8 +129,14 @@ func (b *builder) allocatorConfigs() (v4 ipam.Config, v6 *ipam.BlockConfig, err 
 		}
 	}
 
+	kept, err := b.knowsKeptWorkloads()
+	if err != nil {
+		return v4, nil, err
+	}
+
 	v4 = b.settings.IPAM
 	v4.Adopt, v4.Replaceable = b.inUse(holders, v4.Universe), isHostOwner
+	v4.Kept = v4.Kept || kept
 	if v4.Universe.IsValid() && b.options.Prefix != "" {
 		if b.allocations, err = store.OpenAllocations(b.options.Prefix, b.imported); err != nil {
 			return v4, nil, err
@@ -152,6 +158,19 @@ func (b *builder) allocatorConfigs() (v4 ipam.Config, v6 *ipam.BlockConfig, err 
 		}
 	}
 	return v4, v6, b.freeReused(v6.Store, b.saved6.Holdings, running)
+}
+
+// knowsKeptWorkloads reports whether the state file shows a kept workload on any host. Every host stores
+// the records of movable workloads, and of the gateways that kept guests share.
+func (b *builder) knowsKeptWorkloads() (bool, error) {
+	for _, att := range b.found.Known {
+		if att.Keep {
+			return true, nil
+		}
+	}
+
+	records, err := b.store.Movables()
+	return movable.AnyLive(records), err
 }
 
 // freeReused frees the addresses that an allocator's file reserves for absent workloads, although an adopted

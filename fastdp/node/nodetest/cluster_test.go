@@ -39,9 +39,11 @@ func inCluster(t *testing.T, test func(*testing.T, *cluster)) {
 	})
 }
 
-func (c *cluster) join(host string) {
+func (c *cluster) join(host string) { c.joinPeers(host, "a", "b", "c") }
+
+func (c *cluster) joinPeers(host string, peers ...string) {
 	n, err := c.Host(host).Join(c.t.Context(), node.Config{
-		Password: "secret", Peers: []string{"a", "b", "c"}, Tune: func(s *node.Settings) { s.IPAM.ReclaimAfter = 10 * time.Minute },
+		Password: "secret", Peers: peers, Tune: func(s *node.Settings) { s.IPAM.ReclaimAfter = 10 * time.Minute },
 	})
 	require.NoError(c.t, err)
 	c.nodes[host] = n

@@ -11,7 +11,8 @@ import (
 )
 
 // Standing is a peer's evidence that its ring is still in use. The zero value describes a peer that shares
-// the ring with running peers, and also any peer of an earlier release.
+// the ring with running peers, and also any peer of an earlier release. A peer that knows of kept workloads
+// sets neither Idle nor Expired.
 type Standing struct {
 	// Tentative is set if the peer has been on its own, so that its cluster may no longer exist. The other
 	// fields are zero otherwise.

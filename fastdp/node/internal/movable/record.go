@@ -90,3 +90,11 @@ func decode(data []byte) (entry, error) {
 	}
 	return entry{r, data}, nil
 }
+
+// AnyLive reports whether any of the stored records is valid and has not ended.
+func AnyLive(stored []json.RawMessage) bool {
+	return slices.ContainsFunc(stored, func(data json.RawMessage) bool {
+		e, err := decode(data)
+		return err == nil && e.Live()
+	})
+}
