@@ -30,7 +30,7 @@ func selectBySize(ctx context.Context, args []string) ([]string, error) {
 	only := flags[i]
 	flags = slices.Delete(flags, i, i+1)
 
-	small, large, err := splitByImports(ctx, slices.DeleteFunc(slices.Clone(args), isFlag))
+	small, large, err := splitByImports(ctx, packagesOf(args))
 	if err != nil {
 		return nil, err
 	}
@@ -50,16 +50,14 @@ func selectBySize(ctx context.Context, args []string) ([]string, error) {
 // depend on a largeImport.
 func splitByImports(ctx context.Context, patterns []string) (small, large []string, err error) {
 	// With -e, a broken package is listed too, so that go test reports it.
-	args := []string{"list", "-e", "-test", "-f", `{{if not .ForTest}}{{.ImportPath}} {{join .Deps " "}}{{end}}`}
-	cmd := exec.CommandContext(ctx, "go", append(args, patterns...)...)
-	cmd.Env = append(os.Environ(), "GOFLAGS=-buildvcs=false") // matching the patterns of the Makefile's -gcflags would take seconds
-	cmd.Stderr = os.Stderr
-	out, err := cmd.Output()
+	args := []string{"-e", "-test", "-f", `{{if not .ForTest}}{{.ImportPath}} {{join .Deps " "}}{{end}}`}
+	out, err := goList(ctx, append(args, patterns...))
 	if err != nil {
-		return nil, nil, fmt.Errorf("list packages: %w", err)
+		return nil, nil, err
 	}
+
 	var all []string
-	for line := range strings.Lines(string(out)) {
+	for line := range strings.Lines(out) {
 		name, _, _ := strings.Cut(line, " ")
 		pkg, isTestBinary := strings.CutSuffix(name, ".test")
 		if !isTestBinary {
@@ -71,4 +69,17 @@ func splitByImports(ctx context.Context, patterns []string) (small, large []stri
 	}
 	small = slices.DeleteFunc(all, func(pkg string) bool { return slices.Contains(large, pkg) })
 	return small, large, nil
+}
+
+// goList returns the output of go list.
+func goList(ctx context.Context, args []string) (string, error) {
+	cmd := exec.CommandContext(ctx, "go", append([]string{"list"}, args...)...)
+	cmd.Env = append(os.Environ(), "GOFLAGS=-buildvcs=false") // matching the patterns of the Makefile's -gcflags would take seconds
+	cmd.Stderr = os.Stderr
+
+	out, err := cmd.Output()
+	if err != nil {
+		return "", fmt.Errorf("list packages: %w", err)
+	}
+	return string(out), nil
 }

@@ -1,12 +1,15 @@
 // Command runtests runs `go test` with its arguments, shows progress, and prints a summary. It
-// cleans up the processes and temporary files that tests leave behind. Flags must have the form
-// -name=value.
+// cleans up the processes and temporary files that tests leave behind. Flags other than -run and
+// -part must have the form -name=value.
 //
 // The environment variable OVERWEAVE_TIER selects what runs:
 //
 //	quick    the quick tier
 //	all      the quick tier, and then the tests that it skipped or ran at reduced size
-//	unset    the tests that the flag -run selects; each name in that flag must match a test
+//	unset    the tests that the flag -run or -part selects, at full size
+//
+// In every tier, each name in the flag -run must match a test that passes. A skipped test does not count.
+// The flag -part=NUMBER/TOTAL divides the test files into TOTAL parts, and selects the part NUMBER modulo TOTAL.
 //
 // The flag -only=small leaves out the packages that import Kubernetes, Docker or a browser, and -only=large
 // leaves out all other packages.
@@ -17,8 +20,6 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
-	"slices"
-	"strings"
 	"syscall"
 
 	"github.com/overweave/overweave/internal/lab"
@@ -30,29 +31,57 @@ func main() {
 		signals = append(signals, syscall.SIGHUP)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), signals...)
-	ok := runTiers(ctx, os.Getenv(lab.TierVariable), os.Args[1:])
+	ok := runSelected(ctx, os.Getenv(lab.TierVariable), os.Args[1:])
 	stop()
 	if !ok {
 		os.Exit(1)
 	}
 }
 
-// runTiers runs the tests of the selected tiers, and reports whether they passed.
-func runTiers(ctx context.Context, tier string, args []string) (ok bool) {
+// runSelected runs the tests that the tier and the flags select, and reports whether they passed.
+func runSelected(ctx context.Context, tier string, args []string) (ok bool) {
+	named, args := cutFlag(args, "run")
+	share, args := cutFlag(args, "part")
+	if named != "" && share != "" {
+		fmt.Fprintln(os.Stderr, "the flags -run and -part exclude each other")
+		return false
+	}
+
 	args, err := selectBySize(ctx, args)
+	if err == nil && share != "" {
+		args, err = selectPart(ctx, share, args)
+	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return false
 	}
-	if tier != "all" {
-		r, ok := goTest(ctx, tier, args)
-		if missing := unmatched(args, r.ran); ok && len(missing) > 0 {
-			fmt.Println("FAILED: no test matches", strings.Join(missing, " or "))
-			return false
-		}
-		return ok
+
+	switch {
+	case named != "":
+		return runNamed(ctx, tier, named, args)
+	case tier == "all" && share == "":
+		return runBothTiers(ctx, args)
+	}
+	_, ok = goTest(ctx, tier, args)
+	return ok
+}
+
+// runNamed runs the tests that match a pattern. It fails unless each name in the pattern has passed.
+func runNamed(ctx context.Context, tier, pattern string, args []string) (ok bool) {
+	r, ok := goTest(ctx, tier, append([]string{"-run=" + pattern}, args...))
+	if !ok {
+		return false
 	}
 
+	missing := unmatched(pattern, r.outcomes.passed())
+	for _, name := range missing {
+		fmt.Println("FAILED:", name, "was skipped, or matches no test")
+	}
+	return len(missing) == 0
+}
+
+// runBothTiers runs the quick tier, and then the tests that it has left out.
+func runBothTiers(ctx context.Context, args []string) (ok bool) {
 	quick, quickOK := goTest(ctx, "quick", args)
 	remainder := quick.remainder()
 	if remainder == nil || ctx.Err() != nil {
@@ -60,17 +89,11 @@ func runTiers(ctx context.Context, tier string, args []string) (ok bool) {
 	}
 
 	fmt.Println("\n== heavy tier")
-	_, ok = goTest(ctx, tier, append(flagsOf(args), remainder...))
+	_, ok = goTest(ctx, "all", append(flagsOf(args), remainder...))
 	if !quickOK {
 		fmt.Println("FAILED: the quick tier, above")
 	}
 	return ok && quickOK
-}
-
-func isFlag(arg string) bool { return strings.HasPrefix(arg, "-") }
-
-func flagsOf(args []string) []string {
-	return slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return !isFlag(arg) })
 }
 
 // goTest runs go test in a tier, and prints its report.

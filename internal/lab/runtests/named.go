@@ -6,30 +6,76 @@ import (
 	"strings"
 )
 
-// checkedLevels covers tests and their subtests. Deeper subtests may run in a guest, which reports no events.
-const checkedLevels = 2
+// outcomes records for each test and subtest whether it has passed or was skipped.
+type outcomes map[string]bool
 
-// group matches a pattern with one group of alternatives, such as ^Test(A|B)$.
-var group = regexp.MustCompile(`^([^()|]*)\(([^()]*)\)([^()|]*)$`)
+// resultLine matches the line with which a test ends. Subtests that run in a guest report no events, but
+// their parent logs these lines.
+var resultLine = regexp.MustCompile(`^\s*--- (PASS|SKIP): (\S+) \(`)
 
-// unmatched returns the alternatives in the flag -run that match none of the tests that have run. go test
-// would pass without them, so renaming a test would silently remove it from its stage.
-func unmatched(args, ran []string) (missing []string) {
-	i := slices.IndexFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "-run=") })
-	if i < 0 {
-		return nil
+// observe reads a line of a test's output.
+func (o outcomes) observe(line string) {
+	if m := resultLine.FindStringSubmatch(line); m != nil {
+		o[m[2]] = o[m[2]] || m[1] == "PASS"
+	}
+}
+
+// passed returns the innermost tests that have passed. go test also lets a parent pass if all its
+// subtests were skipped.
+func (o outcomes) passed() (names []string) {
+	parents := map[string]bool{}
+	for name := range o {
+		for i, c := range name {
+			if c == '/' {
+				parents[name[:i]] = true
+			}
+		}
 	}
 
-	levels := strings.Split(strings.TrimPrefix(args[i], "-run="), "/")
-	for level, pattern := range levels[:min(len(levels), checkedLevels)] {
-		for _, alternative := range alternatives(pattern) {
-			if !matchesAny(alternative, level, ran) {
-				missing = append(missing, alternative)
+	for name, passed := range o {
+		if passed && !parents[name] {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// unmatched returns the alternatives in a value of the flag -run that match none of the passed tests. go test
+// would pass without them, so renaming or skipping a test would silently remove it from its stage.
+func unmatched(run string, passed []string) (missing []string) {
+	for _, path := range splitPattern(run, '|') {
+		for level, pattern := range splitPattern(path, '/') {
+			for _, alternative := range alternatives(pattern) {
+				if !matchesAny(alternative, level, passed) {
+					missing = append(missing, alternative)
+				}
 			}
 		}
 	}
 	return missing
 }
+
+// splitPattern splits a pattern at the separators outside of brackets and parentheses, as go test does.
+func splitPattern(pattern string, separator byte) (parts []string) {
+	start, nesting := 0, 0
+	for i := 0; i < len(pattern); i++ {
+		switch c := pattern[i]; {
+		case c == '\\':
+			i++
+		case c == '(' || c == '[':
+			nesting++
+		case c == ')' || c == ']':
+			nesting--
+		case c == separator && nesting == 0:
+			parts = append(parts, pattern[start:i])
+			start = i + 1
+		}
+	}
+	return append(parts, pattern[start:])
+}
+
+// group matches a pattern with one group of alternatives, such as ^Test(A|B)$.
+var group = regexp.MustCompile(`^([^()|]*)\(([^()]*)\)([^()|]*)$`)
 
 // alternatives splits a pattern into patterns that together match the same names.
 func alternatives(pattern string) []string {
@@ -47,7 +93,7 @@ func alternatives(pattern string) []string {
 
 // matchesAny reports whether a pattern matches the element at a level in the name of any test.
 func matchesAny(pattern string, level int, tests []string) bool {
-	re, err := regexp.Compile(pattern)
+	re, err := regexp.Compile(strings.ReplaceAll(pattern, " ", "_")) // go test rewrites names and patterns alike
 	if err != nil {
 		return true // go test has judged the pattern as a whole
 	}

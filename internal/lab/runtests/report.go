@@ -31,7 +31,7 @@ type report struct {
 	packages []string            // in the order in which they started
 	running  map[string]bool     // by package
 	tested   int                 // number of packages that have finished
-	ran      []string            // the names of all tests and subtests that have started
+	outcomes outcomes            // of all tests and subtests
 	passed   int                 // top-level tests
 	failed   []string            // top-level tests, and packages that failed outside any test
 	skipped  map[string]int      // number of tests, by reason
@@ -44,7 +44,7 @@ type test struct{ pkg, name string }
 func newReport(w io.Writer) *report {
 	now := time.Now()
 	return &report{
-		w: w, began: now, printed: now,
+		w: w, began: now, printed: now, outcomes: outcomes{},
 		said: map[string][]string{}, running: map[string]bool{}, skipped: map[string]int{}, left: map[test]bool{},
 	}
 }
@@ -113,10 +113,8 @@ func (r *report) add(e event) {
 	name, _, subtest := strings.Cut(e.Test, "/")
 	top := test{e.Package, name}
 	switch e.Action {
-	case "run":
-		r.ran = append(r.ran, e.Test)
-		return
 	case "output":
+		r.outcomes.observe(e.Output)
 		if strings.Contains(e.Output, lab.HeavyMark) || strings.Contains(e.Output, lab.ReducedMark) {
 			r.left[top] = false
 		}
@@ -171,22 +169,14 @@ func (r *report) addPackage(e event) {
 }
 
 // remainder returns the go test arguments that select the tests left to the heavy tier, or nil if
-// no tests are left. A test whose name also occurs in another package may be selected needlessly.
+// no tests are left.
 func (r *report) remainder() []string {
 	if len(r.left) == 0 {
 		return nil
 	}
-	names, packages := map[string]bool{}, map[string]bool{}
-	for t := range r.left {
-		names[t.name], packages[t.pkg] = true, true
-	}
-	args := []string{"-run=^(" + strings.Join(slices.Sorted(maps.Keys(names)), "|") + ")$"}
-	for _, pkg := range r.packages {
-		if packages[pkg] {
-			args = append(args, pkg)
-		}
-	}
-	return args
+
+	byPackage := func(a, b test) int { return slices.Index(r.packages, a.pkg) - slices.Index(r.packages, b.pkg) }
+	return selection(slices.SortedFunc(maps.Keys(r.left), byPackage))
 }
 
 // screen is the number of lines at the end of the output that a reader sees without scrolling.
