@@ -77,6 +77,24 @@ func (c *channel) NobodyJoined(ctx context.Context, except []peer.Name) bool {
 	return len(c.view.Load().graph.Added(g)) == 0 // or else a peer has not been asked
 }
 
+// MissingTargets implements optional.ChannelSender.
+func (c *channel) MissingTargets() (err error) {
+	<-c.loop.Do(func() { err = c.planner.MissingTargets(c.key) })
+	return err
+}
+
+// LegacyPeers implements optional.ChannelSender. Maps came with the same release as streams. Only a handshake
+// is proof, because Weave Net strips the details from the entries that it relays.
+func (c *channel) LegacyPeers() (names []peer.Name) {
+	for name, n := range c.view.Load().neighbours {
+		announcesExtensions := n.Session.Version > 1
+		if announcesExtensions && !n.Session.Remote.Streams {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
 func (c *channel) cannotBeAsked(name peer.Name) bool {
 	return c.streamPeer(name).Support != stream.Supported
 }

@@ -213,8 +213,8 @@ func TestWaitSyncDoesNotOverlookASubscriber(t *testing.T) {
 			s.net.Cut(host(3), host(2))
 
 			m := runMap(t, start(t, inMemory(s.net, 3, 1, 2)), "map")
-			require.ErrorIs(t, syncWithin(t, 9*time.Second, m.WaitSync), context.DeadlineExceeded)
-			require.NoError(t, syncWithin(t, 2*time.Second, m.WaitSync))
+			require.ErrorIs(t, syncWithin(t, 9*time.Second, m.WaitSyncReachable), context.DeadlineExceeded)
+			require.NoError(t, syncWithin(t, 2*time.Second, m.WaitSyncReachable))
 		})
 	})
 

@@ -42,7 +42,7 @@ func (r *replicator) awaitDownload(ctx context.Context) error {
 	for {
 		before := r.cluster.records.Status().PulledBytes
 		limited, cancel := context.WithTimeout(ctx, downloadPatience)
-		err := r.cluster.records.WaitSync(limited)
+		err := r.cluster.records.WaitSyncReachable(limited)
 		cancel()
 		if err == nil || r.cluster.records.Status().PulledBytes == before {
 			break

@@ -30,7 +30,7 @@ func (r *Registry) replicate(ctx context.Context) {
 	wg.Go(func() { r.watch(ctx, peers) })
 	wg.Go(func() { r.followPeers(ctx, peers) })
 	limited, cancel := context.WithTimeout(ctx, syncTimeout)
-	_ = r.cluster.records.WaitSync(limited) // the stored state has to do if no other peer has a Registry
+	_ = r.cluster.records.WaitSyncReachable(limited) // the stored state has to do if no other peer has a Registry
 	cancel()
 	// The watcher may not have reached the records of the peers yet, and without them a caller could
 	// allocate a second address for an existing service.

@@ -42,6 +42,8 @@ func (c plainChannel) Subscribers() (names []peer.Name) {
 
 func (plainChannel) MayHaveJoined(context.Context, peer.Name) bool  { return true }
 func (plainChannel) NobodyJoined(context.Context, []peer.Name) bool { return false }
+func (plainChannel) MissingTargets() error                          { return nil }
+func (plainChannel) LegacyPeers() []peer.Name                       { return nil }
 func (plainChannel) CountDropped(uint64)                            {}
 func (plainChannel) Drain()                                         {}
 func (plainChannel) Stopped() <-chan struct{}                       { return nil }

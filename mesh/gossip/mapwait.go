@@ -7,6 +7,7 @@ import (
 
 	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/mesh/gossip/internal/replica"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 // WaitSync blocks until the bus knows its members and the map has fetched all entries of one other
@@ -21,15 +22,35 @@ import (
 //
 // The first peer of a channel waits until the other members have said that they lack the channel. A
 // mesh.Router and package gossiptest can find that out. On other buses, and beside Weave Net, such a peer
-// waits until ctx is done. WaitSync also fails if the bus cannot connect, for example because of a wrong
-// password, or if the bus or the map stops.
-func (m *Map) WaitSync(ctx context.Context) error {
-	return m.first.wait(ctx, m.config.Bus, m.config.Channel, func(ctx context.Context) error {
+// waits until ctx is done. It also waits while a target of the router has never answered, or has vanished
+// with the channel, because that target may hold the entries. The error then names the target. To start
+// without it, use [Map.WaitSyncReachable].
+//
+// WaitSync also fails if the bus cannot connect, for example because of a wrong password, or if the bus or
+// the map stops.
+func (m *Map) WaitSync(ctx context.Context) error { return m.waitSync(ctx, membersAndTargets) }
+
+// WaitSyncReachable is like [Map.WaitSync], but the first peer of a channel waits neither for targets that are
+// down, nor for neighbours that speak only Weave Net's protocol. The bus must still have joined its mesh.
+//
+// The map then counts as synchronized, for WaitSync and for other peers too, although an unreachable peer may
+// hold entries. Do not write a default for a missing key afterwards: it would replace that peer's value.
+func (m *Map) WaitSyncReachable(ctx context.Context) error { return m.waitSync(ctx, membersOnly) }
+
+func (m *Map) waitSync(ctx context.Context, scope syncScope) error {
+	wait := syncWait{first: m.first, channel: m.channel, scope: scope}
+	return wait.run(ctx, m.config.Bus, m.config.Channel, func(ctx context.Context) error {
 		if chans.IsClosed(m.stopped) {
 			return errStopped
 		}
 
-		if m.seekSource() && m.first.endIfNobodyElse(ctx, m.channel) {
+		// A router with NoDeltas looks like Weave Net but can have a map, so WaitSync does not ignore it.
+		var ignored []peer.Name
+		if scope == membersOnly {
+			ignored = m.channel.LegacyPeers()
+		}
+
+		if m.seekSource() && wait.endIfNobodyElse(ctx, ignored) {
 			m.mu.Lock()
 			defer m.mu.Unlock()
 			m.release()

@@ -42,16 +42,23 @@ type stateWaiter[T any] struct {
 //
 // On the first peer of a channel, it behaves like [Map.WaitSync]. It fails if the bus cannot connect or has
 // stopped, and with [ErrTooLarge] if another peer cannot send its value.
-func (s *State[T]) WaitSync(ctx context.Context) error {
+func (s *State[T]) WaitSync(ctx context.Context) error { return s.waitSync(ctx, membersAndTargets) }
+
+// WaitSyncReachable is like [State.WaitSync], but the first peer of a channel does not wait for targets that
+// are down. The state then counts as synchronized, although such a target may hold a later value.
+func (s *State[T]) WaitSyncReachable(ctx context.Context) error { return s.waitSync(ctx, membersOnly) }
+
+func (s *State[T]) waitSync(ctx context.Context, scope syncScope) error {
+	wait := syncWait{first: s.first, channel: channelOf(s.large.bus, s.sender), scope: scope}
 	round := 0
-	return s.first.wait(ctx, s.large.bus, s.channel, func(ctx context.Context) error {
+	return wait.run(ctx, s.large.bus, s.channel, func(ctx context.Context) error {
 		if s.closed.Load() {
 			return errStateClosed
 		}
 		if s.first.fresh(s.large.bus.Self().Name, s.large.bus.Members()) {
 			s.request(ctx, round)
 			round++
-			s.first.endIfNobodyElse(ctx, channelOf(s.large.bus, s.sender))
+			wait.endIfNobodyElse(ctx, nil)
 		}
 		return s.large.err()
 	})

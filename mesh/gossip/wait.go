@@ -22,7 +22,10 @@ const (
 	maxProbePause = 500 * time.Millisecond
 )
 
-var errAlone = fmt.Errorf("%w: the mesh has no other members", ErrUnreachable)
+var (
+	errAlone      = fmt.Errorf("%w: the mesh has no other members", ErrUnreachable)
+	errNoResponse = errors.New("no peer on the channel has responded in full")
+)
 
 // await blocks until done is closed. Meanwhile, once the bus knows its members, it calls probe with
 // exponential backoff. It fails if probe fails, if the bus stops, or if ctx is done. It returns errAlone
@@ -45,7 +48,7 @@ func await(ctx context.Context, bus Bus, done <-chan struct{}, probe func() erro
 		case <-done:
 			return nil
 		case <-ctx.Done():
-			return fmt.Errorf("no peer on the channel has responded in full: %w", ctx.Err())
+			return fmt.Errorf("%w: %w", errNoResponse, ctx.Err())
 		case <-time.After(pause.Next()):
 		}
 		if err := probe(); err != nil && !chans.IsClosed(done) {
@@ -107,14 +110,44 @@ func (f *firstSync) heard() bool {
 	return chans.IsClosed(f.done) || len(f.sources) > 0
 }
 
+// A syncScope says which peers must be known to lack a channel before its first peer counts as synchronized.
+type syncScope int
+
+const (
+	membersAndTargets syncScope = iota
+	membersOnly
+)
+
+// A syncWait is one call of WaitSync or WaitSyncReachable.
+type syncWait struct {
+	first   *firstSync
+	channel optional.ChannelSender
+	scope   syncScope
+}
+
+// missingTargets returns an error that names the targets for which the call has to wait, or nil. Once another
+// peer has the channel, a dead target does not count, or replicas could start only if all of them are up.
+func (w syncWait) missingTargets() error {
+	if w.scope == membersOnly || w.first.heard() {
+		return nil
+	}
+	return w.channel.MissingTargets()
+}
+
 // endIfNobodyElse ends the synchronization if all peers that have not been heard lack the channel. It reports
-// whether it did, and may block while the bus asks those peers.
-func (f *firstSync) endIfNobodyElse(ctx context.Context, channel optional.ChannelSender) bool {
+// whether it did, and may block while the bus asks those peers. It does not ask the ignored peers.
+func (w syncWait) endIfNobodyElse(ctx context.Context, ignored []peer.Name) bool {
+	// The targets come first, so that a target that is just connecting is among the members that are asked.
+	if w.missingTargets() != nil {
+		return false
+	}
+
+	f := w.first
 	f.mu.Lock()
 	heard := slices.Collect(maps.Keys(f.sources))
 	f.mu.Unlock()
 
-	if chans.IsClosed(f.done) || !channel.NobodyJoined(ctx, heard) {
+	if chans.IsClosed(f.done) || !w.channel.NobodyJoined(ctx, append(heard, ignored...)) {
 		return false
 	}
 
@@ -122,8 +155,8 @@ func (f *firstSync) endIfNobodyElse(ctx context.Context, channel optional.Channe
 	return true
 }
 
-// wait implements WaitSync. The first peer of a mesh has nothing to wait for.
-func (f *firstSync) wait(ctx context.Context, bus Bus, channel string, probe func(context.Context) error) error {
+// run calls probe until the synchronization has ended. The first peer of a mesh has nothing to wait for.
+func (w syncWait) run(ctx context.Context, bus Bus, channel string, probe func(context.Context) error) error {
 	// A probe that waits for a frozen peer must not outlast the synchronization.
 	var watching sync.WaitGroup
 	defer watching.Wait()
@@ -131,15 +164,22 @@ func (f *firstSync) wait(ctx context.Context, bus Bus, channel string, probe fun
 	defer cancel()
 	watching.Go(func() {
 		select {
-		case <-f.done:
+		case <-w.first.done:
 			cancel()
 		case <-probing.Done():
 		}
 	})
 
-	err := await(ctx, bus, f.done, func() error { return probe(probing) })
+	err := await(ctx, bus, w.first.done, func() error { return probe(probing) })
 	if err == nil || errors.Is(err, errAlone) {
 		return nil
+	}
+
+	// A bus that has not connected at all names its targets itself.
+	if errors.Is(err, errNoResponse) {
+		if missing := w.missingTargets(); missing != nil {
+			err = fmt.Errorf("a target that may have the data is unreachable: %w: %w", missing, ctx.Err())
+		}
 	}
 	return fmt.Errorf("gossip: sync %s: %w", channel, err)
 }

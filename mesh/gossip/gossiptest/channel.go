@@ -58,6 +58,12 @@ func (c *channel) NobodyJoined(_ context.Context, except []peer.Name) bool {
 	return len(c.node.view) > 0 && !slices.ContainsFunc(c.neighbours(), unheard)
 }
 
+// MissingTargets implements optional.ChannelSender. A node has no targets.
+func (c *channel) MissingTargets() error { return nil }
+
+// LegacyPeers implements optional.ChannelSender. All nodes run the current release.
+func (c *channel) LegacyPeers() []peer.Name { return nil }
+
 // CountDropped implements optional.ChannelSender.
 func (c *channel) CountDropped(n uint64) {
 	c.node.bus.mu.Lock()

@@ -15,7 +15,8 @@
 // tenth interval. It gets the SDK's routine updates, such as new DNS names, 15 seconds late.
 //
 // A Node does not implement [gossip.SizedBus], so a node without other members appears to be a
-// cluster of one. Give an address allocator an explicit ipam.Config.Bootstrap.
+// cluster of one. Give an address allocator an explicit ipam.Config.Bootstrap. A Node has no targets
+// either, so [gossip.Map.WaitSync] does not wait for nodes behind a partition. Test that with package meshtest.
 //
 // [TestBus] is a conformance suite for other implementations of gossip.Bus.
 package gossiptest

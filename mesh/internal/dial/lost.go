@@ -100,6 +100,8 @@ func (p *Planner) rememberCandidates(g *topology.Graph, names []peer.Name, now t
 
 // PeerRemoved records that the entry of a peer has been removed from the topology.
 func (p *Planner) PeerRemoved(e *topology.Entry) {
+	p.rememberChannels(e)
+
 	for i := range p.lost {
 		if c := &p.lost[i]; c.name == e.Name {
 			c.left = e.Details.Left()

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -34,6 +35,10 @@ type Target struct {
 	interval time.Duration
 	eager    bool // the current attempt repeats its SYN quickly; see partition.go
 	lost     bool // the address was last dialled as the address of an unreachable peer
+
+	// lastChannels is the filter of the last member that has gone from the address; see missing.go. The zero
+	// value matches every channel.
+	lastChannels topology.ChannelFilter
 
 	restores *expectation // set for an attempt that restores a connection after a restart
 	repeated bool         // that attempt is not the first

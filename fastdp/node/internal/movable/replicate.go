@@ -113,7 +113,7 @@ func (d *Directory) republish(ctx context.Context) {
 func (d *Directory) synchronize(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
-	_ = d.shared.WaitSync(ctx) // the stored records have to do
+	_ = d.shared.WaitSyncReachable(ctx) // the stored records have to do
 	d.learnShared()
 	close(d.synced)
 }

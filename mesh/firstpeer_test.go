@@ -1,0 +1,126 @@
+package mesh
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/mesh/gossip"
+)
+
+// Peer 2 holds the data and is cut off, peer 1 lacks the channels, and peer 3 starts.
+func TestWaitSyncWaitsForATargetThatNeverAnswered(t *testing.T) {
+	for variant, targets := range map[string][]string{
+		"addresses": {host(1).String(), host(2).String()},
+		"DNS name":  {"all"},
+		"SRV name":  {"_mesh._tcp.example"},
+	} {
+		t.Run(variant, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := settledMesh(t, 2, nil)
+				s.net.SetName("all", host(1), host(2), host(3))
+				s.net.SetName("_mesh._tcp.example:6783", host(1), host(2), host(3))
+				require.NoError(t, runMap(t, s.rs[1], "map").Set("key", nil))
+				newSet(t, s.rs[1], "set", "real")
+
+				s.net.Cut(host(2), host(1))
+				s.net.Cut(host(2), host(3))
+				time.Sleep(2 * time.Minute)
+
+				c := inMemory(s.net, 3)
+				c.Targets = targets
+				r := start(t, c)
+				m, set := runMap(t, r, "map"), newSet(t, r, "set")
+				for _, waitSync := range []func(context.Context) error{m.WaitSync, set.WaitSync} {
+					err := syncWithin(t, time.Minute, waitSync)
+					require.ErrorIs(t, err, context.DeadlineExceeded)
+					require.ErrorContains(t, err, host(2).String())
+					require.NotContains(t, err.Error(), host(1).String())
+				}
+
+				require.NoError(t, syncWithin(t, time.Second, runMap(t, r, "other map").WaitSyncReachable))
+				require.NoError(t, syncWithin(t, time.Second, newSet(t, r, "other set").WaitSyncReachable))
+
+				s.net.Heal(host(2), host(3))
+				require.NoError(t, syncWithin(t, time.Minute, m.WaitSync))
+				require.Equal(t, 1, m.Status().Keys)
+				require.NoError(t, syncWithin(t, time.Minute, set.WaitSync))
+				require.Equal(t, gossip.Set{"real"}, set.Value())
+			})
+		})
+	}
+}
+
+func TestWaitSyncWaitsForANameThatDoesNotResolve(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := inMemory(settledMesh(t, 1, nil).net, 2, 1)
+		c.Targets = append(c.Targets, "holder")
+
+		require.ErrorContains(t, syncWithin(t, time.Minute, runMap(t, start(t, c), "map").WaitSync), "holder")
+	})
+}
+
+func TestWaitSyncRemembersTheChannelsOfAFormerTarget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := settledMesh(t, 3, nil)
+		runMap(t, s.rs[1], "crashed")
+		runMap(t, s.rs[2], "left")
+		r := start(t, inMemory(s.net, 4, 1, 2, 3))
+		time.Sleep(5 * time.Second)
+
+		require.NoError(t, s.rs[2].Leave(t.Context()))
+		s.rs[1].stop()
+		time.Sleep(2 * time.Minute)
+
+		require.NoError(t, syncWithin(t, time.Second, runMap(t, r, "new").WaitSync))
+		require.NoError(t, syncWithin(t, time.Second, runMap(t, r, "left").WaitSync))
+		require.ErrorContains(t, syncWithin(t, time.Minute, runMap(t, r, "crashed").WaitSync), host(2).String())
+	})
+}
+
+// In each variant, the new peer has targets that it is not connected to, although nobody is missing.
+func TestWaitSyncNeedsNoConnectionToATarget(t *testing.T) {
+	const peers, self = 12, 13
+
+	for variant, prepare := range map[string]func(*simulation, *Config){
+		"sparse mesh": func(*simulation, *Config) {},
+		"firewall":    func(s *simulation, _ *Config) { s.net.Cut(host(self), host(2)) },
+		"leaf":        func(_ *simulation, c *Config) { c.Leaf = true },
+		"unreachable family": func(s *simulation, c *Config) {
+			s.net.SetName("seed", host(1), host6(1))
+			c.Targets = []string{"seed"}
+		},
+	} {
+		t.Run(variant, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := settledMesh(t, peers, func(_ int, c *Config) { c.FullMesh = 4 })
+				c := inMemory(s.net, self, self)
+				c.FullMesh = 4
+				for i := range peers {
+					c.Targets = append(c.Targets, host(i+1).String())
+				}
+				prepare(s, &c)
+
+				require.NoError(t, syncWithin(t, 11*time.Second, runMap(t, start(t, c), "map").WaitSync))
+			})
+		})
+	}
+}
+
+func TestWaitSyncReachableBesideWeaveNet(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := settledMesh(t, 2, func(i int, c *Config) { c.NoDeltas = i == 1 })
+		m := runMap(t, s.rs[1], "map")
+		require.NoError(t, syncWithin(t, 50*time.Millisecond, m.WaitSyncReachable))
+		require.NoError(t, m.Set("key", nil))
+
+		// Behind Weave Net, the holder looks like Weave Net too.
+		s.net.Cut(host(3), host(2))
+		behind := runMap(t, start(t, inMemory(s.net, 3, 1)), "map")
+		require.NoError(t, syncWithin(t, 5*time.Second, behind.WaitSyncReachable))
+		require.Equal(t, 1, behind.Status().Keys)
+	})
+}
