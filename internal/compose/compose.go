@@ -196,3 +196,14 @@ func (e *Engines) Start(start func(name string, run func(context.Context) error)
 		start("IPv6 addresses", e.IPAM6.Run)
 	}
 }
+
+// WeaveNetPeers returns the neighbours that speak only Weave Net's protocol.
+func (e *Engines) WeaveNetPeers() (names []peer.Name) {
+	for _, c := range e.Router.Status().Connections {
+		announcesExtensions := c.Protocol > 1
+		if announcesExtensions && !c.Deltas {
+			names = append(names, c.Name)
+		}
+	}
+	return names
+}

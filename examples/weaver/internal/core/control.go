@@ -69,7 +69,7 @@ func (f *controlSocket) Run(ctx context.Context) error {
 // routes returns the handler of our own API.
 func (s controlAPI) routes() *http.ServeMux {
 	mux := http.NewServeMux()
-	mux.HandleFunc("POST /attach", Handle(s.Attachments.Attach, s.attachWaitsFor))
+	mux.HandleFunc("POST /attach", s.attach)
 	mux.HandleFunc("POST /detach", Handle(s.detachRequest, func(api.DetachRequest) string { return busyElsewhere }))
 	mux.HandleFunc("GET /report", func(w http.ResponseWriter, _ *http.Request) { httpapi.WriteJSON(w, s.Report()) })
 	mux.HandleFunc("GET /ready", func(w http.ResponseWriter, _ *http.Request) {

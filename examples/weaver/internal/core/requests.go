@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/http"
 	"net/netip"
 	"slices"
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/ipam"
 )
 
@@ -17,8 +19,22 @@ func (s controlAPI) detachRequest(ctx context.Context, r api.DetachRequest) (str
 	return struct{}{}, s.Attachments.Detach(ctx, r)
 }
 
-// attachWaitsFor returns what a request to attach a container waits for.
-func (s controlAPI) attachWaitsFor(r api.AttachRequest) string {
+// attach handles a request to attach a container.
+func (s controlAPI) attach(w http.ResponseWriter, r *http.Request) {
+	ctx, current := nodeext.TrackWaits(r.Context())
+	waitsFor := func(request api.AttachRequest) string { return s.attachWaitsFor(request, current()) }
+	Handle(s.Attachments.Attach, waitsFor)(w, r.WithContext(ctx))
+}
+
+// attachWaitsFor returns what a request to attach a container waits for. wait is the node's own report.
+func (s controlAPI) attachWaitsFor(r api.AttachRequest, wait nodeext.Wait) string {
+	if wait != "" {
+		if hosts := s.unconnectedHosts(); hosts != "" {
+			return fmt.Sprintf("%s; not connected to %s", wait, hosts)
+		}
+		return string(wait)
+	}
+
 	if s.IPAM != nil {
 		if reason := s.addressWaitsFor(r); reason != "" {
 			return reason
@@ -26,11 +42,6 @@ func (s controlAPI) attachWaitsFor(r api.AttachRequest) string {
 	}
 	if (r.DefaultRoute || r.FallbackRoute) && s.Node.Ready() != nil {
 		return "the host's own overlay address, which is the container's gateway: " + cmp.Or(s.Node.Status().AddressTrouble, "the allocation is still pending")
-	}
-
-	_, known := s.Attachments.Get(cmp.Or(r.ID, r.NetNS))
-	if hosts := s.unconnectedHosts(); !known && hosts != "" && len(s.Router.Members()) == 1 {
-		return "other hosts, which may have a workload with the same ID; not connected to " + hosts
 	}
 	return busyElsewhere
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
+	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/ipam/network"
@@ -25,7 +26,7 @@ func (m *Manager) Attach(ctx context.Context, req workload.Request) (att workloa
 	}
 	defer unlock()
 
-	req.ID, err = m.identify(ns, req.ID, req.Keep || req.Resume)
+	req.ID, req.IDOrigin, err = m.identify(ns, req.ID, req.Keep || req.Resume)
 	if err != nil {
 		return att, err
 	}
@@ -109,7 +110,9 @@ func (m *Manager) resolveNames(ctx context.Context, att workload.Record, a *work
 			return errors.New("a named network has its own subnets; request either a network or a subnet")
 		}
 
+		endWait := nodeext.WaitNetworks.Begin(ctx)
 		joined, err = m.LookupNetwork(ctx, name)
+		endWait()
 		if err != nil {
 			return err
 		}

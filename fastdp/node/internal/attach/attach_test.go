@@ -27,11 +27,11 @@ func TestIdentify(t *testing.T) {
 		{ref: "c1", Ref: namespace.Ref{Path: "/run/netns/c1"}, iface: "eth1"}:            "c1/eth1",
 		{ref: "c1", Ref: namespace.Ref{Path: "/run/netns/c1"}, iface: "eth1", port: "p"}: "known",
 	} {
-		id, err := a.identify(ns, "", false)
+		id, _, err := a.identify(ns, "", false)
 		require.NoError(t, err)
 		require.Equal(t, want, id)
 	}
-	id, err := a.identify(target{ref: "7", Ref: namespace.Ref{Path: "/proc/7/ns/net"}, iface: "eth1"}, "", false)
+	id, _, err := a.identify(target{ref: "7", Ref: namespace.Ref{Path: "/proc/7/ns/net"}, iface: "eth1"}, "", false)
 	require.NoError(t, err)
 	require.Regexp(t, "^netns-", id)
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/rpc"
 )
 
@@ -44,6 +45,8 @@ type Config struct {
 	Names     *dns.Table // nil if DNS is disabled
 	Domain    string
 	Rules     *rules.Manager
+
+	WeaveNetPeers func() []peer.Name // as in movable.Config
 
 	// These fields are as in node.Settings.
 	Grace    time.Duration
@@ -120,16 +123,17 @@ func New(c Config) (*Manager, error) {
 func (m *Manager) joinMoves(guests machine.Guests) (err error) {
 	c := m.cfg
 	m.Directory, err = movable.Open(movable.Config{
-		Bus:         c.Bus,
-		Calls:       m.calls,
-		Store:       c.Store,
-		Pools:       c.Pools,
-		Networks:    c.Networks,
-		Expected:    c.Strays.Addrs,
-		Established: slices.ContainsFunc(c.Known, showsContact),
-		GatewayUses: m.Gateways.InUse,
-		Changed:     m.reconciler.mark,
-		Log:         c.Log,
+		Bus:           c.Bus,
+		Calls:         m.calls,
+		Store:         c.Store,
+		Pools:         c.Pools,
+		Networks:      c.Networks,
+		Expected:      c.Strays.Addrs,
+		Established:   slices.ContainsFunc(c.Known, showsContact),
+		WeaveNetPeers: c.WeaveNetPeers,
+		GatewayUses:   m.Gateways.InUse,
+		Changed:       m.reconciler.mark,
+		Log:           c.Log,
 	})
 	if err != nil {
 		return err

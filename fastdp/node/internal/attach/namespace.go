@@ -59,13 +59,18 @@ func (m *Manager) lockNamespace(ctx context.Context, r workload.Request) (ns tar
 // identify returns the ID for a request. In order of preference, that is the ID of the existing attachment, the
 // requested ID, the name of the namespace, or a random ID. The namespace's inode number would not do, because the
 // kernel reuses it.
-func (t *Table) identify(ns target, asked string, keep bool) (string, error) {
+func (t *Table) identify(ns target, asked string, keep bool) (string, workload.IDOrigin, error) {
+	origin := workload.IDNamespace
+	if asked != "" {
+		origin = workload.IDRequested
+	}
+
 	id, known := t.OfPort(ns.port)
 	switch {
 	case known && asked != "" && asked != id:
-		return "", fmt.Errorf("%s is already attached as %s; detach it first", ns.ref, id)
+		return "", origin, fmt.Errorf("%s is already attached as %s; detach it first", ns.ref, id)
 	case known:
-		return id, nil
+		return id, origin, nil
 	case asked != "":
 		id = asked
 	case filepath.Base(ns.Path) == ns.ref && ns.iface == device.DefaultInterface:
@@ -73,11 +78,12 @@ func (t *Table) identify(ns target, asked string, keep bool) (string, error) {
 	case filepath.Base(ns.Path) == ns.ref:
 		id = ns.ref + "/" + ns.iface
 	case keep:
-		return "", fmt.Errorf("%s needs an ID to be kept, by which a later request can name it", ns.ref)
+		return "", origin, fmt.Errorf("%s needs an ID to be kept, by which a later request can name it", ns.ref)
 	default:
 		id = "netns-" + strings.ToLower(rand.Text())
+		origin = workload.IDRandom
 	}
-	return id, overlayip.CheckID(id)
+	return id, origin, overlayip.CheckID(id)
 }
 
 // Find returns the ID of the attachment in a namespace. A namespace that no longer exists is found by its former name.

@@ -21,6 +21,7 @@ import (
 	"github.com/overweave/overweave/internal/format/boltfile"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/rpc"
 )
 
@@ -34,6 +35,8 @@ type Config struct {
 	Expected []netip.Addr      // as for Expect
 	// Established says that this host has had workloads before this run.
 	Established bool
+	// WeaveNetPeers returns the neighbours that run Weave Net, which has no records and answers no calls.
+	WeaveNetPeers func() []peer.Name
 	// GatewayUses returns the shared gateways of this host's workloads, each with one of its users.
 	GatewayUses func() map[netip.Prefix]workload.Record
 	// Changed is called with the ID of a record that has changed. It must not block.

@@ -59,11 +59,12 @@ func start(t *testing.T, parts ...func(context.Context) error) {
 
 func configOf(node *gossiptest.Node, s *store.Store) Config {
 	return Config{
-		Bus:         node,
-		Store:       s,
-		GatewayUses: func() map[netip.Prefix]workload.Record { return nil },
-		Changed:     func(string) {},
-		Log:         slog.New(slog.DiscardHandler),
+		WeaveNetPeers: func() []peer.Name { return nil },
+		Bus:           node,
+		Store:         s,
+		GatewayUses:   func() map[netip.Prefix]workload.Record { return nil },
+		Changed:       func(string) {},
+		Log:           slog.New(slog.DiscardHandler),
 	}
 }
 

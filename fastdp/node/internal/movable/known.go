@@ -30,14 +30,28 @@ const maxWitnesses = 5
 const pollInterval = 100 * time.Millisecond
 
 // WaitKnown is like WaitSync for a caller that is about to take an unknown ID for a new workload. A host
-// that has peers, but has never reached any of them, waits until it does.
+// that has peers, but has never reached any of them, waits until it does, unless it is a founder.
 func (d *Directory) WaitKnown(ctx context.Context) error {
-	if !d.informed.Load() {
+	if !d.informed.Load() && !d.isFounder() {
 		if err := d.awaitPeers(ctx); err != nil {
 			return d.explainWait(err)
 		}
 	}
 	return d.WaitSync(ctx)
+}
+
+// isFounder reports whether this host is a seed of the ring, or may create the ring alone. Such a host has to
+// work before its peers are installed.
+func (d *Directory) isFounder() bool {
+	if d.cfg.Pools.V4 == nil {
+		return false
+	}
+
+	status := d.cfg.Pools.V4.Status()
+	if len(status.Entries) == 0 {
+		return status.Bootstrap == ipam.Consensus(1).String()
+	}
+	return slices.Contains(status.Seeds, d.cfg.Bus.Self().Name)
 }
 
 // witnesses returns the hosts to ask about an ID after an allocation, or nil if this host is informed. The
@@ -48,19 +62,23 @@ func (d *Directory) witnesses() []peer.Name {
 	}
 
 	ring := d.readRing()
-	hosts := d.reachableOwners(ring)
+	hosts := d.reachableOwners(ring, d.cfg.WeaveNetPeers())
 	switch {
 	case len(hosts) > 0:
 		chans.Wake(d.ringSeen)
-	case len(ring.entries) > 0: // this host has founded the cluster
+	case len(ring.entries) > 0: // this host has founded the cluster, or the other owners run Weave Net
 		d.setInformed()
 	}
 	return hosts
 }
 
-// reachableOwners returns up to maxWitnesses other members that own ranges of a ring.
-func (d *Directory) reachableOwners(r ring) (hosts []peer.Name) {
+// reachableOwners returns up to maxWitnesses other members that own ranges of a ring, leaving out except.
+func (d *Directory) reachableOwners(r ring, except []peer.Name) (hosts []peer.Name) {
 	for _, e := range r.entries {
+		if slices.Contains(except, e.Peer) {
+			continue
+		}
+
 		_, isMember := d.cfg.Bus.Member(e.Peer)
 		if isMember && e.Peer != d.cfg.Bus.Self().Name && !slices.Contains(hosts, e.Peer) {
 			hosts = append(hosts, e.Peer)
@@ -104,7 +122,7 @@ func (d *Directory) awaitOwner(ctx context.Context) error {
 	grace := backoff.Delay{Min: syncTimeout, Max: time.Hour} // a leaf pays for each question
 
 	for !d.informed.Load() {
-		owners := d.reachableOwners(d.readRing())
+		owners := d.reachableOwners(d.readRing(), nil)
 		pause := poll.Next()
 		if len(owners) > 0 {
 			pause = grace.Next()
@@ -122,8 +140,13 @@ func (d *Directory) awaitOwner(ctx context.Context) error {
 	return nil
 }
 
-// isInformed asks another host whether it is informed. A host of an earlier release only has to respond.
+// isInformed asks another host whether it is informed. A host of an earlier release only has to respond,
+// and Weave Net only has to be connected.
 func (d *Directory) isInformed(ctx context.Context, host peer.Name) (informed bool) {
+	if slices.Contains(d.cfg.WeaveNetPeers(), host) {
+		return true
+	}
+
 	err := d.cfg.Calls.Call(ctx, host, informedMethod, struct{}{}, &informed)
 	return informed || errors.Is(err, rpc.ErrUnknownMethod)
 }
@@ -133,7 +156,7 @@ func (d *Directory) handleInformed(context.Context, peer.Name, struct{}) (bool, 
 }
 
 // retireWitnesses makes this host informed soon after a request has asked witnesses. Otherwise owners that
-// never respond, such as Weave Net, would delay every further request.
+// never respond, such as Weave Net behind a relay, would delay every further request.
 func (d *Directory) retireWitnesses(ctx context.Context) {
 	select {
 	case <-d.ringSeen:
@@ -159,7 +182,7 @@ func (d *Directory) awaitPeers(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 
-	// Weave Net and early releases have no records, and never answer.
+	// Weave Net never answers, and the mesh recognizes it only over a direct connection.
 	errSilent := errors.New("the peers do not answer")
 	timing.Go(func() {
 		if d.awaitMember(ctx) == nil && backoff.Sleep(ctx, syncTimeout) == nil {
@@ -167,7 +190,7 @@ func (d *Directory) awaitPeers(ctx context.Context) error {
 		}
 	})
 
-	err := d.shared.WaitSync(ctx)
+	err := d.shared.WaitSyncReachable(ctx)
 	switch {
 	case context.Cause(ctx) == errSilent:
 		d.setInformed()

@@ -33,7 +33,7 @@ type Move struct {
 // returns that record as it is after [Mover.Settle].
 func (v *Mover) Plan(ctx context.Context, att workload.Record, req workload.Request) (workload.Record, *Move, error) {
 	if dependsOnRecords(att, req) {
-		if err := v.directory.WaitKnown(ctx); err != nil {
+		if err := v.awaitRecords(ctx, req); err != nil {
 			return att, nil, fmt.Errorf("find out whether another host has %s: %w", att.ID, err)
 		}
 	}
@@ -57,13 +57,31 @@ func (v *Mover) Plan(ctx context.Context, att workload.Record, req workload.Requ
 	return v.planMove(ctx, att, r, req)
 }
 
+// awaitRecords waits until this host knows enough of the cluster's records to plan a request.
+func (v *Mover) awaitRecords(ctx context.Context, req workload.Request) error {
+	defer nodeext.WaitRecords.Begin(ctx)()
+
+	// A host without a range has no quorum or seeds that could mark it as the first host. There, a request
+	// that brings an address and names no workload must work before the peers are installed.
+	static := v.directory.cfg.Pools.V4 == nil && len(req.Addresses) > 0
+	if static && req.IDOrigin != workload.IDRequested && !asksToMove(req) {
+		return v.directory.WaitSync(ctx)
+	}
+	return v.directory.WaitKnown(ctx)
+}
+
+// asksToMove reports whether a request has an option that concerns other hosts.
+func asksToMove(req workload.Request) bool { return req.Movable || req.Force || req.Resume }
+
 // dependsOnRecords reports whether the meaning of a request may depend on the cluster's records.
 func dependsOnRecords(att workload.Record, req workload.Request) bool {
 	switch {
-	case req.Movable || req.Force || req.Resume:
+	case asksToMove(req):
 		return true
 	case att.Phase.Exists():
 		return att.Movable()
+	case req.IDOrigin == workload.IDRandom:
+		return false
 	}
 	return !att.IsHost() && (req.Keep || !isGenerated(att.ID))
 }
@@ -99,6 +117,8 @@ func (v *Mover) planArrival(ctx context.Context, r Record, req workload.Request)
 		return &Move{Arrives: true, record: r, force: true}
 	}
 
+	defer nodeext.WaitHandover.Begin(ctx)()
+
 	// Without an answer, the guest still moves with its first frame.
 	h, err := v.fetch(ctx, r.Host, fetchRequest{ID: r.ID})
 	if err != nil || !h.Idle {
@@ -109,6 +129,8 @@ func (v *Mover) planArrival(ctx context.Context, r Record, req workload.Request)
 
 // planMove plans a request for a workload on another host.
 func (v *Mover) planMove(ctx context.Context, att workload.Record, r Record, req workload.Request) (workload.Record, *Move, error) {
+	defer nodeext.WaitHandover.Begin(ctx)()
+
 	h, unreachable := v.fetch(ctx, r.Host, fetchRequest{ID: r.ID})
 	r = v.directory.Get(r.ID)
 
@@ -163,6 +185,8 @@ func (v *Mover) CheckUnknown(ctx context.Context, att workload.Record, a workloa
 		return nil
 	}
 
+	defer nodeext.WaitRecords.Begin(ctx)()
+
 	// A host that does not answer is too old to have records.
 	var asking sync.WaitGroup
 	for _, host := range v.directory.witnesses() {
@@ -208,6 +232,8 @@ func (v *Mover) Take(ctx context.Context, m *Move, lifetime workload.Lifetime) (
 
 // askFor asks the host of a workload to hand it over.
 func (v *Mover) askFor(ctx context.Context, m *Move) error {
+	defer nodeext.WaitHandover.Begin(ctx)()
+
 	h, err := v.fetch(ctx, m.record.Host, fetchRequest{ID: m.record.ID, Take: true, Idle: m.Arrives})
 	r := v.directory.Get(m.record.ID)
 	m.taken = v.directory.IsHere(r)

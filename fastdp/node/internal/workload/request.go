@@ -24,12 +24,23 @@ type Request struct {
 	NoOwner     bool
 
 	// These fields affect only the request, and are not recorded.
+	IDOrigin         IDOrigin
 	Subnet           netip.Prefix
 	NoAddress        bool
 	Resolver         bool
 	NoMulticastRoute bool
 	IngressQdisc     bool
 }
+
+// An IDOrigin says where the ID of a Request comes from.
+type IDOrigin int
+
+// The origins of an ID.
+const (
+	IDRequested IDOrigin = iota // the caller has named the workload
+	IDNamespace                 // the namespace's name, or the ID of its attachment
+	IDRandom                    // made up for this request, so no other host has it
+)
 
 // Attach creates or resumes a workload, or adds the request's settings to it. It does not allocate anything:
 // the next record lacks the new addresses, the gateways and the MAC address of a new device.
