@@ -102,7 +102,11 @@ func (r *reconciler) fetch(chosen func(*neighbour) bool) {
 }
 
 func (r *reconciler) state() gossip.Data {
-	return r.channel.call("state", func() (gossip.Data, error) { return r.channel.receiver.State(), nil })
+	state := r.channel.call("state", func() (gossip.Data, error) { return r.channel.receiver.State(), nil })
+	if _, ok := state.(gossip.DigestData); ok {
+		r.channel.selfRepairing.Store(true)
+	}
+	return state
 }
 
 func (r *reconciler) onGossip(from peer.Name) {

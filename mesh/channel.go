@@ -44,6 +44,10 @@ type channel struct {
 	closed   chan struct{}      // closed by Close
 	ended    chan struct{}      // closed when run has returned
 
+	// selfRepairing is set once the state has been a gossip.DigestData. Such a state includes all that the channel
+	// sends, so a message may safely be missed or be late.
+	selfRepairing atomic.Bool
+
 	joinedAt time.Time
 	activeAt atomic.Int64 // see markActive; the time since joinedAt
 	lastJoin atomic.Int64 // see markJoin; likewise
@@ -154,11 +158,12 @@ func (c *channel) broadcast(src, via peer.Name, data gossip.Data, sum uint32) {
 		c.markActive()
 	}
 
-	hops, ok := c.loops.hops(v.graph, c.key, src, via)
+	hops, spared := c.broadcastHops(v.graph, src)
+	hops, ok := c.loops.check(v.graph, hops, src, via)
 	if !ok && c.withheld == nil {
 		c.withheld = time.After(strayDelay)
 	}
-	c.recent.add(recentBroadcast{time.Now(), src, sum, data, append(slices.Clip(hops), via)})
+	c.recent.add(recentBroadcast{time.Now(), src, sum, data, slices.Concat(hops, spared, []peer.Name{via})})
 	c.push(v, hops, src, data)
 
 	// If the trees have changed meanwhile, the router may have repeated the recent broadcasts before this
@@ -169,7 +174,7 @@ func (c *channel) broadcast(src, via peer.Name, data gossip.Data, sum uint32) {
 }
 
 // gossip sends data, which may be nil, to some random neighbours and to the leaves that depend on this peer,
-// leaving out except. A leaf sends only its own data.
+// leaving out except; see also deadEnds. A leaf sends only its own data.
 func (c *channel) gossip(except peer.Name, data gossip.Data) {
 	if data == nil || (c.cfg.Leaf && except != c.cfg.Name) {
 		return
@@ -178,7 +183,8 @@ func (c *channel) gossip(except peer.Name, data gossip.Data) {
 	v := c.view.Load()
 	c.markActive()
 	leaves := v.graph.TowardsSubscribers(c.key, c.cfg.Name, v.uplinks(except))
-	c.push(v, append(c.gossipTargets(v, except), leaves...), 0, data)
+	unannounced, _ := c.deadEnds(v.graph, c.cfg.Name)
+	c.push(v, slices.Concat(c.gossipTargets(v, except), leaves, without(unannounced, except)), 0, data)
 }
 
 func (c *channel) push(v *view, hops []peer.Name, src peer.Name, data gossip.Data) {

@@ -33,10 +33,9 @@ type loopGuard struct {
 	strays map[peer.Name]int // by source
 }
 
-// hops returns the next hops of a broadcast from src that arrived from the neighbour via. If ok is false, the
-// broadcast must be withheld.
-func (g *loopGuard) hops(graph *topology.Graph, key topology.ChannelKey, src, via peer.Name) (hops []peer.Name, ok bool) {
-	hops = graph.ChannelHops(key, src)
+// check returns the usable hops of a broadcast from src that arrived from the neighbour via. If ok is false,
+// the broadcast must be withheld.
+func (g *loopGuard) check(graph *topology.Graph, hops []peer.Name, src, via peer.Name) (_ []peer.Name, ok bool) {
 	if len(hops) == 0 || via == src || via == graph.BroadcastParent(src) {
 		return hops, true
 	}

@@ -27,7 +27,7 @@ type recentBroadcast struct {
 	src  peer.Name
 	sum  uint32 // of the received message; 0 for a local broadcast
 	data gossip.Data
-	hops []peer.Name // the neighbours that it came from or was queued for
+	hops []peer.Name // the neighbours that it came from, was queued for, or must not be repeated to
 }
 
 // add records a broadcast, unless it is a repetition, which would otherwise be repeated in turn.
@@ -67,7 +67,8 @@ func (c *channel) repeatBroadcasts() {
 	r.expire(time.Now())
 	for i := range r.list {
 		b := &r.list[i]
-		missed := without(v.graph.ChannelHops(c.key, b.src), b.hops...)
+		hops, _ := c.broadcastHops(v.graph, b.src)
+		missed := without(hops, b.hops...)
 		c.push(v, missed, b.src, b.data)
 		b.hops = append(b.hops, missed...)
 	}

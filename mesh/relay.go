@@ -20,7 +20,7 @@ const maxSpeculative = 32 << 10
 // relayBroadcast forwards a broadcast along the tree of its source.
 func (d *dispatcher) relayBroadcast(from *neighbour, m wire.Message) {
 	v := d.view.Load()
-	hops, ok := d.surrogates.loops.hops(v.graph, topology.KeyOf(m.Channel), m.Src, from.name())
+	hops, ok := d.surrogates.loops.check(v.graph, v.broadcastRelayHops(m, from.name()), m.Src, from.name())
 	if !ok {
 		d.surrogates.dropped.Add(1)
 	}
@@ -36,6 +36,20 @@ func (d *dispatcher) relayBroadcast(from *neighbour, m wire.Message) {
 	}
 
 	v.relay(without(hops, from.name()), m)
+}
+
+// broadcastRelayHops returns the children that a broadcast from a neighbour may be meant for.
+func (v *view) broadcastRelayHops(m wire.Message, from peer.Name) []peer.Name {
+	g := v.graph
+	hops := g.ChannelHops(topology.KeyOf(m.Channel), m.Src)
+
+	// A relay cannot see whether a channel repairs itself. But if a parent that reads filters has chosen a
+	// branch without subscribers, then the channel is not pruned, or the parent knows of a new subscriber.
+	readsFilters := g.Entry(from).Channels() != ""
+	if len(hops) == 0 && readsFilters && from == g.BroadcastParent(m.Src) {
+		return without(g.BroadcastHops(m.Src), g.Leaves()...)
+	}
+	return hops
 }
 
 // relayGossip forwards gossip that has not been seen recently.

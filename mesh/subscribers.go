@@ -9,8 +9,9 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// Each peer publishes a filter of its channels in its topology entry, and messages travel only towards the
-// peers whose filters match. Section 14.7 of docs/protocol/weavenet-mesh.md has the rules.
+// Each peer publishes a filter of its channels in its topology entry, and the messages of self-repairing
+// channels travel only towards the peers whose filters match.
+// Section 14.7 of docs/protocol/weavenet-mesh.md has the rules.
 
 // filter returns the filter of the joined channels.
 func (s *channelSet) filter() topology.ChannelFilter {
@@ -29,6 +30,34 @@ func (c *channel) leadsToSubscribers(n *neighbour) bool {
 	}
 
 	return g.LeadsToSubscribers(c.key, c.cfg.Name, n.name())
+}
+
+// broadcastHops returns the children that get a broadcast from src. See deadEnds for spared.
+func (c *channel) broadcastHops(g *topology.Graph, src peer.Name) (hops, spared []peer.Name) {
+	served, spared := c.deadEnds(g, src)
+	return append(g.ChannelHops(c.key, src), served...), spared
+}
+
+// deadEnds divides the children in the tree of src that lead to no known subscriber. It returns nothing for a
+// self-repairing channel, which supplies new subscribers afterwards.
+//
+// Any other channel may carry events, which must arrive now or never. It therefore serves these children, whose
+// filters may be out of date. Leaves pay for their traffic, and are spared unless somebody has just joined.
+func (c *channel) deadEnds(g *topology.Graph, src peer.Name) (served, spared []peer.Name) {
+	if c.selfRepairing.Load() {
+		return nil, nil
+	}
+
+	for _, hop := range g.BroadcastHops(src) {
+		switch {
+		case g.LeadsToSubscribers(c.key, src, hop):
+		case g.IsLeaf(hop) && !c.mayHaveUnknownSubscribers():
+			spared = append(spared, hop)
+		default:
+			served = append(served, hop)
+		}
+	}
+	return served, spared
 }
 
 // gossipTargets returns some random neighbours that lead to subscribers, leaving out except. The
@@ -82,7 +111,9 @@ func (c *channel) supplyMissed(prev *topology.Graph) {
 	}
 
 	c.inbox.update(func(b *backlog) {
-		b.repeat = true
+		if c.selfRepairing.Load() { // or else a new subscriber would get events from before its time
+			b.repeat = true
+		}
 		for _, hop := range hops {
 			b.sendState(v.neighbours[hop])
 		}

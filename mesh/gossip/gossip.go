@@ -113,8 +113,9 @@ type Sender interface {
 	Unicast(ctx context.Context, to peer.Name, msg []byte) error
 
 	// Broadcast sends data to the OnBroadcast method of all other reachable peers on the channel, which may
-	// forward it along a spanning tree. It never blocks, and does nothing if data is nil. A peer that has
-	// just joined the channel may miss data, or get data from a few seconds before it joined.
+	// forward it along a spanning tree. It never blocks, and does nothing if data is nil. If the channel's
+	// state is a [DigestData], a peer that has just joined the channel may miss data until it has fetched
+	// that state, or get data from a few seconds before it joined.
 	Broadcast(data Data)
 
 	// Gossip sends data to the OnGossip method of a few random neighbours, each of which forwards

@@ -66,7 +66,8 @@ const MaxDigest = 256 << 10
 //
 // On such a channel, the bus may also compare digests instead of sending a large update that the neighbours
 // probably have. The state must therefore include any data before it is passed to [Sender.Gossip] or
-// returned from [Receiver.OnGossip].
+// returned from [Receiver.OnGossip]. A mesh.Router also sends such a channel's messages only towards the peers
+// that are known to have joined it, because a new peer finds the earlier data in the state.
 //
 // Like the methods of Data, both methods may be called concurrently and at any time.
 type DigestData interface {
