@@ -2,6 +2,7 @@ package check
 
 import (
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -15,6 +16,9 @@ import (
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/firewall"
 )
+
+// plainName matches the device names that need no quoting in a command.
+var plainName = regexp.MustCompile(`^\w[\w.-]*$`)
 
 // outdated reports whether a problem says that forwarding is disabled although it is enabled now. The
 // daemon reads the setting only every few seconds.

@@ -16,6 +16,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/docker"
 	"github.com/overweave/overweave/examples/weaver/internal/install"
+	"github.com/overweave/overweave/examples/weaver/internal/netmanager"
 	"github.com/overweave/overweave/examples/weaver/internal/paths"
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
@@ -131,8 +132,27 @@ func (c *serviceChange) printHealth(ctx context.Context) {
 			r = *c.after
 		}
 		writeHealth(c.out, escape.Strings(r))
+		writeManagers(c.out, escape.Strings(netmanager.Inspect(r.Bridge.Name)))
 	}
 	fmt.Fprintln(c.out, `Run "weaver status" to see the peers, and "journalctl -u weaver" to read the log.`)
+}
+
+// writeManagers warns about network managers that configure the daemon's devices. The remedy may disturb
+// other programs, so the administrator chooses when to apply it.
+func writeManagers(out io.Writer, findings []netmanager.Finding) {
+	for _, f := range findings {
+		if len(f.Managed) == 0 {
+			continue
+		}
+
+		fmt.Fprintln(out, "Warning:", f)
+		if f.Risk != "" {
+			fmt.Fprintln(out, " ", f.Risk)
+		}
+		if f.Fix != "" {
+			fmt.Fprintln(out, "  ->", f.Fix)
+		}
+	}
 }
 
 func writeHealth(out io.Writer, r api.Report) {

@@ -31,6 +31,10 @@ type extra struct {
 
 // The first file that matches a device applies, so the names for systemd sort before the names of netplan
 // and cloud-init. "systemctl reload NetworkManager" would interrupt name resolution, unlike nmcli.
+//
+// systemd-networkd is never reloaded. It would reconfigure each device whose file has a new timestamp, and
+// remove the addresses and routes of other programs from it. With netplan that includes the uplink,
+// because "systemctl daemon-reload" writes netplan's files again.
 var allExtras = []extra{
 	{
 		source: "weaver.link",
@@ -41,8 +45,6 @@ var allExtras = []extra{
 		source: "weaver.network",
 		path:   "/etc/systemd/network/00-weaver.network",
 		reader: "systemctl",
-		unit:   "systemd-networkd.service",
-		reload: []string{"networkctl", "reload"},
 	},
 	{
 		source: "weaver.networkmanager",
@@ -111,7 +113,7 @@ func (e extra) text(program string) []byte {
 	return []byte(strings.ReplaceAll(string(text), systemdunit.PackagedProgram, quoted) + extraMark)
 }
 
-// reloadManagers tells the running network managers that files have been created or removed.
+// reloadManagers runs the reload commands of the extras that have been created or removed.
 func reloadManagers(ctx context.Context, paths []string) (errs []error) {
 	for _, e := range allExtras {
 		if e.unit == "" || !slices.Contains(paths, e.path) {

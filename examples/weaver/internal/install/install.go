@@ -54,7 +54,7 @@ func (s Service) Apply(ctx context.Context, c Change) (o Outcome, err error) {
 	}
 	o.Skipped = changes.skipped
 
-	// The network managers must know the exclusions before the daemon creates its devices.
+	// NetworkManager must know the exclusions before the daemon creates its devices.
 	o.Skipped = append(o.Skipped, reloadManagers(ctx, changes.created)...)
 
 	if err := try(ctx, c.Verify); err != nil {
@@ -156,7 +156,7 @@ func (s Service) Remove(ctx context.Context, files ...File) error {
 	r, err := ReadRecord()
 	removeEmptyDirs(r.Created)
 
-	// At worst, the managers ignore devices that no longer exist.
+	// At worst, NetworkManager ignores devices that no longer exist.
 	_ = reloadManagers(ctx, removed)
 
 	return errors.Join(err, reload(ctx))

@@ -1,4 +1,4 @@
-package check
+package netmanager
 
 import (
 	"os"
@@ -27,13 +27,13 @@ func TestManagers(t *testing.T) {
 		write("1", tt.managed)
 		write("5", tt.managed)
 		write("3", tt.unmanaged)
-		require.Equal(t, OK, m.check(root, "weave", ours)[0].State)
+		require.Equal(t, Finding{Manager: m.name}, m.check(root, "weave", ours))
 
 		write("3", tt.managed)
-		r := m.check(root, "weave", ours)[0]
-		require.Equal(t, Warning, r.State)
-		require.Contains(t, r.Text, m.name+" manages vethwepl1,")
+		r := m.check(root, "weave", ours)
+		require.Equal(t, []string{"vethwepl1"}, r.Managed)
+		require.Contains(t, r.String(), m.name+" manages vethwepl1,")
 		require.Contains(t, r.Fix, tt.setting)
-		require.Empty(t, m.check(root, "a';b", ours)[0].Fix, "a name that would need quoting")
+		require.Empty(t, m.check(root, "a';b", ours).Fix, "a name that would need quoting")
 	}
 }
