@@ -145,7 +145,11 @@ func settingsWithMistakes(m *machine) {
 		require.Contains(t, out, "weaver.service does not start: the previous run had a password")
 		require.NotContains(t, out, "none once")
 	}
-	m.sh("cp settings /etc/default/weaver; systemctl restart weaver; weaver detach /run/netns/c")
+
+	// systemd restarts the daemon by itself. The old failure must not explain the later stop.
+	m.sh("cp settings /etc/default/weaver")
+	m.await("systemctl is-active weaver")
+	m.sh("weaver detach /run/netns/c")
 
 	m.sh("systemctl disable weaver")
 	require.Contains(t, m.sh("weaver status"), "does not start at boot")

@@ -81,7 +81,9 @@ func (s Service) Arguments() (words []string, found bool) {
 
 // Failure returns the error with which the daemon has exited last during this boot, or "".
 func (s Service) Failure(ctx context.Context) string {
-	if !s.Failed && s.Restarts == 0 {
+	// systemd keeps the count of restarts after the daemon has recovered and has been stopped.
+	restarting := s.Running && s.Restarts > 0
+	if !s.Failed && !restarting {
 		return ""
 	}
 	return lastError(journal(ctx, "--boot", "--lines=100"))
