@@ -29,7 +29,7 @@ command takes the peers and flags of "weaver launch", but requires a password. I
 ` + install.PasswordFile + `, unless its file is below /etc.
 
 On an installed host, the command upgrades the program if it has no arguments. With arguments, it replaces
-all settings; "weaver set" changes only some. It undoes a change that cuts the host off.`,
+all settings; "weaver set" changes only some. It refuses or undoes a change that cuts the host off.`,
 		Example: `  weaver install --password-file weaver-password --plugin host2
   weaver install    # upgrade to this executable, and keep the settings`,
 	}

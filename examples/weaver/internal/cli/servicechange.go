@@ -91,6 +91,9 @@ func (c *serviceChange) apply(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := c.checkNeighbours(ctx); err != nil {
+		return err
+	}
 	if err := makeWay(ctx, c.service, c.next.daemon); err != nil {
 		return err
 	}

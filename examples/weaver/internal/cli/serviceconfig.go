@@ -247,6 +247,14 @@ func (s serviceConfig) passwords() []string {
 	return nil
 }
 
+func (s serviceConfig) credentials() install.Credentials {
+	c := install.Credentials{MinSecurity: s.daemon.MinSecurity}
+	if len(s.daemon.Password) > 0 {
+		c.Passwords = append([][]byte{s.daemon.Password}, s.daemon.MorePasswords...)
+	}
+	return c
+}
+
 // passwordSource says where the daemon finds its password.
 func (s serviceConfig) passwordSource() string {
 	switch {

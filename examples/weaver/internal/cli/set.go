@@ -28,7 +28,7 @@ func newSet() *cobra.Command {
 		Long: `Change the named flags of the service, add the named peers, and keep everything else. The command
 takes the flags of "weaver launch". Without arguments, it shows the settings.
 
-It restarts the daemon while containers stay attached, and undoes a change that cuts the host off.
+It restarts the daemon while containers stay attached, and refuses or undoes a change that cuts the host off.
 If the service is stopped, it only saves the settings.`,
 		Example: `  weaver set
   weaver set --spoof-guard --expose

@@ -223,13 +223,17 @@ func (w week) makeMistakes() {
 	a.refuses(w.readmeCommand(w.b), "would drop .*this host has workloads.*weaver set")
 	a.refuses("weaver set --unset plugin", `weave \(containers: web\)`)
 
-	a.refuses("weaver set --password-file weaver-password", "cut this host off from .*password does not match.*was undone")
+	a.refuses("weaver set --password-file weaver-password", "share no password.*nothing was changed; rotate")
 	w.requireReachable()
 	a.sh("cmp new-password /var/lib/weaver/password")
 
 	// The daemon remembers these two flags, so restoring the file would not be enough.
+	// The other host lacks the password that remains, which only the restart reveals.
+	a.sh("echo '# keyring' | cat - new-password weaver-password >/var/lib/weaver/password")
 	before := a.report()
-	a.refuses("weaver set --password-file weaver-password --mtu 1300 --name 02:00:00:00:00:99", "was undone")
+	a.refuses("weaver set --password-file weaver-password --mtu 1300 --name 02:00:00:00:00:99",
+		"cut this host off from .*password does not match.*was undone")
+	a.sh("cp new-password /var/lib/weaver/password")
 	a.sh("systemctl restart weaver")
 	after := a.report()
 	require.Equal(w.t, before.Bridge.MTU, after.Bridge.MTU)
