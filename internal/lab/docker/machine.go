@@ -81,6 +81,11 @@ func NewMachine(c MachineConfig) (m *Machine, err error) {
 // /usr, /run and /tmp, which exist only while the machine runs.
 func (m *Machine) Path(path string) string { return filepath.Join(m.cfg.Dir, "root", path) }
 
+// Program returns the path at which the machine finds a program of a tool.
+func (*Machine) Program(tool toolbox.Tool, name string) string {
+	return filepath.Join(binOf(tool, machineTools), name)
+}
+
 // Boot switches the machine on, and waits until systemd has started all enabled units.
 func (m *Machine) Boot(ctx context.Context, host *lab.Host) error {
 	hierarchy, err := cgroupHierarchy()

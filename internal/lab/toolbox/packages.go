@@ -116,6 +116,16 @@ func Spin() Tool { return fromDebian("spin", debian.Packages{Bare: []string{"spi
 // NATS is a clustered server that announces its address to clients.
 func NATS() Tool { return fromDebian("nats", debian.Packages{Bare: []string{"nats-server"}}) }
 
+// Keepalived has keepalived, and the D-Bus daemon through which networkctl reaches systemd-networkd.
+func Keepalived() Tool {
+	packages := []string{"keepalived", "dbus-daemon"}
+	return fromDebian("keepalived", debian.Packages{
+		Whole:    packages,
+		Bare:     packages, // even if they are installed
+		Programs: []string{"usr/sbin/keepalived", "usr/bin/dbus-daemon"},
+	})
+}
+
 // OldNFT is the oldest nft that must be able to list and load our rules. It runs with this system's C
 // library, so its other libraries are listed one by one.
 func OldNFT() Tool {
