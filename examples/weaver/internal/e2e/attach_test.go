@@ -291,7 +291,7 @@ func TestKilledWhileAttaching(t *testing.T) {
 }
 
 // The host's peer does not exist. Each request must name the step at which it waits, and that peer.
-func TestAttachSaysWhatItWaitsFor(t *testing.T) {
+func TestAttachNamesItsMissingPeer(t *testing.T) {
 	labtest.Heavy(t)
 	t.Parallel()
 	h := newServer(t)
