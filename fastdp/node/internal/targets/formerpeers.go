@@ -3,6 +3,7 @@ package targets
 import (
 	"context"
 	"log/slog"
+	"net"
 	"net/netip"
 	"reflect"
 	"slices"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/mesh"
 )
 
 const (
@@ -46,6 +48,10 @@ func (l *List) KeepFormerPeers(ctx context.Context, log *slog.Logger) error {
 	defer cancel()
 	if l.Router.WaitPeers(alone, 1) != nil && ctx.Err() == nil && len(last.Addresses) > 0 && slices.Equal(last.Targets, targets) {
 		log.Info("no configured peer responds, trying former neighbours", "peers", last.Addresses)
+		l.mu.Lock()
+		l.former = last.Addresses
+		l.mu.Unlock()
+
 		if err := l.Router.Connect(false, last.Addresses...); err != nil {
 			return err
 		}
@@ -72,6 +78,25 @@ func (l *List) KeepFormerPeers(ctx context.Context, log *slog.Logger) error {
 		save()
 	}
 	return nil
+}
+
+// WorthReporting returns the router's targets without the former neighbours that are merely silent. The
+// configured peers already show that this host is cut off, and often are the same hosts under their names.
+func (l *List) WorthReporting(all []mesh.TargetStatus) []mesh.TargetStatus {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.Now) == 0 {
+		return all
+	}
+
+	return slices.DeleteFunc(slices.Clone(all), func(t mesh.TargetStatus) bool {
+		if t.Refused || !slices.Contains(l.former, t.Address) {
+			return false
+		}
+
+		host, _, _ := net.SplitHostPort(t.Address) // a stored address always has a port
+		return !slices.Contains(l.Now, t.Address) && !slices.Contains(l.Now, host)
+	})
 }
 
 // connectedPeers returns the addresses of connected peers. It prefers the addresses in last, to save writes.
