@@ -58,7 +58,7 @@ INLINED  := std .../crypto/... .../peer .../sleeve/internal/... .../conntrack ..
 # and leaving out the debug information saves a quarter of the compiler's time. "make lint" runs vet.
 BASEFLAGS  := $(shell go env GOFLAGS) -trimpath -vet=off '-toolexec=$(TOOLEXEC)'
 CHECKFLAGS := $(BASEFLAGS) '-gcflags=all=-dwarf=false -l' $(INLINED:%=-gcflags=%=-dwarf=false)
-demo test lint apidiff tools gate-tools cross: export GOFLAGS = $(CHECKFLAGS)
+demo test lint apidiff tools gate-tools cross ordinary-days: export GOFLAGS = $(CHECKFLAGS)
 test-%: export GOFLAGS = $(CHECKFLAGS)
 test-race test-race-core: export GOFLAGS = $(CHECKFLAGS) -gcflags=work=-dwarf=false
 # These targets run for long enough to repay the inlining.
@@ -80,6 +80,13 @@ test-pin: ## check that "go install" gets the SDK of the committed HEAD; .ci/run
 
 test-large: ## run the quick tests that "make test" omits, because they import Kubernetes, Docker or a browser
 	@$(QUICK) -only=large $(SLOW) $(PACKAGES)
+
+# The packages with simulated ordinary days, the slowest first.
+DAYS        := ./fastdp/node/internal/simulation ./internal/rig/wantest ./examples/weaver/internal/cli
+DAYS_REPORT := GOGC=400 go run ./internal/rig/ordinary/report
+
+test-days: ## play the simulated ordinary days, and print what each costs a user
+	@$(DAYS_REPORT) -simulated $(NAMED) -timeout=15m -run='^TestOrdinaryDay' $(DAYS)
 
 test-raft: ## run three replicas of the Raft example, cut their links and restart them
 	go -C $(RAFT) test -count=1 -timeout=5m -parallel=8 .
@@ -158,6 +165,11 @@ endif
 test-docker: ## test the network driver and the proxy with three Docker engines, and Podman; needs root
 	@$(FETCH) nft $(DOCKER_TOOLS) weaver-33b41f34 weaver-13f03ddf weaver-$(PREVIOUS)
 	@$(NAMED) -tags=docker -timeout=25m -parallel=16 -run='^(TestDocker|TestEngine|TestPodman)' ./internal/lab/docker $(E2E)
+
+# One package runs at a time, so that the simulations take no CPU time from the real hosts.
+ordinary-days: ## play all twelve ordinary days, also those on real hosts, and print what each costs a user; needs root
+	@$(FETCH) nft docker
+	@$(DAYS_REPORT) $(NAMED) -tags=docker -timeout=25m -p=1 -run='^TestOrdinaryDay' $(DAYS) $(E2E)
 
 test-kubernetes: ## test the add-on in a real cluster of two nodes; needs root, and Kubernetes in PATH or micromamba
 	@$(FETCH) kubernetes helm cni docker weaver-$(PREVIOUS)

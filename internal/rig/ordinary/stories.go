@@ -30,18 +30,21 @@ type description struct {
 }
 
 // A budget states what a user would accept. Never raise it to make a case pass.
+//
+// The budgets for problems leave room only for true statements about absent hosts: one for each configured
+// peer that the story takes away, and one if the host then lacks a majority.
 var stories = [...]description{
-	// The host may say that its peer is missing.
-	FirstHost: {title: "The first host is a day early", wait: 5 * time.Second, problems: 1},
+	// A seed without a ring first listens for 10 s, in case the cluster exists already.
+	FirstHost: {title: "The first host is a day early", wait: 15 * time.Second, problems: 2},
 
-	PowerOff:    {title: "Everything is off for a while", wait: time.Minute},
-	OfflineBoot: {title: "A host boots offline", wait: time.Minute},
-	LostUplink:  {title: "A site loses its uplink", wait: 30 * time.Second},
+	PowerOff:    {title: "Everything is off for a while", wait: time.Minute, problems: 3},
+	OfflineBoot: {title: "A host boots offline", wait: time.Minute, problems: 3},
+	LostUplink:  {title: "A site loses its uplink", wait: 30 * time.Second, problems: 2},
 	Laptops:     {title: "Laptops come, sleep and roam", wait: 5 * time.Second},
 	Autoscaler:  {title: "An autoscaler replaces hosts", wait: 5 * time.Second},
-	HubRestart:  {title: "A hub restarts", wait: time.Second},
-	SmallOffice: {title: "An office joins two data centres", wait: time.Second},
-	TargetDown:  {title: "A program's target is down", wait: time.Minute},
+	HubRestart:  {title: "A hub restarts", wait: time.Second, problems: 1},
+	SmallOffice: {title: "An office joins two data centres", wait: 100 * time.Millisecond},
+	TargetDown:  {title: "A program's target is down", wait: time.Minute, problems: 2},
 
 	// Real hosts share a machine that may be busy, so these waits only reveal a hang. A lookup has
 	// time for one retry, which a resolver sends after 5 s.

@@ -93,7 +93,7 @@ func (h *host) send(to peer.Name, length int) ping {
 
 // A result summarizes a series of pings.
 type result struct {
-	median           time.Duration
+	median, slowest  time.Duration
 	lost, duplicated int
 	longestGap       time.Duration // of consecutive lost pings
 }
@@ -135,6 +135,7 @@ func (h *host) stream(to *host, length int, interval, total time.Duration) (r re
 	if len(trips) > 0 {
 		slices.Sort(trips)
 		r.median = trips[len(trips)/2]
+		r.slowest = trips[len(trips)-1]
 	}
 	return r
 }

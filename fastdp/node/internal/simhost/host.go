@@ -66,6 +66,9 @@ func (h *Host) Node() *node.Node {
 // AddNetNS creates the network namespace of a container.
 func (h *Host) AddNetNS(name string) { h.control.AddNetNS(name) }
 
+// Resolve returns the addresses that a workload of this host gets for a name.
+func (h *Host) Resolve(w node.Workload, name string) []netip.Addr { return h.control.Resolve(w, name) }
+
 // Start starts the daemon. It sets c.Dir.
 func (h *Host) Start(c node.Config) error {
 	p, err := newProcess(h.kernel.Load())

@@ -100,6 +100,15 @@ func (n *Network) all() []*Host {
 	return slices.Clone(n.hosts)
 }
 
+// SetName makes a DNS name of the underlay resolve to some hosts.
+func (n *Network) SetName(name string, hosts ...*Host) {
+	var addrs []netip.Addr
+	for _, h := range hosts {
+		addrs = append(addrs, h.addr)
+	}
+	n.tcp.SetName(name, addrs...)
+}
+
 // hostAt returns the host with an address, or nil.
 func (n *Network) hostAt(addr netip.Addr) *Host {
 	n.mu.Lock()

@@ -80,21 +80,26 @@ func newSimulation(t *testing.T, l layout) *simulation {
 	s.history.note("one-way delay %v, encrypted %t", s.delay, s.password != "")
 
 	for i, hl := range l.hosts {
-		c := simhost.HostConfig{Name: string(rune('a' + i)), Mode: hl.mode, Handover: hl.handover}
-		h := &host{
-			Host:    s.network.AddHost(c),
-			peer:    peer.Name(0x020000000000 | hl.rank<<8 | (0xa + i)),
-			turn:    newTurn(),
-			noticed: make(chan struct{}, 1),
-		}
-		s.hosts = append(s.hosts, h)
-		s.history.note("host %s is %s: mode %s, handover %t", h, h.peer, h.Mode, h.Handover)
+		s.addHost(string(rune('a'+i)), hl)
 	}
 
 	for _, h := range s.hosts {
 		s.startDaemon(h)
 	}
 	return s
+}
+
+// addHost adds a host that does not run a daemon yet.
+func (s *simulation) addHost(name string, l hostLayout) *host {
+	h := &host{
+		Host:    s.network.AddHost(simhost.HostConfig{Name: name, Mode: l.mode, Handover: l.handover}),
+		peer:    peer.Name(0x020000000000 | l.rank<<8 | (0xa + len(s.hosts))),
+		turn:    newTurn(),
+		noticed: make(chan struct{}, 1),
+	}
+	s.hosts = append(s.hosts, h)
+	s.history.note("host %s is %s: mode %s, handover %t", h, h.peer, h.Mode, h.Handover)
+	return h
 }
 
 func (s *simulation) startDaemon(h *host) {

@@ -9,5 +9,8 @@
 // TestRecovery runs the same cluster through lost disks and long outages, without frames. Its
 // rounds are in recovery.go, and its tables in disasters.go and declarations.go.
 //
+// The files stories_*_test.go play ordinary days on the same hosts, with budgets and without
+// exceptions; see docs/design/ordinary-days.md.
+//
 // Package simhost provides the machines and the network.
 package simulation

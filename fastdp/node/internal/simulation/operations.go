@@ -90,13 +90,18 @@ func (s *simulation) addContainer(random dice, h *host, network string) {
 	id := fmt.Sprint("box", number)
 	r := node.Request{ID: id, NetNS: id, Network: network, Names: []string{id}}
 	if network == "" {
-		r.MAC = []byte{0x02, 0xb0, 0, 0, 0, byte(number)} // nodetest would use the same addresses on all hosts
+		r.MAC = containerMAC(number)
 	}
 
 	h.AddNetNS(id)
 	if w, ok := s.attach(h, "attach", r); ok {
 		s.runWorkload(random, s.workloads.add(w), h, w)
 	}
+}
+
+// containerMAC returns a MAC address for the default network, where nodetest would use the same addresses on all hosts.
+func containerMAC(number int) []byte {
+	return []byte{0x02, 0xb0, 0, 0, byte(number >> 8), byte(number)}
 }
 
 // attachKept attaches a virtual machine that never runs, but keeps its address even across a reboot.

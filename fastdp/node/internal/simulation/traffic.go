@@ -68,18 +68,19 @@ type traffic struct {
 }
 
 // converse starts a flow in each direction, unless there are enough flows already.
-func (t *traffic) converse(a, b *endpoint) {
+func (t *traffic) converse(a, b *endpoint) (started bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.dropEnded()
 	if len(t.flows) >= maxFlows {
-		return
+		return false
 	}
 
 	there := &flow{from: a, to: b, began: time.Now()}
 	back := &flow{from: b, to: a, began: time.Now(), reverse: there}
 	there.reverse = back
 	t.flows = append(t.flows, there, back)
+	return true
 }
 
 // dropEnded forgets the flows of workloads that have stopped. The caller holds mu.

@@ -1,0 +1,141 @@
+package simulation
+
+import (
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/internal/rig/ordinary"
+)
+
+// This file has the ordinary days on which hosts lose their way to a hub.
+
+func TestOrdinaryDayLostUplink(t *testing.T) {
+	t.Parallel()
+
+	playDay(t, ordinary.LostUplink, "in a full mesh", func(d *day) {
+		centre := d.found("centre", 2)
+		site := openSite(d, d.addMachines("office", 2, centre[0]))
+		remote := d.run(d.newContainer(centre[1], ""))
+		d.converse(site.apps[0], site.apps[1])
+		time.Sleep(5 * time.Minute)
+
+		reconnect := d.disconnect(site.hosts, centre)
+		site.work(d, time.Hour)
+
+		reconnect()
+		time.Sleep(time.Minute)
+		useTogether(d, []*app{site.apps[0], remote})
+	})
+
+	playDay(t, ordinary.LostUplink, "two idle leaves", func(d *day) {
+		d.KnownFailure("leaves find each other only through a hub", ordinary.Wait, ordinary.FailedCalls)
+
+		hub := d.found("hub", 1)
+		site := openSite(d, d.addLeaves("shop", 2, hub...))
+		time.Sleep(5 * time.Minute)
+
+		d.disconnect(site.hosts, hub)
+		site.work(d, time.Hour)
+	})
+}
+
+// A site is some monitored hosts on one LAN, each with a container.
+type site struct {
+	hosts []*machine
+	apps  []*app
+}
+
+func openSite(d *day, hosts []*machine) site {
+	d.start(hosts...)
+	apps := d.runOnEach(hosts, "")
+	d.monitor(hosts...)
+	return site{hosts, apps}
+}
+
+// work uses the site for some time. In each round, every host starts a container, and uses the
+// container of the next host.
+func (s site) work(d *day, length time.Duration) {
+	began := time.Now()
+
+	// The pauses grow, because most of the product's timeouts expire in the first minutes.
+	for pause := 5 * time.Second; time.Since(began) < length; pause *= 2 {
+		time.Sleep(min(pause, length-time.Since(began)))
+
+		var round sync.WaitGroup
+		for i, client := range s.apps {
+			server := s.apps[(i+1)%len(s.apps)]
+			round.Go(func() {
+				d.tryRun(d.newContainer(client.on, ""))
+				d.reach(client, server)
+				d.lookUp(client, server)
+			})
+		}
+		round.Wait()
+	}
+}
+
+func TestOrdinaryDayHubRestart(t *testing.T) {
+	t.Parallel()
+
+	for _, c := range []struct {
+		name    string
+		hubs    int
+		leaves  bool
+		restart func(*day, *machine)
+		known   []ordinary.Figure
+	}{
+		{name: "upgrade, full mesh", hubs: 1, restart: upgradeHub},
+		{name: "upgrade, leaves with two hubs", hubs: 2, leaves: true, restart: upgradeHub},
+		{name: "upgrade, leaves with one hub", hubs: 1, leaves: true, restart: upgradeHub, known: []ordinary.Figure{ordinary.LostFrames}},
+		{name: "reboot, full mesh", hubs: 1, restart: rebootHub},
+		{name: "reboot, leaves with two hubs", hubs: 2, leaves: true, restart: rebootHub},
+		{name: "reboot, leaves with one hub", hubs: 1, leaves: true, restart: rebootHub, known: []ordinary.Figure{ordinary.LostFrames, ordinary.FailedCalls}},
+	} {
+		playDay(t, ordinary.HubRestart, c.name, func(d *day) {
+			d.KnownFailure("leaves drop their direct path, and later each other's names, when their only hub stops", c.known...)
+			d.mode = hostnet.ModeBridgedFastdp
+
+			hubs := d.found("hub", c.hubs)
+			spokes := d.addMachines("host", 2, hubs...)
+			for _, m := range spokes {
+				m.leaf = c.leaves
+			}
+			useDirectPath(d, spokes)
+
+			for _, hub := range hubs {
+				c.restart(d, hub)
+				time.Sleep(time.Minute)
+			}
+		})
+	}
+}
+
+// useDirectPath starts two hosts, whose containers exchange frames and look each other up for the rest of the day.
+func useDirectPath(d *day, pair []*machine) {
+	d.start(pair...)
+	d.monitor(pair...)
+	time.Sleep(time.Minute)
+
+	apps := d.runOnEach(pair, "")
+	useTogether(d, apps)
+	d.every(time.Second, func() { d.lookUp(apps[0], apps[1]) })
+
+	path := pair[0].Node().Parts().Switch.Forwarder().Path(pair[1].peer)
+	require.Zero(d.t, path.Best.Via, "the frames must not pass through a hub")
+}
+
+func upgradeHub(d *day, hub *machine) {
+	require.NoError(d.t, hub.Stop())
+	time.Sleep(20 * time.Second)
+	d.start(hub)
+}
+
+func rebootHub(d *day, hub *machine) {
+	d.shutDown(hub)
+	time.Sleep(2 * time.Minute)
+	d.boot(hub)
+}
