@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/base32"
-	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -288,27 +287,6 @@ func TestKilledWhileAttaching(t *testing.T) {
 	h.start()
 	waitFor(t, func() bool { return len(h.report().Attachments) == 0 })
 	require.Zero(t, h.report().IPAM.ActiveIPs)
-}
-
-// The host's peer does not exist. Each request must name the step at which it waits, and that peer.
-func TestAttachNamesItsMissingPeer(t *testing.T) {
-	labtest.Heavy(t)
-	t.Parallel()
-	h := newServer(t)
-	h.start("127.0.0.1:1")
-
-	for id, want := range map[string]string{
-		"job": "other hosts, which may have a workload with the same ID",
-		"":    "other hosts to agree on the first addresses",
-	} {
-		ctx, cancel := context.WithCancelCause(t.Context())
-		client := h.client()
-		client.Waiting = func(reason string) { cancel(errors.New(reason)) }
-
-		_, err := client.Attach(ctx, api.AttachRequest{NetNS: h.container("c" + id).Path(), ID: id, Wait: time.Minute})
-		cancel(err)
-		require.ErrorContains(t, context.Cause(ctx), want+"; not connected to 127.0.0.1:1")
-	}
 }
 
 // TestKilledWhileDetaching kills a daemon that has freed an address, but still has the attachment on record. When the container is

@@ -28,7 +28,10 @@ func TestAttachSaysWhatItWaitsFor(t *testing.T) {
 		},
 		"no free address in the subnet": {nil, 2, api.AttachRequest{Subnet: subnet}, "subnet 10.32.0.0/30 is full"},
 		"no ring":                       {[]string{"--ipalloc-init", "consensus=3"}, 0, api.AttachRequest{}, "awaiting consensus (quorum: 2, known: 1)"},
-		"peer is down":                  {[]string{"--ipalloc-init", "consensus=2", "127.0.0.1:1"}, 0, api.AttachRequest{}, "not connected to 127.0.0.1:1"},
+		"peer is down":                  {[]string{"--ipalloc-init", "consensus=2", "127.0.0.1:1"}, 0, api.AttachRequest{}, "first addresses; not connected to 127.0.0.1:1"},
+		"unknown ID": {
+			[]string{"--ipalloc-init", "consensus", "127.0.0.1:1"}, 0, api.AttachRequest{ID: "job"}, "the same ID; not connected to 127.0.0.1:1",
+		},
 		"no ring for a claim": {
 			[]string{"--ipalloc-init", "observer"}, 0, api.AttachRequest{Addresses: []netip.Prefix{netip.MustParsePrefix("10.32.0.5/12")}}, "no address ring",
 		},
