@@ -21,7 +21,7 @@ type PathStatus struct {
 	//   - "no_direct_path": there is no connection to the peer, and no session has found a direct path.
 	//   - "pending": a better path has not answered yet, or its other end has not announced it.
 	//   - "unanswered": a better path has failed or is held down.
-	//   - "costlier": a direct path works, but its round trip or its loss is much worse than the relay's.
+	//   - "costlier": a direct path works, but loses many more packets than the relay.
 	//   - "nothing_works": no path is known to work, and Best is only a guess.
 	Reason string `json:"reason"`
 	// RelayCanRead is true if Best is a relay, and no session currently encrypts the frames from end

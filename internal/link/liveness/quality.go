@@ -27,6 +27,7 @@ type Quality struct {
 	Queue    time.Duration // see [Monitor.QueueDelay]
 	Recent   Count         // the last 256 probes
 	Total    Count         // all probes; it wraps around
+	Carried  uint64        // see [Monitor.Carried]
 	// Congested is true if the path has a queue while it carries enough frames to have caused that queue.
 	Congested bool
 	Answered  time.Time // when the last answer arrived
@@ -69,6 +70,7 @@ func (m *Monitor) Quality() Quality {
 	return Quality{
 		Base: f.base, Smoothed: m.srtt, Queue: m.QueueDelay(), Recent: m.window.count(), Total: m.window.total,
 		Congested: f.loaded && f.hasQueue(max(m.srtt, f.current())), Answered: m.lastReply,
+		Carried: f.carried,
 	}
 }
 

@@ -149,26 +149,6 @@ func TestNearestRelayIsChosen(t *testing.T) {
 	})
 }
 
-func TestLongDirectPathIsLeft(t *testing.T) {
-	long := func(from, to int) line {
-		l := office(from, to)
-		if direct(from, to) {
-			l.delay = 100 * ms
-		}
-		return l
-	}
-
-	simulate(t, layout{size: 3, lines: long}, func(t *testing.T, c *cluster) {
-		a, b := c.hosts[1], c.hosts[2]
-		a.ping(b, fast, 15*time.Second)
-		require.Less(t, a.ping(b, fast, time.Minute).median, 40*ms)
-
-		c.setLines(office)
-		a.ping(b, fast, 5*time.Second)
-		require.Zero(t, a.path(b).Via)
-	})
-}
-
 func TestNoReasonToMove(t *testing.T) {
 	bottleneck := func(selected func(from, to int) bool) func(from, to int) line {
 		q := &queue{rate: 400e3, buffer: time.Second}

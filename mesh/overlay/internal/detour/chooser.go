@@ -65,6 +65,11 @@ type chooser struct {
 	reports map[peer.Name]*report
 	trial   *trial
 
+	meter      meter
+	origin     origin
+	congestion int // see watchCongestion
+	overloaded holdDowns
+
 	pause     backoff.Delay
 	nextTrial time.Time
 	tolerated float64 // the cost of the route in use up to which nextTrial applies
@@ -79,9 +84,10 @@ type chooser struct {
 
 func newChooser() *chooser {
 	return &chooser{
-		reports: map[peer.Name]*report{},
-		pause:   backoff.Delay{Min: minPause, Max: maxPause},
-		hold:    backoff.Delay{Min: minHold, Max: maxHold},
+		reports:    map[peer.Name]*report{},
+		overloaded: holdDowns{},
+		pause:      backoff.Delay{Min: minPause, Max: maxPause},
+		hold:       backoff.Delay{Min: minHold, Max: maxHold},
 	}
 }
 
@@ -103,12 +109,15 @@ func (c *chooser) complete(r route) route {
 // tick is called once a second. It may change c.detour.
 func (c *chooser) tick(now time.Time, s situation) orders {
 	s.current = c.complete(s.current)
+	c.meter.add(now, s.current)
+
 	if c.detour.Via != 0 && c.isObsolete(now, s) {
 		c.detour = table.Detour{}
 		c.trial = nil
 		return orders{}
 	}
 	if !s.wanted || s.current.first.Base == 0 {
+		c.congestion = 0
 		c.trial = nil
 		return orders{}
 	}
@@ -121,6 +130,11 @@ func (c *chooser) tick(now time.Time, s situation) orders {
 		o = c.continueTrial(now, s)
 	}
 
+	if c.detour.Via != 0 {
+		watch := c.watchCongestion(s)
+		o.ask = append(o.ask, watch.ask...)
+		o.survey = append(o.survey, watch.survey...)
+	}
 	if c.detour.OverDirect && c.directIsRecovering(s) {
 		o.survey = append(o.survey, 0)
 	}
@@ -132,20 +146,33 @@ func (c *chooser) tick(now time.Time, s situation) orders {
 func (c *chooser) directIsRecovering(s situation) bool {
 	direct := s.direct.first
 	clean := direct.Total.Since(c.lastLoss).Probes >= cleanProbes
-	shortEnough := cost(direct.Base, 0) <= s.current.recent().likely()*returnMargin
-	return clean && shortEnough && direct.Recent.Lost > 0
+	return clean && direct.Recent.Lost > 0
 }
 
 // isObsolete reports whether the frames are better off without the detour, and plans the next trial if so.
 func (c *chooser) isObsolete(now time.Time, s situation) bool {
 	relay, works := find(s.relays, c.detour.Via)
+
+	// A full queue can drop so many probes that the relay seems to have failed.
+	overloaded := c.congestion >= congestedTicks || (c.congestion > 0 && !works)
+	if overloaded {
+		c.overloaded.add(now, c.detour.Via)
+	}
+
 	hasDirect := s.direct.first.Base > 0
-	if !works || (hasDirect && !c.detour.OverDirect) {
+	if overloaded || !works || (hasDirect && !c.detour.OverDirect) {
 		c.nextTrial = time.Time{}
 		return true
 	}
-	if !hasDirect || !c.directHasRecovered(now, s.direct, c.complete(relay)) {
+
+	relay = c.complete(relay)
+	if !hasDirect || !c.directHasRecovered(now, s.direct, relay) {
 		return false
+	}
+
+	// A relay with a short queue shows its overload only as loss.
+	if relay.recent().loss >= heavyLoss {
+		c.overloaded.add(now, relay.via)
 	}
 
 	c.settle(now, s.direct.recent())
@@ -187,7 +214,7 @@ func (c *chooser) settle(now time.Time, e estimate) {
 // consider starts a trial if a relay seems better than the route in use. It returns the relays to ask.
 func (c *chooser) consider(now time.Time, s situation) (ask []peer.Name) {
 	current := s.current.recent()
-	candidates := promising(s.relays, s.current.via, current)
+	candidates := c.promising(now, s.relays, s.current.via, current)
 
 	for _, r := range append(candidates, s.current) {
 		if r.via != 0 && c.mustAsk(now, r.via) {
@@ -215,9 +242,9 @@ func (c *chooser) consider(now time.Time, s situation) (ask []peer.Name) {
 }
 
 // promising returns the relays that could be better than the route in use, judging by the first link alone.
-func promising(relays []route, inUse peer.Name, current estimate) []route {
+func (c *chooser) promising(now time.Time, relays []route, inUse peer.Name, current estimate) []route {
 	list := slices.DeleteFunc(slices.Clone(relays), func(r route) bool {
-		return r.via == inUse || !r.recent().seemsBetter(current)
+		return r.via == inUse || c.overloaded.has(now, r.via) || !r.recent().seemsBetter(current)
 	})
 
 	slices.SortFunc(list, func(a, b route) int { return cmp.Compare(a.recent().likely(), b.recent().likely()) })
@@ -247,6 +274,11 @@ func (c *chooser) continueTrial(now time.Time, s situation) orders {
 	v := void
 	if works && challenger.last.Base > 0 && s.current.via == t.current {
 		v = t.judge(now, sample{s.current, challenger}, c.haveReported(t))
+	}
+
+	// The trial goes on, because the loss may outlast the transfer.
+	if v == won && t.current == 0 && !c.meter.mayLeave(s.direct) {
+		v = undecided
 	}
 
 	switch v {
@@ -280,7 +312,12 @@ func (c *chooser) move(now time.Time, s situation, t *trial) {
 		c.lastLoss, c.lostSince = s.direct.first.Total, false
 	}
 
+	if c.detour.Via == 0 {
+		c.origin = origin{via: t.current, base: current.base}
+	}
+
 	c.detour.Via = t.challenger
+	c.congestion = 0
 	c.settle(now, challenger)
 }
 

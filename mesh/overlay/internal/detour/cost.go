@@ -30,10 +30,20 @@ type route struct {
 	via   peer.Name        // zero for the direct path
 	first liveness.Quality // from this peer to the relay or to the destination
 	last  liveness.Quality // from the relay to the destination; zero if the relay has not reported it
+
+	// floor is the round trip of the direct path, if that path works. No relay counts as shorter, because
+	// probes do not show capacity: a shorter route may lead through a slow office. Only loss can thus
+	// make a relay cheaper than the direct path.
+	floor time.Duration
 }
 
 // congested reports whether the frames on the route may themselves be the cause of its delay and loss.
 func (r route) congested() bool { return r.first.Congested || r.last.Congested }
+
+// queue returns how long probes wait in the queues of the more congested link.
+func (r route) queue() time.Duration {
+	return max(r.first.Smoothed-r.first.Base, r.first.Queue, r.last.Smoothed-r.last.Base)
+}
 
 // recent returns the estimate from the recent probes of both links.
 func (r route) recent() estimate { return r.estimate(r.first.Recent, r.last.Recent) }
@@ -50,7 +60,7 @@ func (r route) restartedSince(earlier route) bool {
 
 func (r route) estimate(first, last liveness.Count) estimate {
 	e := estimate{
-		base:     r.first.Base + r.last.Base,
+		base:     max(r.first.Base+r.last.Base, r.floor),
 		smoothed: r.first.Smoothed + r.last.Smoothed,
 		loss:     1 - (1-first.Loss())*(1-last.Loss()),
 		probes:   float64(first.Probes),
@@ -96,8 +106,8 @@ func (e estimate) seemsBetter(current estimate) bool {
 // isBetter is like seemsBetter, but also rules out chance.
 func (e estimate) isBetter(current estimate) bool { return e.atWorst()*leaveMargin < current.atBest() }
 
-// isUnbeatable reports whether not even a perfect route would seem better. That holds for most paths within a site.
+// isUnbeatable reports whether a direct path loses so little that not even a perfect relay would seem better.
 func (e estimate) isUnbeatable() bool {
-	var perfect estimate
+	perfect := estimate{base: e.base}
 	return !perfect.seemsBetter(e)
 }

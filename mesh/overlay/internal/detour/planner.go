@@ -2,9 +2,12 @@
 // their tables.
 //
 // The probes that prove a link alive also measure it. A relay reports its own link to the destination on
-// request, which works for kernel tunnels too. While the route in use costs about as little as the link to
-// any relay, as in one data centre, nothing is sent at all. Otherwise a few relays are asked, and the most
-// promising relay has to win a trial before frames move to it.
+// request, which works for kernel tunnels too. While a direct path works and loses next to nothing, no
+// relay is asked. Otherwise a few relays are asked, and the most promising relay has to win a trial before
+// frames move to it.
+//
+// Probes do not show capacity. A working direct path is therefore left only for loss, and a detour that
+// turns out to be a bottleneck is ended and held down.
 //
 // Only this peer's own frames take a detour, and the relay is a neighbour of the destination. A relay of any
 // version forwards such frames, and they cannot loop.
@@ -129,11 +132,12 @@ func (p *Planner) review(now time.Time, tables *table.Snapshot, dst peer.Name) (
 func observe(tables *table.Snapshot, dst peer.Name) (s situation) {
 	t := tables.Table(dst)
 	s.direct.first = t.DirectLink().Quality()
+	floor := s.direct.first.Base
 
 	switch best := t.Best; {
 	case best == nil || !best.State.Works() || best.Kind == paths.TCP:
 	case best.Kind == paths.Relay:
-		s.current = route{via: best.Via, first: tables.NeighbourLink(best.Via).Quality()}
+		s.current = route{via: best.Via, first: tables.NeighbourLink(best.Via).Quality(), floor: floor}
 	default:
 		s.current = s.direct
 	}
@@ -144,7 +148,7 @@ func observe(tables *table.Snapshot, dst peer.Name) (s situation) {
 
 	for _, via := range tables.Relays(dst) {
 		if q := tables.NeighbourLink(via).Quality(); q.Base > 0 {
-			s.relays = append(s.relays, route{via: via, first: q})
+			s.relays = append(s.relays, route{via: via, first: q, floor: floor})
 		}
 	}
 	return s
