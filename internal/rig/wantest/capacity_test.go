@@ -94,11 +94,23 @@ func TestBulkTransferStaysOnDirectPath(t *testing.T) {
 }
 
 func TestSteadyStreamLeavesHeavyLoss(t *testing.T) {
+	labtest.Heavy(t)
 	simulate(t, layout{size: 3, lines: office}, func(t *testing.T, c *cluster) {
 		a, b := c.hosts[1], c.hosts[2]
 		time.AfterFunc(20*time.Second, func() { c.setLines(lossy(0.1, direct)) })
 		a.transfer(b, 4e6, 40*time.Second)
 		require.Zero(t, a.transfer(b, 4e6, time.Second))
+	})
+}
+
+func TestEarlierTransferDoesNotDelayDetour(t *testing.T) {
+	simulate(t, layout{size: 3, lines: office}, func(t *testing.T, c *cluster) {
+		a, b := c.hosts[1], c.hosts[2]
+		time.AfterFunc(3*time.Second, func() { c.setLines(lossy(0.1, direct)) })
+		a.transfer(b, 10e6, 3*time.Second)
+
+		a.ping(b, fast, 9*time.Second)
+		require.Zero(t, a.ping(b, fast, 10*time.Second).lost)
 	})
 }
 
@@ -133,6 +145,7 @@ func TestCongestedDetourIsHeldDown(t *testing.T) {
 }
 
 func TestPolicedDetourIsHeldDown(t *testing.T) {
+	labtest.Heavy(t)
 	simulate(t, layout{size: 3, lines: office}, func(t *testing.T, c *cluster) {
 		a, b := c.hosts[1], c.hosts[2]
 		c.setLines(func(from, to int) line {
