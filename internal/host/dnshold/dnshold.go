@@ -12,6 +12,11 @@
 //
 // The addresses in the rules expire unless the daemon renews them, so no step is needed when it stops,
 // and a crash is covered too.
+//
+// A firewall reload that flushes the ruleset removes the rules, and restoring them takes tens of milliseconds.
+// Placeholder sockets hold port 53 meanwhile, so queries are refused only until the daemon has read the
+// kernel's notification. A table with the owner flag would survive the flush, but a saved ruleset that
+// contains such a table does not load while the daemon runs.
 package dnshold
 
 import (
@@ -22,8 +27,6 @@ import (
 	"slices"
 	"sync"
 	"time"
-
-	"github.com/overweave/overweave/internal/engine/chans"
 )
 
 const (
@@ -49,6 +52,12 @@ type Addresses struct {
 	// Reserved are the addresses in Shared whose queries the server gets in any case, even if another
 	// program has bound port 53 or publishes it with destination NAT.
 	Reserved []netip.Addr
+
+	// Docker are the addresses in Shared that belong to the device DockerBridge. Access rules let every
+	// workload query these addresses, and rely on the server to screen the names. Another socket therefore
+	// gets only the queries from that device and from the host, until the server gives the address up.
+	Docker       []netip.Addr
+	DockerBridge string
 }
 
 func (a Addresses) sorted() Addresses {
@@ -56,24 +65,32 @@ func (a Addresses) sorted() Addresses {
 		return slices.Compact(slices.SortedFunc(slices.Values(addrs), netip.Addr.Compare))
 	}
 	return Addresses{
-		Held:     sorted(a.Held),
-		Shared:   sorted(a.Shared),
-		Reserved: sorted(a.Reserved),
+		Held:         sorted(a.Held),
+		Shared:       sorted(a.Shared),
+		Reserved:     sorted(a.Reserved),
+		Docker:       sorted(a.Docker),
+		DockerBridge: a.DockerBridge,
 	}
 }
 
 func (a Addresses) equal(b Addresses) bool {
-	return slices.Equal(a.Held, b.Held) && slices.Equal(a.Shared, b.Shared) && slices.Equal(a.Reserved, b.Reserved)
+	return slices.Equal(a.Held, b.Held) &&
+		slices.Equal(a.Shared, b.Shared) &&
+		slices.Equal(a.Reserved, b.Reserved) &&
+		slices.Equal(a.Docker, b.Docker) &&
+		a.DockerBridge == b.DockerBridge
 }
 
 // A Keeper keeps the addresses of a name server in the rules. It is safe for concurrent use.
 type Keeper struct {
-	log   *slog.Logger
-	write func(Addresses) error
-	watch func(ctx context.Context, changed func()) error
+	log     *slog.Logger
+	write   func(Addresses) error
+	missing func() bool
+	watch   func(ctx context.Context, changed func()) error
 
 	mu    sync.Mutex
 	addrs Addresses
+	isSet bool  // Set has been called, so the rules of a previous run have been replaced
 	err   error // of the last write
 }
 
@@ -81,9 +98,10 @@ type Keeper struct {
 func NewKeeper(bridge string, log *slog.Logger) *Keeper {
 	rules := newTable(tableName(bridge), lifetime)
 	return &Keeper{
-		log:   log,
-		write: rules.write,
-		watch: rules.watch,
+		log:     log,
+		write:   rules.write,
+		missing: rules.missing,
+		watch:   rules.watch,
 	}
 }
 
@@ -94,7 +112,8 @@ func (k *Keeper) Set(addrs Addresses) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
-	if !addrs.equal(k.addrs) {
+	if !k.isSet || !addrs.equal(k.addrs) {
+		k.isSet = true
 		k.addrs = addrs
 		k.apply()
 	}
@@ -114,12 +133,23 @@ func (k *Keeper) Err() error {
 // Run renews the addresses, and restores the rules when another program changes them. It returns nil when
 // ctx is canceled. The rules stay.
 func (k *Keeper) Run(ctx context.Context) error {
-	changed := make(chan struct{}, 1)
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	watching.Go(func() {
+		// The first call only confirms the subscription. Placeholders could then be in the way of a
+		// name server that starts at the same time as the daemon.
+		subscribed := false
+		changed := func() {
+			if subscribed {
+				k.restore()
+			} else {
+				k.renew()
+			}
+			subscribed = true
+		}
+
 		// Without notifications, the next renewal restores the rules.
-		if err := k.watch(ctx, func() { chans.Wake(changed) }); err != nil {
+		if err := k.watch(ctx, changed); err != nil {
 			k.log.Debug("cannot watch the DNS server's rules", "err", err)
 		}
 	})
@@ -131,15 +161,48 @@ func (k *Keeper) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-renew.C:
-		case <-changed:
+			k.renew()
 		}
-
-		k.mu.Lock()
-		if len(k.addrs.Held) > 0 {
-			k.apply()
-		}
-		k.mu.Unlock()
 	}
+}
+
+// WithoutPlaceholders calls f at a time when the Keeper has no sockets on port 53, which f could mistake
+// for another server. f must not call the Keeper.
+func (k *Keeper) WithoutPlaceholders(f func()) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	f()
+}
+
+func (k *Keeper) renew() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	if len(k.addrs.Held) > 0 {
+		k.apply()
+	}
+}
+
+// restore writes the rules after another program has changed them.
+func (k *Keeper) restore() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	if len(k.addrs.Held) == 0 {
+		return
+	}
+
+	// Queries may be refused right now, so the placeholders precede any request to nftables.
+	closePlaceholders := openPlaceholders(k.addrs.Shared)
+	if k.missing() {
+		defer closePlaceholders()
+	} else {
+		// A saved ruleset has brought its own copy of the rules, which would pass queries to the placeholders.
+		closePlaceholders()
+	}
+
+	k.apply()
 }
 
 // apply writes the rules. The caller must hold k.mu.

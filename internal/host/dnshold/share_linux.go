@@ -62,17 +62,30 @@ func CheckSharing() error {
 }
 
 // describeQueries adds the rules that deliver queries to the server's sockets.
-func describeQueries(b *nft.Batch) {
-	const queries, deliver, toSocket, toDNS = "queries", "deliver", "to_socket_port", "to_dns_port"
+func describeQueries(b *nft.Batch, addrs Addresses) {
+	const (
+		queries  = "queries"
+		deliver  = "deliver"
+		yield    = "yield"
+		toSocket = "to_socket_port"
+		toDNS    = "to_dns_port"
+	)
 
 	describePortChange(b, toSocket, destinationPortAt, SocketPort)
 	describePortChange(b, toDNS, destinationPortAt, dnsPort)
 
-	// Another server on port 53 comes first, unless the address is reserved.
-	b.Chain(deliver)
-	for _, f := range families {
-		b.Rule(deliver, f.ip.Only(), nft.NotIn(f.reserved, f.ip.Destination), hasSocket(), nft.Accept())
+	// Another server on port 53 comes first, except as Addresses.Docker and Addresses.Reserved describe.
+	b.Chain(yield)
+	for _, addr := range addrs.Docker {
+		ip := nft.IPOf(addr)
+		b.Rule(yield, ip.Only(), ip.Destination.Is(addr.AsSlice()...), notFrom(addrs.DockerBridge), notFrom("lo"), nft.Return())
 	}
+	for _, f := range families {
+		b.Rule(yield, f.ip.Only(), nft.NotIn(f.reserved, f.ip.Destination), hasSocket(), nft.Accept())
+	}
+
+	b.Chain(deliver)
+	b.Rule(deliver, nft.Jump(yield))
 
 	// The rules outlive the server. If its socket is gone, the query continues to port 53.
 	b.Rule(deliver, nft.Jump(toSocket))
@@ -161,6 +174,13 @@ func writePort(portAt uint32, port uint16, checksumAt uint32) nft.Expr {
 
 	value := nft.Value(binary.BigEndian.AppendUint16(nil, port)...)
 	return append(value.Load(unix.NFT_REG_1), write)
+}
+
+// notFrom matches the packets that did not arrive on a device.
+func notFrom(device string) nft.Expr {
+	name := make([]byte, unix.IFNAMSIZ)
+	copy(name, device)
+	return nft.InputName.Compare(expr.CmpOpNeq, name...)
 }
 
 // hasSocket matches if a socket of the host would receive the packet. nftables has no such test, but it

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
@@ -210,4 +211,38 @@ func TestSharingBesideOtherRules(t *testing.T) {
 	t.Log("the ruleset can be saved and loaded")
 	nfttest.Reload(t, server)
 	requireResponder(t, "ours", client, server)
+}
+
+// Access rules admit a workload's queries to Docker's bridge, so those must not reach an unknown server.
+func TestYieldsDockerAddressOnlyToItsBridge(t *testing.T) {
+	server, client := sharingHosts(t)
+	serve(t, server, socketPort, "ours")
+	serve(t, server, ":53", "theirs")
+
+	setBridge := func(name string) {
+		addrs := Addresses{
+			Shared:       []netip.Addr{serverAddr},
+			Docker:       []netip.Addr{serverAddr},
+			DockerBridge: name,
+		}
+		require.NoError(t, server.Do(func() error { return newTable(tableName("weave"), time.Hour).write(addrs) }))
+	}
+
+	setBridge("docker0")
+	if labtest.Full(t) {
+		nfttest.Reload(t, server)
+	}
+	requireResponder(t, "ours", client)
+	requireResponder(t, "theirs", server)
+
+	var devices []net.Interface
+	require.NoError(t, server.Do(func() (err error) {
+		devices, err = net.Interfaces()
+		return err
+	}))
+	toClient := slices.IndexFunc(devices, func(d net.Interface) bool {
+		return d.Flags&net.FlagUp != 0 && d.Flags&net.FlagLoopback == 0
+	})
+	setBridge(devices[toClient].Name)
+	requireResponder(t, "theirs", client, server)
 }

@@ -45,8 +45,13 @@ func newTable(name string, lifetime time.Duration) *table {
 
 // write replaces the addresses, and restarts their lifetime. It usually changes only set elements.
 func (t *table) write(addrs Addresses) error {
+	if len(addrs.Held) == 0 && len(addrs.Shared) == 0 {
+		_, err := t.kernel.Remove()
+		return err
+	}
+
 	sets := elementsOf(addrs)
-	_, err := t.kernel.Sync(func(b *nft.Batch) { t.describe(b, sets) })
+	_, err := t.kernel.Sync(func(b *nft.Batch) { t.describe(b, addrs, sets) })
 	if err != nil {
 		return err
 	}
@@ -55,7 +60,14 @@ func (t *table) write(addrs Addresses) error {
 	return t.kernel.Refill(sets)
 }
 
-// watch calls changed whenever another program may have changed the rules, until ctx is canceled.
+// missing reports whether the kernel lacks the table, or cannot tell.
+func (t *table) missing() bool {
+	chains, err := t.kernel.Chains()
+	return err != nil || len(chains) == 0
+}
+
+// watch calls changed once it has subscribed, and then whenever another program may have changed the rules,
+// until ctx is canceled.
 func (t *table) watch(ctx context.Context, changed func()) error { return t.kernel.Watch(ctx, changed) }
 
 // elements holds the elements of the table's sets by the name of the set.
@@ -82,7 +94,7 @@ func (f family) elements(addrs []netip.Addr) (list []nftables.SetElement) {
 	return list
 }
 
-func (t *table) describe(b *nft.Batch, sets elements) {
+func (t *table) describe(b *nft.Batch, addrs Addresses, sets elements) {
 	sharing := false
 	for _, f := range families {
 		for _, name := range []string{f.held, f.shared, f.reserved} {
@@ -107,7 +119,7 @@ func (t *table) describe(b *nft.Batch, sets elements) {
 	}
 
 	if sharing {
-		describeQueries(b)
+		describeQueries(b, addrs)
 		describeResponses(b)
 		describeReservations(b, sets)
 	}

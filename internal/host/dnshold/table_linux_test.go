@@ -2,6 +2,7 @@ package dnshold
 
 import (
 	"errors"
+	"log/slog"
 	"net"
 	"net/netip"
 	"syscall"
@@ -111,4 +112,18 @@ func TestRestoresEditedRules(t *testing.T) {
 		write(t, ns, rules, loopbacks)
 		requireHeld(t, ns)
 	}
+}
+
+// A server may have left all its addresses to other servers, whose queries the old rules must not divert.
+func TestRemovesRulesOfPreviousRun(t *testing.T) {
+	previous := newTable(tableName("weave"), time.Hour)
+	ns := hold(t, previous)
+
+	var removed bool
+	require.NoError(t, ns.Do(func() error {
+		NewKeeper("weave", slog.Default()).Set(Addresses{})
+		removed = previous.missing()
+		return nil
+	}))
+	require.True(t, removed)
 }

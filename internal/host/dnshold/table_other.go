@@ -5,6 +5,7 @@ package dnshold
 import (
 	"context"
 	"errors"
+	"net/netip"
 	"time"
 )
 
@@ -15,6 +16,10 @@ func tableName(bridge string) string { return bridge }
 func newTable(string, time.Duration) *table { return &table{} }
 
 func (*table) write(Addresses) error { return errors.ErrUnsupported }
+
+func (*table) missing() bool { return true }
+
+func openPlaceholders([]netip.Addr) (closeAll func()) { return func() {} }
 
 func (*table) watch(context.Context, func()) error { return errors.ErrUnsupported }
 

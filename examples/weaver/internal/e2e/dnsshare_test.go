@@ -9,7 +9,6 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/google/nftables"
 	"github.com/miekg/dns"
 	"github.com/stretchr/testify/require"
 	"github.com/vishvananda/netlink"
@@ -106,7 +105,12 @@ func TestDNSSharesPort(t *testing.T) {
 
 			requireBoth := func() {
 				t.Helper()
-				requireOverlayNames(t, c, overlay, overlay6, dnsOnDocker)
+				requireOverlayNames(t, c, overlay, overlay6)
+				if name == "wildcard" {
+					require.True(t, h.knowsPrinter("udp", dnsOnDocker))
+				} else {
+					requireOverlayNames(t, c, dnsOnDocker)
+				}
 				require.True(t, h.knowsPrinter("udp", dnsOnLoopback))
 
 				// The daemon has to notice that its upstream address is not its own any more.
@@ -131,31 +135,53 @@ func TestDNSSharesPort(t *testing.T) {
 	}
 }
 
-// TestDNSLeavesDockerBridge checks that a server which asks for the address of Docker's bridge gets it.
+// TestDNSLeavesDockerBridge checks that another server has the address of Docker's bridge for as long as it runs.
 func TestDNSLeavesDockerBridge(t *testing.T) {
+	labtest.Heavy(t)
 	t.Parallel()
-	h := newSharingHost(t)
-	h.start()
-	c, att := h.attachWeb()
+	for name, flags := range map[string][]string{
+		"wildcard":     nil,
+		"that address": {"--bind-interfaces", "--listen-address=172.17.0.1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			h := newSharingHost(t)
+			h.start()
+			c, att := h.attachWeb()
+			overlay := netip.AddrPortFrom(att.Resolver, 53)
+			sandbox := h.tenant("sandbox", api.AttachRequest{AllowTo: "web", DefaultRoute: true})
+			requireOverlayNames(t, sandbox.Namespace, dnsOnDocker)
 
-	stop := h.startDNSMasq(dnsOnDocker, "--bind-interfaces", "--listen-address=172.17.0.1")
-	waitFor(t, func() bool { return hasProblem(h, problem.DNSNotListening) })
-	requireOverlayNames(t, c, netip.AddrPortFrom(att.Resolver, 53))
+			socket, err := sandbox.DialContext(t.Context(), "udp", dnsOnDocker.String())
+			require.NoError(t, err)
+			defer socket.Close()
+			openSocketWorks := func() bool {
+				query := new(dns.Msg).SetQuestion("printer.example.", dns.TypeA)
+				_, _, err := new(dns.Client).ExchangeWithConn(query, &dns.Conn{Conn: socket})
+				return err == nil
+			}
+			waitFor(t, openSocketWorks)
 
-	stop()
-	waitFor(t, func() bool { return !hasProblem(h, problem.DNSNotListening) })
-	requireOverlayNames(t, h.Namespace, dnsOnDocker)
-}
+			// The other server knows nothing about access rules.
+			requireScreened := func() {
+				t.Helper()
+				response := askDNS(t.Context(), sandbox.Namespace, dnsOnDocker.String(), "printer.example.", dns.TypeA)
+				require.True(t, response == nil || len(response.Answer) == 0, response)
+			}
 
-func TestDNSAfterFlush(t *testing.T) {
-	t.Parallel()
-	h := newSharingHost(t)
-	h.start()
-	c, att := h.attachWeb()
+			stop := h.startDNSMasq(dnsOnDocker, flags...)
+			requireScreened()
+			waitFor(t, func() bool { return h.report().DNS.Address == overlay.String() })
+			requireScreened()
+			waitFor(t, func() bool { return !openSocketWorks() })
+			requireOverlayNames(t, c, overlay)
+			require.False(t, hasProblem(h, problem.DNSNotListening))
 
-	h.nft(func(conn *nftables.Conn) { conn.FlushRuleset() })
-	server := netip.AddrPortFrom(att.Resolver, 53).String()
-	waitFor(t, func() bool { return askDNS(t.Context(), c, server, "web.weave.local.", dns.TypeA) != nil })
+			stop()
+			waitFor(t, func() bool { return askDNS(t.Context(), c, dnsOnDocker.String(), "web.weave.local.", dns.TypeA) != nil })
+			requireOverlayNames(t, h.Namespace, dnsOnDocker)
+		})
+	}
 }
 
 // TestDNSWithoutSharing checks that the daemon binds port 53 if another program has the port of its sockets.
@@ -200,4 +226,38 @@ func TestDNSPortAcrossReleases(t *testing.T) {
 	restart(weaverPath(t))
 	require.False(t, h.isBound(":53"))
 	restart(released)
+}
+
+// TestDNSRulesAcrossReleases upgrades from release 0.8 and rolls back. Each daemon finds the other's rules and sockets.
+func TestDNSRulesAcrossReleases(t *testing.T) {
+	labtest.Heavy(t)
+	t.Parallel()
+	h := newSharingHost(t)
+	h.store = daemontest.NewDescriptorStore(t)
+	released := weaverAt(t, "6a64ada4")
+	h.setResolvConfFor(released, "")
+
+	daemon := h.start()
+	c, att := h.attachWeb()
+
+	restart := func(program string) {
+		t.Helper()
+		end(t, daemon, syscall.SIGTERM)
+		h.setResolvConfFor(program, "")
+		daemon = h.start()
+
+		require.False(t, hasProblem(h, problem.DNSNotListening))
+		requireOverlayNames(t, c, netip.AddrPortFrom(att.Resolver, 53))
+	}
+
+	for _, program := range []string{weaverPath(t), released} {
+		restart(program)
+		requireOverlayNames(t, c, dnsOnDocker)
+	}
+
+	t.Log("the upgrade gives Docker's bridge back to a DNS filter")
+	h.startDNSMasq(dnsOnLAN)
+	restart(weaverPath(t))
+	require.True(t, h.knowsPrinter("udp", dnsOnDocker))
+	require.True(t, h.knowsPrinter("tcp", dnsOnDocker))
 }

@@ -42,7 +42,9 @@ func testDockerPublishesDNSPort(t *testing.T, engine docker.Generation) {
 	require.NoError(t, m.Import(m.context(), "resolver", "echo resolver >/tmp/index.html; exec httpd -f -p 53 -h /tmp"))
 	require.NoError(t, m.Import(m.context(), "web", "echo web >/tmp/index.html; exec httpd -f -h /tmp"))
 
+	var onAllAddresses bool
 	publish := func(port string) {
+		onAllAddresses = port == "53"
 		m.sh(fmt.Sprintf("docker run -d --name resolver --restart always -p %s:53 -p %[1]s:53/udp resolver", port))
 	}
 	works := func() {
@@ -50,9 +52,14 @@ func testDockerPublishesDNSPort(t *testing.T, engine docker.Generation) {
 		require.Equal(t, "running", m.sh("docker inspect --format '{{.State.Status}}{{.State.Error}}' resolver"))
 		m.await("docker run --rm --network host web timeout 2 wget -qO- http://192.0.2.1:53 | grep resolver")
 
-		// The overlay's names resolve in its Docker network, at Docker's bridge, and at the host's overlay address.
+		if onAllAddresses {
+			m.await("docker run --rm web timeout 2 wget -qO- http://172.17.0.1:53 | grep resolver")
+		} else {
+			m.await("docker run --rm web timeout 2 nslookup -type=a web.weave.local 172.17.0.1")
+		}
+
+		// The overlay's names resolve in its Docker network, and at the host's overlay address.
 		m.await("docker run --rm --network weave web timeout 2 wget -qO- http://web | grep web")
-		m.await("docker run --rm web timeout 2 nslookup -type=a web.weave.local 172.17.0.1")
 		exposed, _, _ := strings.Cut(m.sh("weaver expose"), "/")
 		m.await("docker exec web timeout 2 nslookup -type=a web.weave.local " + exposed)
 
@@ -74,6 +81,10 @@ func testDockerPublishesDNSPort(t *testing.T, engine docker.Generation) {
 	works()
 
 	t.Log("a container that is created after the daemon has started")
+	m.sh("docker rm --force resolver; systemctl restart weaver")
+	publish("53")
+	works()
+
 	m.sh("docker rm --force resolver; systemctl restart weaver")
 	publish("192.0.2.1:53")
 	works()

@@ -70,6 +70,11 @@ func (n *Service) followSubnets(ctx context.Context) error {
 			if !n.noteOtherServers() {
 				continue
 			}
+
+			// Access rules must stop admitting queries to an address before another server gets them.
+			n.listening.resolversMu.Lock()
+			n.rules.SetResolvers(n.resolvers())
+			n.listening.resolversMu.Unlock()
 		case <-changed:
 		}
 		began := time.Now()

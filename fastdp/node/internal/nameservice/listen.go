@@ -38,7 +38,7 @@ type listening struct {
 	host     hostAddrs
 	others   otherServers // empty unless the server shares port 53
 	failed   map[netip.AddrPort]error
-	required []netip.Addr // the addresses that workloads use, which are never left to another server
+	required []netip.Addr // the addresses that workloads use, on the overlay and on Docker's bridge
 	omitted  int          // addresses beyond maxHostAddrs
 }
 
@@ -181,7 +181,7 @@ func (n *Service) resolvers() (addrs []netip.Addr) {
 	l := &n.listening
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	addrs = slices.Clone(l.docker)
+	addrs = l.dockerAddrs()
 	for _, p := range n.overlayPrefixes() {
 		addrs = append(addrs, p.Addr())
 	}
@@ -203,8 +203,7 @@ func (n *Service) rebind() {
 	defer l.mu.Unlock()
 
 	// The order matters, because clients use the first address for "docker run --dns".
-	docker, lost := l.dockerAddrs()
-	l.required = slices.Concat(docker, n.overlayAddrs(), l.bridge)
+	l.required = slices.Concat(l.dockerAddrs(), n.overlayAddrs(), l.bridge)
 
 	// If the server shares the port, binding an address does not reveal that another server has it.
 	optional, next := l.host.due(time.Now())
@@ -232,9 +231,6 @@ func (n *Service) rebind() {
 	failed := bindErrors(n.Server.Rebind(), port)
 	if len(failed) > 0 && next.IsZero() {
 		next = time.Now().Add(bindRetry)
-	}
-	for _, addr := range lost {
-		failed[netip.AddrPortFrom(addr, port)] = syscall.EADDRINUSE
 	}
 
 	for addr, err := range failed {

@@ -64,6 +64,10 @@ func (n *Service) sharedAddrs() (addrs dnshold.Addresses) {
 		addr := wanted.Addr()
 		switch {
 		case l.failed[wanted] != nil:
+		case slices.Contains(l.docker, addr):
+			addrs.Shared = append(addrs.Shared, addr)
+			addrs.Docker = append(addrs.Docker, addr)
+			addrs.DockerBridge = n.cfg.DockerBridge
 		case slices.Contains(l.required, addr):
 			addrs.Shared = append(addrs.Shared, addr)
 			addrs.Reserved = append(addrs.Reserved, addr)
@@ -107,31 +111,26 @@ func (n *Service) noteOtherServers() (changed bool) {
 	if !n.shares {
 		return false
 	}
-	found := findOtherServers()
+
+	var found otherServers
+	n.hold.WithoutPlaceholders(func() { found = findOtherServers() })
 
 	l := &n.listening
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
 	changed = !slices.Equal(found, l.others)
+	if changed {
+		n.cfg.Log.Info("other DNS servers on this host changed", "addrs", found)
+	}
 	l.others = found
 	return changed
 }
 
-// dockerAddrs divides the addresses of Docker's bridge between this server and other servers. Containers name
-// such an address with --dns, so a server on the wildcard address gets it only if the host relies on that.
-// The caller must hold l.mu.
-func (l *listening) dockerAddrs() (ours, theirs []netip.Addr) {
-	for _, addr := range l.docker {
-		requested := slices.Contains(l.others, addr)
-		servesHost := l.others.receive(addr) && slices.Contains(l.host.resolvers, addr)
-		if requested || servesHost {
-			theirs = append(theirs, addr)
-		} else {
-			ours = append(ours, addr)
-		}
-	}
-	return ours, theirs
+// dockerAddrs returns the addresses of Docker's bridge at which no other server listens. Containers name such
+// an address with --dns to reach a DNS filter on their host. The caller must hold l.mu.
+func (l *listening) dockerAddrs() []netip.Addr {
+	return slices.DeleteFunc(slices.Clone(l.docker), l.others.receive)
 }
 
 // sharingProblems returns the problems with the rules that share port 53, or with their absence. The caller must

@@ -19,6 +19,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/engine/acl"
+	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/internal/engine/ratelimit"
 	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -327,6 +328,15 @@ func (m *Manager) SetResolvers(addrs []netip.Addr) {
 	}
 	m.pending.RemovedResolvers, m.pending.AddedResolvers = without(m.resolvers, addrs), without(addrs, m.resolvers)
 	m.resolvers = addrs
+
+	// Another server may answer at a removed address, and a workload must not reach it with an open socket.
+	if len(m.byPort) > 0 {
+		for _, addr := range m.pending.RemovedResolvers {
+			m.departed[addr] = true
+			chans.Wake(m.wake)
+		}
+	}
+
 	m.follow()
 }
 

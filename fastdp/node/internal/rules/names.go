@@ -34,7 +34,7 @@ type names struct {
 	byKey    map[nameKey]*name
 	lastName uint32
 	features map[netip.Addr][]acl.Feature // the names of each address, in the order of their IDs
-	departed map[netip.Addr]bool          // the addresses that have lost a name since the last review
+	departed map[netip.Addr]bool          // the addresses that have lost a name or the resolver since the last review
 
 	// The DNS table reports changes while it is locked, so these fields have a mutex of their own.
 	changesMu sync.Mutex

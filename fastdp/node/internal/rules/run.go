@@ -108,7 +108,7 @@ func (m *Manager) awaitNames(ctx context.Context) error {
 }
 
 // reviewDepartures ends the connections that were allowed for a name which one of their ends has lost, or for an
-// address that has ceased to be part of the internet.
+// address that has ceased to be part of the internet or to lead to the resolver.
 func (m *Manager) reviewDepartures(ctx context.Context, due <-chan struct{}) {
 	for {
 		select {
@@ -127,7 +127,7 @@ func (m *Manager) reviewDepartures(ctx context.Context, due <-chan struct{}) {
 			continue
 		}
 		began := time.Now()
-		err := m.review("a peer has lost its name or is no longer part of @internet", func(f gate.Flow) gate.Fate {
+		err := m.review("an address has lost its name, its resolver or its place in @internet", func(f gate.Flow) gate.Fate {
 			if internetChanged && m.wasInternet(f.Connection) {
 				return m.judge(f, withdrawnRules(nil, nil))
 			}
