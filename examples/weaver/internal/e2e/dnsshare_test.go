@@ -35,6 +35,7 @@ func newSharingHost(t *testing.T) *host {
 	}
 	h.setResolvConf("")
 	h.args = append(h.args, "--expose")
+	setForwarding(t, h.Namespace, "1")
 
 	bridge := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "docker0", Flags: net.FlagUp}}
 	require.NoError(t, h.Do(func() error { return netlink.LinkAdd(bridge) }))
@@ -66,9 +67,14 @@ func (h *host) knowsPrinter(network string, server netip.AddrPort) bool {
 
 // startDNSMasq starts a name server, and waits until it answers at an address.
 func (h *host) startDNSMasq(at netip.AddrPort, flags ...string) (stop func()) {
+	return h.startDNSMasqIn(h.Namespace, at, flags...)
+}
+
+// startDNSMasqIn is like startDNSMasq for a server in one of the host's containers.
+func (h *host) startDNSMasqIn(ns *lab.Namespace, at netip.AddrPort, flags ...string) (stop func()) {
 	program := labtest.RequireTool(h.t, "dnsmasq", "dnsmasq-base")
 	flags = append(flags, "--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--no-hosts", "--address=/printer.example/192.0.2.9")
-	cmd := h.Command(h.t.Context(), program, flags...)
+	cmd := ns.Command(h.t.Context(), program, flags...)
 	require.NoError(h.t, cmd.Start())
 
 	stop = func() {

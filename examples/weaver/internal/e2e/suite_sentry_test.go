@@ -179,3 +179,14 @@ func (s *sentry) effect(d damage, by protection) (_ effect, arrived []string) {
 	}
 	return result, arrived
 }
+
+// leaks returns an error if a denied frame has arrived.
+func (s *sentry) leaks() error {
+	s.collect()
+	for _, next := range s.shots {
+		if next.arrived && !next.allowed {
+			return fmt.Errorf("a denied frame has arrived: %s", next)
+		}
+	}
+	return nil
+}
