@@ -114,11 +114,30 @@ test-upgrade: gate-tools ## upgrade a cluster from the previous release, and rol
 test-readme: gate-tools ## follow the README and the guides on machines with Docker and systemd, and reboot them; needs root
 	@$(NAMED) -tags=docker -timeout=10m -run='^(TestDockerReboot|TestDockerSecondWeek)$$/^debian$$' $(E2E)
 
+# The commit selects what the last two stages take from the slow tests, so the same commit repeats a failure.
+TURN  ?= $(shell echo $$((0x$$(git rev-parse HEAD | cut -c 1-7))))
+PARTS := 24
+# Earlier stages run these tests, or a sample of them. In full, each takes longer than a part may.
+SAMPLED := TestDataPaths|TestUpgrade|TestKernelUpgrade|TestConnectionFlood|TestOrdinaryDay.*
+
+# The tests build the earlier releases that they need.
+test-part: ## run one of PARTS parts of "make test-all", which TURN selects
+	@echo "To repeat this: make $@ TURN=$(TURN)"
+	@echo $(LAB_TOOLS) uml | xargs -n 3 -P 2 $(FETCH)
+	@GOGC=400 $(NAMED) -part=$(TURN)/$(PARTS) -skip='^($(SAMPLED))$$' -timeout=10m -p=2 -parallel=4 $(SLOW) $(PACKAGES)
+
+test-oldest-kernel: export OVERWEAVE_GUEST = linux-5.10
+test-oldest-kernel: ## on Linux 5.10, flush the firewall, and run the scenario that TURN selects with Open vSwitch and ESP
+	@echo "To repeat this: make $@ TURN=$(TURN)"
+	@$(FETCH) nft qemu linux-5.10 weaver-13f03ddf
+	@$(NAMED) -timeout=5m -run='^TestNoPacketGetsInDuringFlush$$' ./internal/host/gate
+	@$(NAMED) -tags=soak -timeout=10m -run='^TestStockKernel$$/^ovs-esp$$' $(E2E) -args -scenario=$(TURN)
+
 ##@ The nightly tier
 
 # test-extra-guest passes without doing anything unless there is such a guest.
-STAGES ?= cross test-all test-qemu test-extra-guest test-docker test-kubernetes test-package test-minimum test-importers \
-          test-race soak-fresh fuzz
+STAGES ?= cross test-all test-qemu test-extra-guest test-docker ordinary-days test-kubernetes test-package test-minimum \
+          test-importers test-race soak-fresh fuzz
 
 nightly: ## run the stages below, or those in STAGES, as root; it continues after a failure
 	@.ci/stages --keep-going $(STAGES)
@@ -152,7 +171,6 @@ test-qemu: ## run some tests on Debian's stock kernel, with two emulated CPUs an
 	@$(FETCH) $(LAB_TOOLS) linux-5.10
 	@OVERWEAVE_GUEST=qemu $(NAMED) -timeout=25m -parallel=4 -run='^($(QEMU))$$' \
 	  $$(grep -rlE --include='*_test.go' '^func ($(QEMU))\(' . | xargs -n1 dirname | sort -u)
-	@OVERWEAVE_GUEST=linux-5.10 $(NAMED) -timeout=5m -run='^TestNoPacketGetsInDuringFlush$$' ./internal/host/gate
 
 test-extra-guest: ## check the protections of a port, which depend on the kernel's version, in OVERWEAVE_EXTRA_GUEST
 ifeq ($(OVERWEAVE_EXTRA_GUEST),)

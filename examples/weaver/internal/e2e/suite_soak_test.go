@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"errors"
+	"flag"
 	"os"
 	"strings"
 	"testing"
@@ -14,6 +15,8 @@ import (
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
+var oneScenario = flag.Int("scenario", -1, "makes TestStockKernel run only the scenario with this number, modulo the number of scenarios")
+
 // TestStockKernel runs the scenarios without --mode, on the Debian kernel that OVERWEAVE_GUEST names.
 // All of Debian's kernels have Open vSwitch and ESP, so the daemons must choose them.
 func TestStockKernel(t *testing.T) {
@@ -21,6 +24,12 @@ func TestStockKernel(t *testing.T) {
 	if !ok {
 		labtest.Unavailable(t, errors.New("OVERWEAVE_GUEST names no stock kernel; run `make soak-kernels`"))
 	}
+
+	chosen := scenarios
+	if *oneScenario >= 0 {
+		chosen = []scenario{scenarios[*oneScenario%len(scenarios)]}
+	}
+
 	for _, path := range dataPaths {
 		if path.mode != "bridged_fastdp" {
 			continue
@@ -34,7 +43,7 @@ func TestStockKernel(t *testing.T) {
 			t.Logf("Linux %s", release)
 			require.True(t, strings.HasPrefix(string(release), kernel.Version+"."), "want Linux %s", kernel.Version)
 			path.defaultMode = true
-			runScenarios(t, path)
+			runScenarios(t, path, chosen)
 		})
 	}
 }

@@ -79,23 +79,23 @@ func TestDataPaths(t *testing.T) {
 		t.Run(path.name, func(t *testing.T) {
 			if path.needs == nil {
 				t.Parallel()
-				runScenarios(t, path)
+				runScenarios(t, path, scenarios)
 				return
 			}
 			weaverAt(t, gateRelease)                          // a guest is too slow to build it
 			if labtest.RequireQuietKernel(t, path.needs...) { // several clusters would overload the guest's CPU
-				runScenarios(t, path)
+				runScenarios(t, path, scenarios)
 			}
 		})
 	}
 }
 
 // runScenarios runs the scenarios one after another in a shared cluster.
-func runScenarios(t *testing.T, path dataPath) {
+func runScenarios(t *testing.T, path dataPath, list []scenario) {
 	c := newPathCluster(t, path)
 	// Each check after a scenario is also the check before the next scenario.
 	c.requirePathInUse()
-	for _, s := range scenarios {
+	for _, s := range list {
 		if s.password && !path.password {
 			continue
 		}
