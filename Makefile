@@ -186,7 +186,7 @@ test-docker: ## test the network driver and the proxy with three Docker engines,
 
 # One package runs at a time, so that the simulations take no CPU time from the real hosts.
 ordinary-days: ## play all twelve ordinary days, also those on real hosts, and print what each costs a user; needs root
-	@$(FETCH) nft docker
+	@$(FETCH) nft docker keepalived
 	@$(DAYS_REPORT) $(NAMED) -tags=docker -timeout=25m -p=1 -run='^TestOrdinaryDay' $(DAYS) $(E2E)
 
 test-kubernetes: ## test the add-on in a real cluster of two nodes; needs root, and Kubernetes in PATH or micromamba

@@ -65,7 +65,7 @@ func (c *Case) Called(what string, err error) {
 }
 
 // Frames records how many frames of a flow were sent, and how many of these have arrived. A flow that
-// has sent nothing is no measurement.
+// has sent no frames is ignored.
 func (c *Case) Frames(flow string, sent, arrived int) {
 	if sent == 0 {
 		return

@@ -1,4 +1,4 @@
-// Package ordinary measures what everyday events cost a user, and compares the cost with a budget.
+// Package ordinary measures the cost of everyday events to a user, and compares it with a budget.
 // docs/design/ordinary-days.md is its manual.
 //
 // A [Story] has one or more cases, which may be in different packages. A case is a test whose name

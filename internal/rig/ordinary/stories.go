@@ -29,7 +29,7 @@ type description struct {
 	realHosts bool
 }
 
-// A budget states what a user would accept. Never raise it to make a case pass.
+// The budgets are the costs that a user would accept. Never raise a budget to make a case pass.
 //
 // The budgets for problems leave room only for true statements about absent hosts: one for each configured
 // peer that the story takes away, and one if the host then lacks a majority.

@@ -16,7 +16,7 @@ func TestOrdinaryDayLaptops(t *testing.T) {
 
 	playDay(t, ordinary.Laptops, "asleep, in the default network", func(d *day) { sleepingLaptops(d, "") })
 
-	playDay(t, ordinary.Laptops, "asleep, in a /24", func(d *day) {
+	playDay(t, ordinary.Laptops, "asleep, with 254 addresses", func(d *day) {
 		d.KnownFailure("sleeping leaves hold most free addresses of a small subnet", ordinary.Wait, ordinary.FailedCalls, ordinary.Problems)
 		sleepingLaptops(d, "shop")
 	})
@@ -46,7 +46,7 @@ func sleepingLaptops(d *day, network string) {
 		wake = append(wake, d.disconnect(laptops[i:i+1], slices.Concat(servers, laptops[:i])))
 	}
 	time.Sleep(5 * time.Minute)
-	runBatch(d, servers[0], network, 120)
+	runBatch(d, servers[0], network, 140) // more than half of a /24
 	time.Sleep(time.Minute)
 
 	for _, reconnect := range wake {
@@ -74,7 +74,7 @@ func TestOrdinaryDayAutoscaler(t *testing.T) {
 
 	playDay(t, ordinary.Autoscaler, "in the default network, for an hour", func(d *day) { replaceHosts(d, "", 6) })
 
-	playDay(t, ordinary.Autoscaler, "in a /24, for five hours", func(d *day) {
+	playDay(t, ordinary.Autoscaler, "with 254 addresses, for five hours", func(d *day) {
 		d.KnownFailure("a host that shuts down keeps its free addresses for a day", ordinary.Wait, ordinary.FailedCalls, ordinary.Problems)
 		replaceHosts(d, "shop", 30)
 	})
