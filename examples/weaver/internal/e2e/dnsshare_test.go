@@ -190,6 +190,20 @@ func TestDNSLeavesDockerBridge(t *testing.T) {
 	}
 }
 
+// With a list of interfaces, dnsmasq binds the wildcard address, and drops the queries from other interfaces.
+func TestDNSReportsSilentServer(t *testing.T) {
+	labtest.Heavy(t)
+	t.Parallel()
+	h := newSharingHost(t)
+	stop := h.startDNSMasq(dnsOnLAN, "--interface=lo")
+	h.start()
+	waitFor(t, func() bool { return hasProblem(h, problem.DNSNotListening) })
+
+	stop()
+	h.startDNSMasq(dnsOnDocker, "--interface=docker0")
+	waitFor(t, func() bool { return !hasProblem(h, problem.DNSNotListening) })
+}
+
 // TestDNSWithoutSharing checks that the daemon binds port 53 if another program has the port of its sockets.
 func TestDNSWithoutSharing(t *testing.T) {
 	t.Parallel()

@@ -37,6 +37,7 @@ type listening struct {
 	bridge   []netip.Addr // of our bridge, including addresses that were added by hand
 	host     hostAddrs
 	others   otherServers // empty unless the server shares port 53
+	silent   []netip.Addr // see findSilentServers
 	failed   map[netip.AddrPort]error
 	required []netip.Addr // the addresses that workloads use, on the overlay and on Docker's bridge
 	omitted  int          // addresses beyond maxHostAddrs
@@ -291,7 +292,7 @@ func (n *Service) Problems() (list []problem.Problem) {
 		p.Remedy, p.Warning = "listen on 0.0.0.0:53 with "+n.cfg.Terms.Of(nodeext.TermResolverAddr), true
 		list = append(list, p)
 	}
-	return slices.Concat(list, n.sharingProblems(), n.overloads())
+	return slices.Concat(list, n.sharingProblems(), l.silentServers(), n.overloads())
 }
 
 // listensAt reports whether the configuration makes the server listen on port 53 of an address on the overlay.

@@ -204,6 +204,7 @@ func (n *Service) Start(service func(name string, run func(context.Context) erro
 	if n.Server != nil {
 		service("DNS server", n.Server.Run)
 		service("DNS hold", n.hold.Run)
+		service("other DNS servers", n.findSilentServers)
 		<-n.listening.running
 		defer service("DNS clients", n.followSubnets)
 	}
