@@ -45,6 +45,8 @@ func TestFirstHostAttachesBeforeItsPeerExists(t *testing.T) {
 		"seed":               {ring(ipam.Seed(self, later)), named, 11 * time.Second},
 		"no range":           {ipam.Config{}, node.Request{NetNS: "job", Addresses: static}, 6 * time.Second},
 		"no range, but ID":   {ipam.Config{}, node.Request{ID: "job", NetNS: "job", Addresses: static}, 0},
+		"second seed":        {ring(ipam.Seed(self-1, self)), named, 0},
+		"second seed, no ID": {ring(ipam.Seed(self-1, self)), node.Request{NetNS: "/run/netns/job"}, 11 * time.Second},
 		"another host seeds": {ring(ipam.Seed(later)), named, 0},
 		"quorum of two":      {ring(ipam.Consensus(2)), named, 0},
 	} {

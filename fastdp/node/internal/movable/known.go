@@ -40,8 +40,9 @@ func (d *Directory) WaitKnown(ctx context.Context) error {
 	return d.WaitSync(ctx)
 }
 
-// isFounder reports whether this host is a seed of the ring, or may create the ring alone. Such a host has to
-// work before its peers are installed.
+// isFounder reports whether this host is the first seed of the ring, or may create the ring alone. Such a host
+// has to work before its peers are installed. If every seed counted, a seed that joins later could create a
+// second copy of a parked workload, without its access lists.
 func (d *Directory) isFounder() bool {
 	if d.cfg.Pools.V4 == nil {
 		return false
@@ -51,7 +52,7 @@ func (d *Directory) isFounder() bool {
 	if len(status.Entries) == 0 {
 		return status.Bootstrap == ipam.Consensus(1).String()
 	}
-	return slices.Contains(status.Seeds, d.cfg.Bus.Self().Name)
+	return slices.Index(status.Seeds, d.cfg.Bus.Self().Name) == 0
 }
 
 // witnesses returns the hosts to ask about an ID after an allocation, or nil if this host is informed. The
