@@ -127,17 +127,19 @@ func TestCongestedDetourIsHeldDown(t *testing.T) {
 				a, b := c.hosts[2], c.hosts[3]
 				c.setLines(s.lines)
 
-				holds := []time.Duration{9 * time.Minute, 19 * time.Minute}
-				for _, hold := range labtest.Size(t, []time.Duration{time.Minute}, holds) {
+				for range labtest.Size(t, 1, 2) {
 					a.ping(b, slow, 4*time.Minute)
 					require.Equal(t, nameOf(branch), a.path(b).Via)
 
-					a.transfer(b, 3e6, 10*time.Second)
-					require.Zero(t, a.path(b).Via)
+					began := time.Now()
+					stop := a.watch(b)
+					a.transfer(b, 3e6, 15*time.Second)
+					a.transfer(b, 1.5e6, labtest.Size(t, 20*time.Second, time.Minute))
 
-					changes := a.watch(b)
-					a.ping(b, time.Second, hold)
-					require.Empty(t, changes())
+					changes := stop()
+					require.Len(t, changes, 1)
+					require.Zero(t, changes[0].via)
+					require.WithinDuration(t, began, changes[0].at, 13*time.Second)
 				}
 			})
 		})

@@ -68,7 +68,8 @@ type chooser struct {
 	meter      meter
 	origin     origin
 	congestion int // see watchCongestion
-	overloaded holdDowns
+	overloaded overloads
+	comparison *comparison
 
 	pause     backoff.Delay
 	nextTrial time.Time
@@ -85,7 +86,7 @@ type chooser struct {
 func newChooser() *chooser {
 	return &chooser{
 		reports:    map[peer.Name]*report{},
-		overloaded: holdDowns{},
+		overloaded: overloads{},
 		pause:      backoff.Delay{Min: minPause, Max: maxPause},
 		hold:       backoff.Delay{Min: minHold, Max: maxHold},
 	}
@@ -109,15 +110,18 @@ func (c *chooser) complete(r route) route {
 // tick is called once a second. It may change c.detour.
 func (c *chooser) tick(now time.Time, s situation) orders {
 	s.current = c.complete(s.current)
+	rate := c.meter.rate() // the meter restarts if the relay has just failed
 	c.meter.add(now, s.current)
+	rate = max(rate, c.meter.rate())
 
-	if c.detour.Via != 0 && c.isObsolete(now, s) {
+	if c.detour.Via != 0 && c.isObsolete(now, s, rate) {
 		c.detour = table.Detour{}
 		c.trial = nil
 		return orders{}
 	}
 	if !s.wanted || s.current.first.Base == 0 {
 		c.congestion = 0
+		c.comparison = nil
 		c.trial = nil
 		return orders{}
 	}
@@ -131,12 +135,19 @@ func (c *chooser) tick(now time.Time, s situation) orders {
 	}
 
 	if c.detour.Via != 0 {
-		watch := c.watchCongestion(s)
+		watch := c.watchCongestion(now, s)
 		o.ask = append(o.ask, watch.ask...)
 		o.survey = append(o.survey, watch.survey...)
 	}
 	if c.detour.OverDirect && c.directIsRecovering(s) {
 		o.survey = append(o.survey, 0)
+	}
+
+	// After a move in this tick, the measurements still describe the previous route.
+	moved := c.detour.Via != 0 && c.detour.Via != s.current.via
+	if c.comparison != nil && !moved {
+		o.survey = append(o.survey, s.current.via)
+		c.continueComparison(now, s)
 	}
 	return o
 }
@@ -150,13 +161,13 @@ func (c *chooser) directIsRecovering(s situation) bool {
 }
 
 // isObsolete reports whether the frames are better off without the detour, and plans the next trial if so.
-func (c *chooser) isObsolete(now time.Time, s situation) bool {
+func (c *chooser) isObsolete(now time.Time, s situation, rate float64) bool {
 	relay, works := find(s.relays, c.detour.Via)
 
 	// A full queue can drop so many probes that the relay seems to have failed.
 	overloaded := c.congestion >= congestedTicks || (c.congestion > 0 && !works)
 	if overloaded {
-		c.overloaded.add(now, c.detour.Via)
+		c.beginComparison(now, rate)
 	}
 
 	hasDirect := s.direct.first.Base > 0
@@ -170,12 +181,14 @@ func (c *chooser) isObsolete(now time.Time, s situation) bool {
 		return false
 	}
 
+	c.settle(now, s.direct.recent())
+
 	// A relay with a short queue shows its overload only as loss.
 	if relay.recent().loss >= heavyLoss {
-		c.overloaded.add(now, relay.via)
+		c.overloaded.add(now, relay.via, rate)
+		c.nextTrial = now.Add(minPause)
 	}
 
-	c.settle(now, s.direct.recent())
 	if !c.lostSince && now.Sub(c.left) < ownLossTime {
 		c.heldUntil = now.Add(c.hold.Next())
 	}
@@ -244,7 +257,7 @@ func (c *chooser) consider(now time.Time, s situation) (ask []peer.Name) {
 // promising returns the relays that could be better than the route in use, judging by the first link alone.
 func (c *chooser) promising(now time.Time, relays []route, inUse peer.Name, current estimate) []route {
 	list := slices.DeleteFunc(slices.Clone(relays), func(r route) bool {
-		return r.via == inUse || c.overloaded.has(now, r.via) || !r.recent().seemsBetter(current)
+		return r.via == inUse || c.isHeld(now, r.via) || !r.recent().seemsBetter(current)
 	})
 
 	slices.SortFunc(list, func(a, b route) int { return cmp.Compare(a.recent().likely(), b.recent().likely()) })
@@ -272,7 +285,7 @@ func (c *chooser) continueTrial(now time.Time, s situation) orders {
 	challenger = c.complete(challenger)
 
 	v := void
-	if works && challenger.last.Base > 0 && s.current.via == t.current {
+	if works && challenger.last.Base > 0 && s.current.via == t.current && !c.isHeld(now, t.challenger) {
 		v = t.judge(now, sample{s.current, challenger}, c.haveReported(t))
 	}
 

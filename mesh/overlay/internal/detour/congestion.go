@@ -1,10 +1,8 @@
 package detour
 
 import (
-	"maps"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -15,6 +13,8 @@ const (
 	// From watchedRate, in bytes per second, the relay in use reports at every tick. Less traffic does not
 	// even fill a line of 64 kbit/s.
 	watchedRate = 6000
+	// lightRate is 128 kbit/s. A delay under less traffic is more likely due to a busy CPU than to a slow line.
+	lightRate = 16e3
 )
 
 // An origin is the route that frames have left for a detour, and to which they return when the detour ends.
@@ -33,13 +33,13 @@ func (o origin) sharesQueue(r, detour route) bool {
 }
 
 // watchCongestion counts the ticks at which the detour holds the traffic back.
-func (c *chooser) watchCongestion(s situation) (o orders) {
+func (c *chooser) watchCongestion(now time.Time, s situation) (o orders) {
 	if c.meter.rate() >= watchedRate || s.current.congested() {
 		o.ask = []peer.Name{c.detour.Via}
 	}
 
 	// The count is not reset, because TCP drains the queue for a moment after each loss.
-	if !c.isBottleneck(s) {
+	if c.overloaded.keeps(now, c.detour.Via) || !c.isBottleneck(s) {
 		c.congestion = max(0, c.congestion-1)
 		return o
 	}
@@ -59,28 +59,9 @@ func (c *chooser) isBottleneck(s situation) bool {
 		return false
 	}
 
-	return !c.origin.sharesQueue(c.complete(r), s.current)
-}
-
-// holdDowns has the relays that could not carry the traffic. Such a relay looks perfect as soon as the frames
-// have left it, so it gets no trial for a time that doubles with each failure.
-type holdDowns map[peer.Name]*holdDown
-
-type holdDown struct {
-	delay backoff.Delay
-	until time.Time
-}
-
-// add holds a relay down, and forgets old failures.
-func (h holdDowns) add(now time.Time, via peer.Name) {
-	maps.DeleteFunc(h, func(_ peer.Name, d *holdDown) bool { return now.Sub(d.until) > maxHold })
-
-	if h[via] == nil {
-		h[via] = &holdDown{delay: backoff.Delay{Min: steadyTime, Max: maxHold}}
+	r = c.complete(r)
+	if c.meter.rate() < lightRate && r.recent().loss >= heavyLoss {
+		return false
 	}
-	h[via].until = now.Add(h[via].delay.Next())
-}
-
-func (h holdDowns) has(now time.Time, via peer.Name) bool {
-	return h[via] != nil && now.Before(h[via].until)
+	return !c.origin.sharesQueue(r, s.current)
 }

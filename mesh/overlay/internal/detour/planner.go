@@ -7,7 +7,8 @@
 // frames move to it.
 //
 // Probes do not show capacity. A working direct path is therefore left only for loss, and a detour that
-// turns out to be a bottleneck is ended and held down.
+// turns out to be a bottleneck is ended. It is restored if the next route carries less, and is otherwise
+// held down while the heavy traffic lasts.
 //
 // Only this peer's own frames take a detour, and the relay is a neighbour of the destination. A relay of any
 // version forwards such frames, and they cannot loop.
