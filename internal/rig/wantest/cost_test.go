@@ -141,7 +141,7 @@ func TestNearestRelayIsChosen(t *testing.T) {
 	simulate(t, layout{size: 5, lines: lines}, func(t *testing.T, c *cluster) {
 		a, b := c.hosts[1], c.hosts[2]
 		a.ping(b, fast, 5*time.Second)
-		require.Equal(t, result{median: 20 * ms}, a.ping(b, fast, time.Minute))
+		require.Equal(t, result{median: 20 * ms, slowest: 20 * ms}, a.ping(b, fast, time.Minute))
 		require.Equal(t, 20*ms, a.path(b).RTT)
 
 		c.hosts[4].stop()
