@@ -70,8 +70,8 @@ func (m *meter) latest(n int) []reading { return m.readings[max(0, len(m.reading
 // rate returns the current rate.
 func (m *meter) rate() float64 { return rateOf(m.latest(rateTicks + 1)) }
 
-// isReady reports whether the route has been in use for long enough to know its rate.
-func (m *meter) isReady() bool { return len(m.readings) > rateTicks }
+// spans reports whether the route in use has been measured for the given number of ticks.
+func (m *meter) spans(ticks int) bool { return len(m.readings) > ticks }
 
 // mayLeave reports whether the traffic of a lossy direct path may move to a relay, whose capacity is unknown.
 //

@@ -81,14 +81,23 @@ func (c *chooser) beginComparison(now time.Time, rate float64) {
 // continueComparison restores the detour if the route in use has proved worse. A trial could not do that,
 // because it judges neither capacity nor congested routes.
 func (c *chooser) continueComparison(now time.Time, s situation) {
-	if !c.meter.isReady() {
+	if !c.meter.spans(rateTicks) {
 		return
 	}
 
 	left := c.comparison
 	relay, works := find(s.relays, left.detour.Via)
-	if !works || !throttles(s.current, c.meter.rate(), left.overload.rate) {
+	if !works {
 		c.comparison = nil
+		return
+	}
+
+	rate := c.meter.rate()
+	if !throttles(s.current, rate, left.overload.rate) {
+		// A much lower rate gets more time, because TCP drains the queue for a moment after each loss.
+		if rate*rateNoise >= left.overload.rate || c.meter.spans(2*rateTicks) {
+			c.comparison = nil
+		}
 		return
 	}
 
