@@ -124,6 +124,8 @@ func TestUploadSettlesOnFastestRoute(t *testing.T) {
 				c.setLines(l.lines)
 				a.ping(b, slow, 2*time.Minute)
 
+				there, back := a.watch(b), b.watch(a)
+				defer func() { t.Log("moves of the sender:", there(), "and of the receiver:", back()) }()
 				a.upload(b, 90*time.Second)
 
 				changes := a.watch(b)
