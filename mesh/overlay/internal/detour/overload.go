@@ -9,6 +9,10 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
+// A lossy route passes a comparison with passingShare of the rate on the relay. Its rate includes the
+// frames that it loses, so a close result favours the relay.
+const passingShare = 0.75
+
 // A hold-down applies from heldShare of the rate that overloaded the relay. That is well below the share
 // that passes a comparison, so that a steady transfer does not move back and forth.
 const heldShare = 1.0 / (rateNoise * rateNoise)
@@ -95,7 +99,7 @@ func (c *chooser) continueComparison(now time.Time, s situation) {
 	rate := c.meter.rate()
 	if !throttles(s.current, rate, left.overload.rate) {
 		// A much lower rate gets more time, because TCP drains the queue for a moment after each loss.
-		if rate*rateNoise >= left.overload.rate || c.meter.spans(2*rateTicks) {
+		if rate >= left.overload.rate*passingShare || c.meter.spans(2*rateTicks) {
 			c.comparison = nil
 		}
 		return
@@ -119,5 +123,5 @@ func throttles(r route, rate, earlier float64) bool {
 	if r.congested() {
 		return rate < earlier
 	}
-	return !r.recent().isUnbeatable() && rate*rateNoise < earlier
+	return !r.recent().isUnbeatable() && rate < earlier*passingShare
 }
