@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 const (
@@ -63,44 +64,71 @@ func TestNearOfficeDoesNotSlowDataCentres(t *testing.T) {
 	}
 }
 
-// The loss begins with the transfer, as it does at a policer, or is too slight to risk a relay.
+// The loss is too slight to risk a relay, and ends with the transfer, as it does at a policer.
 func TestBulkTransferStaysOnDirectPath(t *testing.T) {
-	t.Parallel()
-	for name, s := range map[string]struct {
-		loss  float64
-		after time.Duration
-	}{
-		"own loss":    {0.1, time.Second},
-		"slight loss": {0.015, 30 * time.Second},
-	} {
-		t.Run(name, func(t *testing.T) {
-			simulate(t, layout{size: 3, lines: sites{}.lines}, func(t *testing.T, c *cluster) {
-				a, b := c.hosts[2], c.hosts[3]
-				a.ping(b, slow, 30*time.Second)
-				there, back := a.watch(b), b.watch(a)
+	simulate(t, layout{size: 3, lines: sites{}.lines}, func(t *testing.T, c *cluster) {
+		a, b := c.hosts[2], c.hosts[3]
+		a.ping(b, slow, 30*time.Second)
+		there, back := a.watch(b), b.watch(a)
 
-				total := s.after + labtest.Size(t, 20*time.Second, 2*time.Minute)
-				time.AfterFunc(s.after, func() { c.setLines(sites{loss: s.loss}.lines) })
-				time.AfterFunc(total, func() { c.setLines(sites{}.lines) })
-				a.transfer(b, 3e6, total)
-				a.ping(b, slow, 30*time.Second)
+		total := labtest.Size(t, 50*time.Second, 150*time.Second)
+		time.AfterFunc(30*time.Second, func() { c.setLines(sites{loss: 0.015}.lines) })
+		time.AfterFunc(total, func() { c.setLines(sites{}.lines) })
+		a.transfer(b, 3e6, total)
+		a.ping(b, slow, 30*time.Second)
 
-				require.Zero(t, c.hosts[branch].relayed.Load())
-				require.Empty(t, there())
-				require.Empty(t, back())
-			})
+		require.Zero(t, c.hosts[branch].relayed.Load())
+		require.Empty(t, there())
+		require.Empty(t, back())
+	})
+}
+
+// A sender without congestion control causes heavy loss at a policer, and then tries the office once.
+func TestPolicedStreamReturnsFromOffice(t *testing.T) {
+	labtest.Heavy(t)
+	s := sites{up: modem(500e3), down: modem(500e3)}
+	simulate(t, layout{size: 3, lines: s.lines}, func(t *testing.T, c *cluster) {
+		a, b := c.hosts[2], c.hosts[3]
+		c.setLines(func(from, to int) line {
+			l := s.lines(from, to)
+			if from == 2 && to == 3 && a.path(b).Via == 0 {
+				l.loss = 0.2
+			}
+			return l
 		})
-	}
+
+		stop := a.watch(b)
+		a.transfer(b, 3e6, 3*time.Minute)
+
+		changes := stop()
+		require.Len(t, changes, 2)
+		require.Zero(t, changes[1].via)
+		require.WithinDuration(t, changes[0].at, changes[1].at, 13*time.Second)
+	})
 }
 
 func TestSteadyStreamLeavesHeavyLoss(t *testing.T) {
 	labtest.Heavy(t)
-	simulate(t, layout{size: 3, lines: office}, func(t *testing.T, c *cluster) {
-		a, b := c.hosts[1], c.hosts[2]
-		time.AfterFunc(20*time.Second, func() { c.setLines(lossy(0.1, direct)) })
-		a.transfer(b, 4e6, 40*time.Second)
-		require.Zero(t, a.transfer(b, 4e6, time.Second))
-	})
+	t.Parallel()
+	for name, lossBegins := range map[string]time.Duration{
+		"before the stream": 0,
+		"with the stream":   time.Minute,
+		"during the stream": time.Minute + 20*time.Second,
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, layout{size: 3, lines: office}, func(t *testing.T, c *cluster) {
+				a, b := c.hosts[1], c.hosts[2]
+				time.AfterFunc(lossBegins, func() { c.setLines(lossy(0.1, direct)) })
+				time.Sleep(time.Minute)
+
+				// Light traffic could move in the pause after the stream, so the path is read before that.
+				via := make(chan peer.Name, 1)
+				time.AfterFunc(45*time.Second, func() { via <- a.path(b).Via })
+				a.transfer(b, 4e6, 46*time.Second)
+				require.Equal(t, nameOf(3), <-via)
+			})
+		})
+	}
 }
 
 func TestEarlierTransferDoesNotDelayDetour(t *testing.T) {

@@ -11,9 +11,8 @@ const (
 	// seconds. That span holds one or two updates, so a steady rate can seem to vary by the factor rateNoise.
 	rateTicks = 6
 	rateNoise = 2
-	// meterTicks is how far a meter looks back. The start of a transfer, before its first lost probe, is
-	// much shorter.
-	meterTicks = 20
+	// meterTicks is how far a meter looks back, which is as long as a comparison may take.
+	meterTicks = 2 * rateTicks
 
 	// bulkRate is 2 Mbit/s in bytes per second. More traffic than that would overload a small office.
 	bulkRate = 250e3
@@ -26,8 +25,6 @@ const (
 type meter struct {
 	via      peer.Name
 	readings []reading // one for each tick
-	// cleanRate is the rate that the direct path last sustained without losing probes.
-	cleanRate float64
 	// lostInBulk is the link's total of lost probes when it last carried bulk traffic.
 	lostInBulk uint32
 }
@@ -49,10 +46,6 @@ func (m *meter) add(now time.Time, r route) {
 		m.lostInBulk = r.first.Total.Lost
 	}
 	m.readings = append(m.latest(meterTicks), reading{now, r.first.Carried})
-
-	if r.via == 0 && r.first.Recent.Lost == 0 {
-		m.cleanRate = rateOf(m.readings[:len(m.readings)/2])
-	}
 }
 
 // continues reports whether the earlier readings come from the same link, with no idle period since.
@@ -68,28 +61,26 @@ func (m *meter) continues(now time.Time, r route) bool {
 func (m *meter) latest(n int) []reading { return m.readings[max(0, len(m.readings)-n):] }
 
 // rate returns the current rate.
-func (m *meter) rate() float64 { return rateOf(m.latest(rateTicks + 1)) }
-
-// spans reports whether the route in use has been measured for the given number of ticks.
-func (m *meter) spans(ticks int) bool { return len(m.readings) > ticks }
-
-// mayLeave reports whether the traffic of a lossy direct path may move to a relay, whose capacity is unknown.
-//
-// A bulk transfer causes loss itself if the bottleneck has a short queue or a policer. Bulk traffic therefore
-// moves only if the loss is heavy, and the path has carried about as much without loss.
-func (m *meter) mayLeave(direct route) bool {
-	rate := m.rate()
-	if rate < bulkRate {
-		return direct.first.Total.Lost != m.lostInBulk // the loss has outlasted the last transfer
-	}
-	return direct.recent().loss >= heavyLoss && rate <= m.cleanRate*rateNoise
-}
-
-func rateOf(readings []reading) float64 {
+func (m *meter) rate() float64 {
+	readings := m.latest(rateTicks + 1)
 	if len(readings) < 2 {
 		return 0
 	}
 
 	first, last := readings[0], readings[len(readings)-1]
 	return float64(last.carried-first.carried) / last.at.Sub(first.at).Seconds()
+}
+
+// spans reports whether the route in use has been measured for the given number of ticks.
+func (m *meter) spans(ticks int) bool { return len(m.readings) > ticks }
+
+// mayLeave reports whether the traffic of a lossy direct path may move to a relay, whose capacity is unknown.
+//
+// A bulk transfer causes some loss itself if the bottleneck has a short queue or a policer. Bulk traffic
+// therefore moves only if the loss is heavy.
+func (m *meter) mayLeave(direct route) bool {
+	if m.rate() < bulkRate {
+		return direct.first.Total.Lost != m.lostInBulk // the loss has outlasted the last transfer
+	}
+	return direct.recent().loss >= heavyLoss
 }

@@ -99,7 +99,7 @@ func (c *chooser) continueComparison(now time.Time, s situation) {
 	rate := c.meter.rate()
 	if !throttles(s.current, rate, left.overload.rate) {
 		// A much lower rate gets more time, because TCP drains the queue for a moment after each loss.
-		if rate >= left.overload.rate*passingShare || c.meter.spans(2*rateTicks) {
+		if rate >= left.overload.rate*passingShare || c.meter.spans(meterTicks) {
 			c.comparison = nil
 		}
 		return
