@@ -144,7 +144,7 @@ func (n *Node) Find(netns string) (id string, err error) { return n.attachments.
 //
 // A host that has peers, but has never reached them, cannot tell whether an unknown ID belongs to a movable
 // workload. Attach then waits for the peers, unless the host is the seed with the lowest name, or has a quorum
-// of one. A host without a range does not wait either if the request has Addresses and no ID.
+// of one. A request without an ID does not wait on any seed, nor on a host without a range if it has Addresses.
 //
 // The error wraps [hostnet.ErrNoNetNS] if the namespace does not exist, [network.ErrNotFound] if
 // the network does not exist, and [ipam.ErrConflict] if an address is in use.

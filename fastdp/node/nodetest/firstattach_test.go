@@ -46,7 +46,8 @@ func TestFirstHostAttachesBeforeItsPeerExists(t *testing.T) {
 		"no range":           {ipam.Config{}, node.Request{NetNS: "job", Addresses: static}, 6 * time.Second},
 		"no range, but ID":   {ipam.Config{}, node.Request{ID: "job", NetNS: "job", Addresses: static}, 0},
 		"second seed":        {ring(ipam.Seed(self-1, self)), named, 0},
-		"second seed, no ID": {ring(ipam.Seed(self-1, self)), node.Request{NetNS: "/run/netns/job"}, 11 * time.Second},
+		"second seed, no ID": {ring(ipam.Seed(self-1, self)), node.Request{NetNS: "job"}, 11 * time.Second},
+		"no seed, no ID":     {ring(ipam.Seed(later)), node.Request{NetNS: "job"}, 0},
 		"another host seeds": {ring(ipam.Seed(later)), named, 0},
 		"quorum of two":      {ring(ipam.Consensus(2)), named, 0},
 	} {

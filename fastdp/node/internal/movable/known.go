@@ -52,7 +52,15 @@ func (d *Directory) isFounder() bool {
 	if len(status.Entries) == 0 {
 		return status.Bootstrap == ipam.Consensus(1).String()
 	}
-	return slices.Index(status.Seeds, d.cfg.Bus.Self().Name) == 0
+	return d.seedRank() == 0
+}
+
+// seedRank returns this host's place among the ring's seeds, in the order of their names, or -1.
+func (d *Directory) seedRank() int {
+	if d.cfg.Pools.V4 == nil {
+		return -1
+	}
+	return slices.Index(d.cfg.Pools.V4.Status().Seeds, d.cfg.Bus.Self().Name)
 }
 
 // witnesses returns the hosts to ask about an ID after an allocation, or nil if this host is informed. The

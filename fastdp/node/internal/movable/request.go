@@ -61,10 +61,12 @@ func (v *Mover) Plan(ctx context.Context, att workload.Record, req workload.Requ
 func (v *Mover) awaitRecords(ctx context.Context, req workload.Request) error {
 	defer nodeext.WaitRecords.Begin(ctx)()
 
-	// A host without a range has no quorum or seeds that could mark it as the first host. There, a request
-	// that brings an address and names no workload must work before the peers are installed.
+	// A later seed, or a host without a range, cannot tell whether it is the first host or joins a cluster.
+	// A request that names no workload must work there before the peers are installed.
 	static := v.directory.cfg.Pools.V4 == nil && len(req.Addresses) > 0
-	if static && req.IDOrigin != workload.IDRequested && !asksToMove(req) {
+	mayBeFirst := static || v.directory.seedRank() >= 0
+	namesWorkload := req.IDOrigin == workload.IDRequested || asksToMove(req)
+	if mayBeFirst && !namesWorkload {
 		return v.directory.WaitSync(ctx)
 	}
 	return v.directory.WaitKnown(ctx)

@@ -107,8 +107,8 @@ func (d *day) drain(m *machine) {
 
 // lookUp resolves the name of a server once.
 func (d *day) lookUp(client, server *app) {
-	d.call(client.on, "look up "+server.request.ID, func(context.Context, *node.Node) error {
-		addrs := client.on.Resolve(client.attached, server.request.ID)
+	d.call(client.on, "look up "+server.attached.ID, func(context.Context, *node.Node) error {
+		addrs := client.on.Resolve(client.attached, server.attached.ID)
 		if !slices.Contains(addrs, server.attached.Addresses[0].Addr()) {
 			return fmt.Errorf("got %v", addrs)
 		}

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/rig/ordinary"
@@ -44,6 +46,22 @@ func TestOrdinaryDayFirstHost(t *testing.T) {
 		first.bootstrap = ipam.Seed(first.peer, second.peer)
 		second.bootstrap = first.bootstrap
 		workAlone(d, first, second, ipam.DefaultReclaimAfter+15*time.Minute)
+	})
+
+	playDay(t, ordinary.FirstHost, "as the last of two seeds", func(d *day) {
+		second, first := addPair(d)
+		first.bootstrap = ipam.Seed(first.peer, second.peer)
+		second.bootstrap = first.bootstrap
+		require.Greater(d.t, first.peer, second.peer)
+
+		// As with "weaver attach NAMESPACE", the namespace supplies the ID.
+		d.start(first)
+		early := d.newContainer(first, "")
+		early.request.ID = ""
+		d.run(early)
+
+		d.start(second)
+		useTogether(d, append(d.runOnEach([]*machine{second}, ""), early))
 	})
 
 	playDay(t, ordinary.FirstHost, "without either, for an hour", func(d *day) {
