@@ -73,7 +73,7 @@ func runNamed(ctx context.Context, tier, pattern string, args []string) (ok bool
 		return false
 	}
 
-	missing := unmatched(pattern, r.outcomes.passed())
+	missing := r.outcomes.unmatched(pattern)
 	for _, name := range missing {
 		fmt.Println("FAILED:", name, "was skipped, or matches no test")
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -42,11 +43,20 @@ func (o outcomes) passed() (names []string) {
 
 // unmatched returns the alternatives in a value of the flag -run that match none of the passed tests. go test
 // would pass without them, so renaming or skipping a test would silently remove it from its stage.
-func unmatched(run string, passed []string) (missing []string) {
+func (o outcomes) unmatched(run string) (missing []string) {
+	passed := o.passed()
+	all := slices.Collect(maps.Keys(o))
+
 	for _, path := range splitPattern(run, '|') {
 		for level, pattern := range splitPattern(path, '/') {
 			for _, alternative := range alternatives(pattern) {
-				if !matchesAny(alternative, level, passed) {
+				// If the pattern is a test's whole name, a test with a longer name must not stand in for it.
+				required := alternative
+				if whole := "^(" + alternative + ")$"; matchesAny(whole, level, all) {
+					required = whole
+				}
+
+				if !matchesAny(required, level, passed) {
 					missing = append(missing, alternative)
 				}
 			}

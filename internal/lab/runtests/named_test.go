@@ -9,6 +9,8 @@ import (
 
 const resultsWithGuest = `--- PASS: TestUpgrade (1.00s)
 --- SKIP: TestBrowser (0.00s)
+--- SKIP: TestMove (0.00s)
+--- PASS: TestMoveBack (1.00s)
 --- SKIP: TestEngines/debian (0.00s)
 --- PASS: TestEngines (0.00s)
 --- PASS: TestPaths/sleeve2 (1.00s)
@@ -33,9 +35,11 @@ func TestUnmatched(t *testing.T) {
 		"Paths/ovs/(two guests|gate)":     {"gate"},
 		"Paths/ovs|Upgrade":               nil,
 		"Paths|Browser":                   {"Browser"},
+		"TestMove":                        {"TestMove"},
+		"TestMo":                          nil,
 		"TestEngines":                     {"TestEngines"},
 	} {
-		require.Equal(t, want, unmatched(pattern, results.passed()), pattern)
+		require.Equal(t, want, results.unmatched(pattern), pattern)
 	}
 }
 
