@@ -11,13 +11,19 @@ import (
 	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
+// requireFaultTools puts the programs with which the scenarios cause faults into PATH, as main does.
+func requireFaultTools(t *testing.T) {
+	t.Helper()
+	labtest.RequireTool(t, "nft", "nftables")
+	labtest.RequireTool(t, "ip", "iproute2")
+	require.NoError(t, toolbox.ExtendPath())
+}
+
 // TestFailoverBench runs one scenario on real hosts. The benchmark fails unless traffic resumes while the
 // fault lasts. TestFailover in internal/rig/failovertest asserts how long that takes.
 func TestFailoverBench(t *testing.T) {
 	labtest.Require(t)
-	labtest.RequireTool(t, "nft", "nftables")
-	labtest.RequireTool(t, "ip", "iproute2")
-	require.NoError(t, toolbox.ExtendPath())
+	requireFaultTools(t)
 	var out bytes.Buffer
 	require.NoError(t, run(t.Context(), []string{"failover", "--only", "blackhole-udp", "--watch", "2s", "--json"}, &out))
 	var res struct{ Scenarios []failoverResult }

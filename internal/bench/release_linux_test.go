@@ -70,6 +70,7 @@ func TestFailedRoundFailsTheComparison(t *testing.T) {
 func TestHeadlinesRunOnARelease(t *testing.T) {
 	labtest.Heavy(t)
 	labtest.Require(t)
+	requireFaultTools(t)
 	releases := toolbox.Releases()
 	commit := releases[len(releases)-1]
 	program := labtest.RequirePath(t, toolbox.Weaver(commit), "bin", "weaver-"+commit)
