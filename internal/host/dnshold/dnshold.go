@@ -14,9 +14,9 @@
 // and a crash is covered too.
 //
 // A firewall reload that flushes the ruleset removes the rules, and restoring them takes tens of milliseconds.
-// Placeholder sockets hold port 53 meanwhile, so queries are refused only until the daemon has read the
-// kernel's notification. A table with the owner flag would survive the flush, but a saved ruleset that
-// contains such a table does not load while the daemon runs.
+// A sink outside nftables discards the queries for reserved addresses meanwhile, so clients repeat those too.
+// A table with the owner flag would survive the flush, but a saved ruleset that contains such a table does
+// not load while the daemon runs.
 package dnshold
 
 import (
@@ -27,6 +27,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/overweave/overweave/internal/engine/chans"
 )
 
 const (
@@ -85,8 +87,8 @@ func (a Addresses) equal(b Addresses) bool {
 type Keeper struct {
 	log     *slog.Logger
 	write   func(Addresses) error
-	missing func() bool
 	watch   func(ctx context.Context, changed func()) error
+	updated chan struct{} // wakes Run after Set has changed the addresses
 
 	mu    sync.Mutex
 	addrs Addresses
@@ -100,8 +102,8 @@ func NewKeeper(bridge string, log *slog.Logger) *Keeper {
 	return &Keeper{
 		log:     log,
 		write:   rules.write,
-		missing: rules.missing,
 		watch:   rules.watch,
+		updated: make(chan struct{}, 1),
 	}
 }
 
@@ -116,6 +118,7 @@ func (k *Keeper) Set(addrs Addresses) {
 		k.isSet = true
 		k.addrs = addrs
 		k.apply()
+		chans.Wake(k.updated)
 	}
 }
 
@@ -131,28 +134,20 @@ func (k *Keeper) Err() error {
 }
 
 // Run renews the addresses, and restores the rules when another program changes them. It returns nil when
-// ctx is canceled. The rules stay.
+// ctx is canceled. The rules stay, but the sink ends.
 func (k *Keeper) Run(ctx context.Context) error {
+	changed := make(chan struct{}, 1)
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	watching.Go(func() {
-		// The first call only confirms the subscription. Placeholders could then be in the way of a
-		// name server that starts at the same time as the daemon.
-		subscribed := false
-		changed := func() {
-			if subscribed {
-				k.restore()
-			} else {
-				k.renew()
-			}
-			subscribed = true
-		}
-
 		// Without notifications, the next renewal restores the rules.
-		if err := k.watch(ctx, changed); err != nil {
+		if err := k.watch(ctx, func() { chans.Wake(changed) }); err != nil {
 			k.log.Debug("cannot watch the DNS server's rules", "err", err)
 		}
 	})
+
+	var queries sink
+	defer queries.close()
 
 	renew := time.NewTicker(renewInterval)
 	defer renew.Stop()
@@ -162,17 +157,21 @@ func (k *Keeper) Run(ctx context.Context) error {
 			return nil
 		case <-renew.C:
 			k.renew()
+		case <-changed:
+			k.renew()
+		case <-k.updated:
+			if err := queries.set(k.reserved()); err != nil {
+				k.log.Debug("DNS queries will be refused during a firewall flush", "err", err)
+			}
 		}
 	}
 }
 
-// WithoutPlaceholders calls f at a time when the Keeper has no sockets on port 53, which f could mistake
-// for another server. f must not call the Keeper.
-func (k *Keeper) WithoutPlaceholders(f func()) {
+func (k *Keeper) reserved() []netip.Addr {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
-	f()
+	return k.addrs.Reserved
 }
 
 func (k *Keeper) renew() {
@@ -182,27 +181,6 @@ func (k *Keeper) renew() {
 	if len(k.addrs.Held) > 0 {
 		k.apply()
 	}
-}
-
-// restore writes the rules after another program has changed them.
-func (k *Keeper) restore() {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-
-	if len(k.addrs.Held) == 0 {
-		return
-	}
-
-	// Queries may be refused right now, so the placeholders precede any request to nftables.
-	closePlaceholders := openPlaceholders(k.addrs.Shared)
-	if k.missing() {
-		defer closePlaceholders()
-	} else {
-		// A saved ruleset has brought its own copy of the rules, which would pass queries to the placeholders.
-		closePlaceholders()
-	}
-
-	k.apply()
 }
 
 // apply writes the rules. The caller must hold k.mu.

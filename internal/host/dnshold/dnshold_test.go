@@ -55,9 +55,7 @@ func TestRestoresAtOnce(t *testing.T) {
 			writes++
 			return nil
 		}
-		k.missing = func() bool { return true }
 		k.watch = func(_ context.Context, changed func()) error {
-			changed() // confirms the subscription
 			foreignChange = changed
 			return nil
 		}
@@ -69,6 +67,6 @@ func TestRestoresAtOnce(t *testing.T) {
 		synctest.Wait()
 		foreignChange()
 		synctest.Wait()
-		require.Equal(t, 3, writes)
+		require.Equal(t, 2, writes)
 	})
 }

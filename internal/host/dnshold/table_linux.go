@@ -60,14 +60,7 @@ func (t *table) write(addrs Addresses) error {
 	return t.kernel.Refill(sets)
 }
 
-// missing reports whether the kernel lacks the table, or cannot tell.
-func (t *table) missing() bool {
-	chains, err := t.kernel.Chains()
-	return err != nil || len(chains) == 0
-}
-
-// watch calls changed once it has subscribed, and then whenever another program may have changed the rules,
-// until ctx is canceled.
+// watch calls changed whenever another program may have changed the rules, until ctx is canceled.
 func (t *table) watch(ctx context.Context, changed func()) error { return t.kernel.Watch(ctx, changed) }
 
 // elements holds the elements of the table's sets by the name of the set.

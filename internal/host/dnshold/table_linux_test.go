@@ -119,11 +119,9 @@ func TestRemovesRulesOfPreviousRun(t *testing.T) {
 	previous := newTable(tableName("weave"), time.Hour)
 	ns := hold(t, previous)
 
-	var removed bool
 	require.NoError(t, ns.Do(func() error {
 		NewKeeper("weave", slog.Default()).Set(Addresses{})
-		removed = previous.missing()
 		return nil
 	}))
-	require.True(t, removed)
+	require.True(t, refused(t, ns, "udp", "127.0.0.1:53", time.Minute))
 }

@@ -17,11 +17,13 @@ func newTable(string, time.Duration) *table { return &table{} }
 
 func (*table) write(Addresses) error { return errors.ErrUnsupported }
 
-func (*table) missing() bool { return true }
-
-func openPlaceholders([]netip.Addr) (closeAll func()) { return func() {} }
-
 func (*table) watch(context.Context, func()) error { return errors.ErrUnsupported }
+
+type sink struct{}
+
+func (*sink) set([]netip.Addr) error { return errors.ErrUnsupported }
+
+func (*sink) close() {}
 
 // CheckSharing returns [errors.ErrUnsupported].
 func CheckSharing() error { return errors.ErrUnsupported }

@@ -175,12 +175,13 @@ func (h *pathHost) restartUplink(t *testing.T) {
 func TestOrdinaryDayLookupInFlush(t *testing.T) {
 	labtest.Heavy(t)
 	t.Parallel()
+	if err := lab.Missing(lab.EBPF); err != nil {
+		labtest.Unavailable(t, err)
+	}
+
 	for name, listen := range map[string]string{"flush, lookup": "", "flush, lookup at 0.0.0.0:53": "0.0.0.0:53"} {
 		t.Run(name, func(t *testing.T) {
 			day := ordinary.Begin(t, ordinary.Reload, name)
-			if listen == "" {
-				day.KnownFailure("port 53 is closed until the daemon has noticed the flush", ordinary.FailedCalls)
-			}
 
 			h := newSharingHost(t)
 			daemon := h.start("--dns-listen-address=" + listen)
@@ -203,7 +204,7 @@ func TestOrdinaryDayLookupInFlush(t *testing.T) {
 				day.Called("look up web", err)
 			})
 
-			// TCP has no placeholder, so an attempt fails at once until the rules are back.
+			// The sink takes only UDP, so an attempt over TCP fails at once until the rules are back.
 			began := time.Now()
 			waitFor(t, func() bool {
 				_, err := exchangeDNS(t, c, "tcp", server.String(), "web.weave.local.")

@@ -111,9 +111,7 @@ func (n *Service) noteOtherServers() (changed bool) {
 	if !n.shares {
 		return false
 	}
-
-	var found otherServers
-	n.hold.WithoutPlaceholders(func() { found = findOtherServers() })
+	found := findOtherServers()
 
 	l := &n.listening
 	l.mu.Lock()
