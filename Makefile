@@ -46,7 +46,8 @@ NAMED     := env -u OVERWEAVE_TIER $(RUNTESTS)
 QUICK     := OVERWEAVE_TIER=quick GOGC=400 $(RUNTESTS) -timeout=10m -cpu=1 -p=4 -parallel=8
 # The race detector needs cgo, and guests cannot run it. -cpu=1 avoids its crash when two threads run timers of
 # one synctest bubble (golang/go#78156).
-RACETEST  := OVERWEAVE_REQUIRE_LAB= GOGC=400 CGO_ENABLED=1 go test -race -count=1 -timeout=2h -p=3 -cpu=1
+RACEENV   := OVERWEAVE_REQUIRE_LAB= GOGC=400 CGO_ENABLED=1
+RACEFLAGS := -race -timeout=2h -p=3 -cpu=1
 
 # The compiler and the linker exit soon, so they collect garbage only if they grow large. Packages compile side by side, so
 # further threads would only cost CPU time.
@@ -70,6 +71,9 @@ lint apidiff: export GOGC = 400
 .PHONY: $(shell sed -n 's/^\([a-z-]*\):.* \#\# .*/\1/p' Makefile)
 
 ##@ The further stages of .ci/run, in their order
+
+# The commit selects the tests of the rotating stages, so the same commit repeats a failure.
+TURN ?= $(shell echo $$((0x$$(git rev-parse HEAD | cut -c 1-7))))
 
 apidiff: ## check that the API of the last release is intact, and builds with the oldest dependencies
 	@$(WORKSPACE) apidiff
@@ -95,8 +99,10 @@ test-raft: ## run three replicas of the Raft example, cut their links and restar
 RACE_CORE := ./fastdp/node/nodetest ./ipam ./mesh ./ipam/network ./dns/... ./sleeve ./mesh/gossip ./mesh/overlay/... ./mesh/rpc \
              ./fastdp ./fastdp/internal/driver ./fastdp/internal/bridged ./fastdp/ipsec ./fastdp/node ./fastdp/node/internal/attach
 
-test-race-core: ## run the quick tests of the concurrent core with the race detector; needs a C compiler
-	$(RACETEST) $(RACE_CORE)
+# All three thirds would take up to 12 of the gate's 30 minutes. "make test-race" runs them every night.
+test-race-core: ## run a third of the concurrent core's quick tests, which TURN selects, with the race detector; needs a C compiler
+	@echo "To repeat this: make $@ TURN=$(TURN)"
+	@OVERWEAVE_TIER=quick $(RACEENV) $(RUNTESTS) $(RACEFLAGS) -part=$(TURN)/3 $(RACE_CORE)
 
 # The suite's scenario "gate" rolls a host back to release 0.6.
 gate-tools: ## download and build what the remaining stages need, so that nothing compiles beside them
@@ -114,8 +120,6 @@ test-upgrade: gate-tools ## upgrade a cluster from the previous release, and rol
 test-readme: gate-tools ## follow the README and the guides on machines with Docker and systemd, and reboot them; needs root
 	@$(NAMED) -tags=docker -timeout=10m -run='^(TestDockerReboot|TestDockerSecondWeek)$$/^debian$$' $(E2E)
 
-# The commit selects what the last two stages take from the slow tests, so the same commit repeats a failure.
-TURN  ?= $(shell echo $$((0x$$(git rev-parse HEAD | cut -c 1-7))))
 PARTS := 24
 # Earlier stages run these tests, or a sample of them. In full, each takes longer than a part may.
 SAMPLED := TestDataPaths|TestUpgrade|TestKernelUpgrade|TestConnectionFlood|TestOrdinaryDay.*
@@ -127,7 +131,7 @@ test-part: ## run one of PARTS parts of "make test-all", which TURN selects
 	@GOGC=400 $(NAMED) -part=$(TURN)/$(PARTS) -skip='^($(SAMPLED))$$' -timeout=10m -p=2 -parallel=4 $(SLOW) $(PACKAGES)
 
 test-oldest-kernel: export OVERWEAVE_GUEST = linux-5.10
-test-oldest-kernel: ## on Linux 5.10, flush the firewall, and run the scenario that TURN selects with Open vSwitch and ESP
+test-oldest-kernel: ## on Linux 5.10, flush the firewall, and run the quick scenario that TURN selects with Open vSwitch and ESP
 	@echo "To repeat this: make $@ TURN=$(TURN)"
 	@$(FETCH) nft qemu linux-5.10 weaver-13f03ddf
 	@$(NAMED) -timeout=5m -run='^TestNoPacketGetsInDuringFlush$$' ./internal/host/gate
@@ -217,7 +221,7 @@ RACE := $(E2E) ./mesh/... ./ipam/... ./dns/... ./crypto/... ./sleeve/... ./odp/.
 # With OVERWEAVE_TIER=all, as in "make soak", it also runs the heavy tier, except for tests that need a guest.
 # Daemons that the weave command starts report races only to their log.
 test-race: ## run the quick tier of the SDK and the daemon with the race detector
-	$(RACETEST) -skip '^TestDemo|^TestWeave|^TestStationExample' $(RACE)
+	$(RACEENV) go test -count=1 $(RACEFLAGS) -skip '^TestDemo|^TestWeave|^TestStationExample' $(RACE)
 
 # A failure prints its seed. The time is a seed that no earlier night has used.
 FIRST_SEED := $(shell date +%s)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"flag"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -15,7 +16,7 @@ import (
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
-var oneScenario = flag.Int("scenario", -1, "makes TestStockKernel run only the scenario with this number, modulo the number of scenarios")
+var oneScenario = flag.Int("scenario", -1, "makes TestStockKernel run only the quick scenario with this number, modulo their count")
 
 // TestStockKernel runs the scenarios without --mode, on the Debian kernel that OVERWEAVE_GUEST names.
 // All of Debian's kernels have Open vSwitch and ESP, so the daemons must choose them.
@@ -25,9 +26,11 @@ func TestStockKernel(t *testing.T) {
 		labtest.Unavailable(t, errors.New("OVERWEAVE_GUEST names no stock kernel; run `make soak-kernels`"))
 	}
 
+	// On a slow machine, other scenarios take up to five minutes in the emulator, which the gate cannot afford.
 	chosen := scenarios
 	if *oneScenario >= 0 {
-		chosen = []scenario{scenarios[*oneScenario%len(scenarios)]}
+		quick := slices.DeleteFunc(slices.Clone(scenarios), func(s scenario) bool { return !s.quick })
+		chosen = []scenario{quick[*oneScenario%len(quick)]}
 	}
 
 	for _, path := range dataPaths {
