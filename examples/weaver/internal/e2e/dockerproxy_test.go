@@ -6,13 +6,16 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
 
+	"github.com/miekg/dns"
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/docker/wait"
+	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/docker"
 	"github.com/overweave/overweave/internal/lab/labtest"
@@ -157,6 +160,28 @@ func TestDockerProxyOptions(t *testing.T) {
 	require.NotContains(t, out, "nameserver 172.17.0.1")
 	require.Empty(t, h.names())
 	require.Equal(t, tcp+"\nunix:///run/other.sock", strings.TrimSpace(h.weaveNet("/proxyaddrs")))
+}
+
+// TestDockerProxyBesideNameServer starts another name server, which gets the address that the proxy gives to containers.
+func TestDockerProxyBesideNameServer(t *testing.T) {
+	t.Parallel()
+	h := withEngines(t, docker.Current, 1)[0]
+	h.startProxy()
+	warns := func() bool {
+		return slices.ContainsFunc(h.report().Problems, func(p problem.Problem) bool {
+			return p.Code == problem.DNSNotListening && strings.Contains(p.Text, "Docker proxy")
+		})
+	}
+	waitFor(t, func() bool { return !warns() })
+
+	socket, err := h.ListenPacket("udp4", ":53")
+	require.NoError(t, err)
+	other := &dns.Server{PacketConn: socket, Handler: dns.NewServeMux()} // it refuses every query
+	go func() { _ = other.ActivateAndServe() }()
+	waitFor(t, warns)
+
+	require.NoError(t, other.Shutdown())
+	waitFor(t, func() bool { return !warns() })
 }
 
 // weaveNet returns an answer of the HTTP API of Weave Net.

@@ -15,6 +15,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/docker/proxy"
 	"github.com/overweave/overweave/examples/weaver/docker/wait"
+	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/namespace"
@@ -51,6 +52,9 @@ func (f *Feature) openProxy(waitDir string) error {
 	}
 	if !f.core.Config().NoDNS && !c.WithoutDNS {
 		p.Resolver = f.resolver
+		f.core.Hooks().Report = append(f.core.Hooks().Report, func(r *api.Report) {
+			r.Problems = append(r.Problems, checkResolver(r, f.resolver())...)
+		})
 	}
 	if c.RewriteInspect {
 		p.Find = func(id string) (addr netip.Prefix, mac string, ok bool) {
@@ -111,4 +115,24 @@ func (f *Feature) resolver() netip.Addr {
 		return netip.Addr{}
 	}
 	return addrs[0].Addr()
+}
+
+// checkResolver warns if the proxy gives its containers an address that the DNS server has left to another
+// server. Their users have not chosen that address, so they would not know why the overlay's names fail.
+func checkResolver(r *api.Report, resolver netip.Addr) []problem.Problem {
+	explained := slices.ContainsFunc(r.Problems, func(p problem.Problem) bool { return p.Code == problem.DNSNotListening })
+	if r.DNS == nil || !resolver.IsValid() || explained {
+		return nil
+	}
+
+	for _, listen := range r.DNS.Server.Addresses {
+		if listen.Addr() == resolver || listen.Addr().IsUnspecified() {
+			return nil
+		}
+	}
+
+	p := problem.DNSNotListening.New(resolver.String(), "the Docker proxy's containers send their DNS queries to %s, which belongs to another server", resolver)
+	p.Remedy = "bind that server to other addresses, or let it forward the overlay's domain to the address that \"weaver expose\" prints"
+	p.Warning = true
+	return []problem.Problem{p}
 }
