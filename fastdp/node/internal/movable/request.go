@@ -61,6 +61,10 @@ func (v *Mover) Plan(ctx context.Context, att workload.Record, req workload.Requ
 func (v *Mover) awaitRecords(ctx context.Context, req workload.Request) error {
 	defer nodeext.WaitRecords.Begin(ctx)()
 
+	if v.directory.informed.Load() {
+		return v.directory.WaitSync(ctx)
+	}
+
 	// A later seed, or a host without a range, cannot tell whether it is the first host or joins a cluster.
 	// A request that names no workload must work there before the peers are installed.
 	static := v.directory.cfg.Pools.V4 == nil && len(req.Addresses) > 0
