@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/lifecycle"
+	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/ipam/internal/wire"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -31,7 +32,8 @@ type Allocator struct {
 	now    func() time.Time
 	codec  wire.Codec
 
-	support *patchSupport
+	support  *patchSupport
+	presence *presence.Tracker // may be nil
 
 	published  atomic.Pointer[snapshot] // the state to gossip; it contains only committed changes
 	commitWake chan struct{}            // wakes commitLoop
@@ -80,6 +82,7 @@ func New(c Config) (*Allocator, error) {
 		sendWake:   make(chan struct{}, 1),
 		next:       newBatch(),
 		support:    newPatchSupport(c.Bus),
+		presence:   presence.TrackerOf(&c),
 	}
 	a.inspectorField = newInspector(a)
 	if a.core, err = newCore(c, membership{c.Bus}); err != nil {
@@ -92,6 +95,7 @@ func New(c Config) (*Allocator, error) {
 		channel, a.codec = Channel6, wire.Compact{}
 	}
 	a.published.Store(a.core.snapshot(nil))
+	a.reportOwners(nil)
 	a.core.boot.useSeeds(a.now())
 	a.core.requests.adopt(c.Adopt)
 	if a.sender, err = c.Bus.Join(cmp.Or(c.Channel, channel), receiver{a}); err != nil {

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
@@ -128,7 +129,12 @@ type Config struct {
 	Rand *rand.Rand
 	// Log receives messages for the operator. Nil discards them.
 	Log *slog.Logger
+
+	presenceField
 }
+
+// presenceField lets a node or a station pass its presence.Tracker without an exported field.
+type presenceField = presence.Carrier
 
 // Bootstrap selects how a cluster creates its initial ring. The zero value is Consensus(0).
 type Bootstrap struct {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/ipam/internal/ring"
 	"github.com/overweave/overweave/ipam/internal/wire"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -167,8 +168,23 @@ func (a *Allocator) flush() {
 		return
 	}
 	before := a.published.Swap(v)
+	a.reportOwners(before.state.Ring)
 	a.queueMessages(out, before)
 	b.finish(nil)
+}
+
+// reportOwners passes the owners in the published ring to the presence tracker, unless that ring is still
+// the given ring. The tracker thus learns that a peer was removed, or that its ranges were reclaimed.
+func (a *Allocator) reportOwners(before *ring.Ring) {
+	current := a.published.Load().state.Ring
+	if a.presence == nil || current == nil || current == before {
+		return
+	}
+
+	// A peer that has discarded its ring knows nothing about the other peers.
+	if owners := current.Owners(); len(owners) > 0 {
+		a.presence.SetOwners(owners)
+	}
 }
 
 // noteCommit logs when the store begins to fail, and when it has recovered.

@@ -13,6 +13,7 @@ import (
 	"github.com/overweave/overweave/internal/compose/distance"
 	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/internal/link/optional"
+	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
@@ -37,6 +38,8 @@ type Config struct {
 	PreferNear  bool           // clients use the nearest backends, and names list their nearest addresses first
 	Offer       []string       // the names of the overlays to offer; empty means all
 
+	Forwards func(peer.Name) bool // see fastdp.Datapath.Forwards; may be nil
+
 	Switch   overlay.SwitchConfig // its Overlays are preferred to sleeve
 	Mesh     mesh.Config
 	IPAM     ipam.Config       // IPv4 addresses are allocated only if Universe is valid
@@ -52,6 +55,7 @@ type Engines struct {
 	Mapper   *portmap.Mapper // nil without Config.PortMapping
 	Switch   *overlay.Switch
 	Router   *mesh.Router
+	Presence *presence.Tracker
 	IPAM     *ipam.Allocator      // nil without IPv4
 	IPAM6    *ipam.BlockAllocator // nil without IPv6
 	Networks *network.Registry    // nil without IPv4
@@ -67,7 +71,7 @@ type Engines struct {
 // Build creates the engines without starting them.
 func Build(c Config) (*Engines, error) {
 	e := new(Engines)
-	for _, step := range []func(Config) error{e.buildSwitch, e.buildMesh, e.buildAllocators, e.buildRegistries} {
+	for _, step := range []func(Config) error{e.buildSwitch, e.buildMesh, e.buildPresence, e.buildAllocators, e.buildRegistries} {
 		if err := step(c); err != nil {
 			return nil, err
 		}
@@ -134,6 +138,7 @@ func (e *Engines) buildMesh(c Config) (err error) {
 func (e *Engines) buildAllocators(c Config) (err error) {
 	if c.IPAM.Universe.IsValid() {
 		c.IPAM.Bus, c.IPAM.Log = e.Router, c.Log
+		presence.Use(&c.IPAM, e.Presence)
 		if e.IPAM, err = ipam.New(c.IPAM); err != nil {
 			return err
 		}
@@ -180,6 +185,7 @@ func (e *Engines) runMesh(ctx context.Context) error {
 func (e *Engines) Start(start func(name string, run func(context.Context) error)) {
 	start("frames", e.Sleeve.Run)
 	start("mesh", e.runMesh)
+	start("presence", e.trackPresence)
 	start("multicast groups", e.followGroups)
 	start("names", e.Names.Run)
 	if e.Distances != nil {

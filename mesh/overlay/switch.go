@@ -71,6 +71,8 @@ type Switch struct {
 	restart  restartState
 	requests neighbour.Recent
 	scratch  sync.Pool // of *batch
+
+	presenceField
 }
 
 func (c *SwitchConfig) check() error {
@@ -119,6 +121,7 @@ func NewSwitch(c SwitchConfig) (*Switch, error) {
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)
 	}
+	s.presenceField = s.forwarder.evidence
 	s.limit.read(s.port)
 	s.requeuer, _ = c.Port.(optional.RequeuingPort)
 	s.scratch.New = func() any { return new(batch) }

@@ -1,0 +1,48 @@
+package compose
+
+import (
+	"context"
+
+	"github.com/overweave/overweave/internal/link/presence"
+	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// buildPresence connects the tracker to its evidence: the switch's tables of paths and the mesh's members.
+func (e *Engines) buildPresence(c Config) error {
+	readPaths := presence.PathsOf(e.Switch)
+	evidence := func(name peer.Name) presence.Evidence {
+		paths := readPaths(name)
+		if c.Forwards != nil && c.Forwards(name) {
+			paths.Echo = presence.Up
+		}
+
+		member, isMember := e.Router.Member(name)
+		return presence.Evidence{Paths: paths, Member: isMember, Leaf: member.Leaf}
+	}
+
+	e.Presence = presence.NewTracker(presence.Config{Self: c.Self, Members: e.memberNames, Evidence: evidence})
+	return nil
+}
+
+func (e *Engines) memberNames() []peer.Name {
+	members := e.Router.Members()
+	names := make([]peer.Name, len(members))
+	for i, m := range members {
+		names[i] = m.Name
+	}
+	return names
+}
+
+// trackPresence runs the tracker until ctx is done. Watching the switch is enough, because the mesh gives
+// it new routes whenever a member comes or goes.
+func (e *Engines) trackPresence(ctx context.Context) error {
+	stop := e.Switch.Forwarder().Watch(func(c overlay.Change) {
+		if c == (overlay.Change{}) { // any other change concerns only one MAC address
+			e.Presence.Notify()
+		}
+	})
+	defer stop()
+
+	return e.Presence.Run(ctx)
+}

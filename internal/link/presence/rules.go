@@ -1,0 +1,104 @@
+package presence
+
+import "time"
+
+// Evidence is what this host knows about a peer at one moment.
+type Evidence struct {
+	Paths
+	Member bool // the peer is in the mesh, which keeps a silent peer for a minute
+	Leaf   bool // the member is a leaf
+}
+
+// Paths summarizes a peer's table of paths. The zero value describes an empty table.
+type Paths struct {
+	Link    Verdict // the direct link of a connection to the peer
+	Mesh    Verdict // the best path over connections: that link, a relay or TCP
+	Session Verdict // the direct path of a session, which needs no connection
+	Echo    Verdict // the tunnel that the peer's kernel keeps while its daemon is away
+
+	Evicted bool // the operator has revoked or forgotten the peer
+}
+
+// A Verdict is the outcome of the probes on a path.
+type Verdict uint8
+
+const (
+	NoPath  Verdict = iota // there is no such path, or it must not be used now
+	Pending                // the first probe has not been answered yet
+	Up
+	Down
+)
+
+// A record is what the rules remember about a peer.
+type record struct {
+	Presence
+	member bool
+	// dispossessed is set when the peer loses its last address range. It is cleared when the peer gets a
+	// range, or becomes Present again.
+	dispossessed bool
+}
+
+// next returns the record that follows from new evidence.
+func (r record) next(e Evidence, now time.Time) record {
+	r.member = e.Member
+	if e.Member {
+		r.Leaf = e.Leaf
+	}
+
+	state := r.judge(e)
+	if state == r.State {
+		return r
+	}
+
+	r.State = state
+	r.Since = now
+	if state == Present {
+		r.dispossessed = false
+	}
+	return r
+}
+
+// judge returns the state that the evidence supports. The first rule that applies wins.
+func (r record) judge(e Evidence) State {
+	// A member is never Gone. It may have given its ranges away, or stayed connected after it was forgotten.
+	if !e.Member && (e.Evicted || r.dispossessed) {
+		return Gone
+	}
+	if e.Link == Up {
+		return Present
+	}
+
+	// A relay needs a moment to notice that the peer's daemon has ended. An echo is first-hand evidence,
+	// and is requested only while the daemon does not answer.
+	if e.Echo == Up && e.Session != Up {
+		return Forwarding
+	}
+	if e.Mesh == Up || e.Mesh == Pending {
+		return Present
+	}
+	if e.Session == Up {
+		return Detached
+	}
+
+	if e.Echo == Pending && r.awaitsEcho(e) {
+		return Forwarding
+	}
+	return Suspect
+}
+
+// awaitsEcho reports whether a peer gets the benefit of the doubt while the first echo is in flight.
+//
+// A daemon that stops or crashes closes its connections, which shows that its host was running a moment
+// ago. A host that fails leaves its paths unanswered instead, and waiting would delay the failover.
+func (r record) awaitsEcho(e Evidence) bool {
+	switch r.State {
+	case Forwarding:
+		return true
+	case Present, Detached:
+		return e.Link != Down && e.Session != Down
+	}
+	return false
+}
+
+// isAbsent reports whether the record only serves to tell since when the peer has been away.
+func (r record) isAbsent() bool { return !r.member && !r.State.Answers() }

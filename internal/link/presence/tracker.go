@@ -1,0 +1,199 @@
+package presence
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+const (
+	// maxAbsent is how many absent peers a Tracker remembers. Hosts are replaced for years, and most of
+	// them never return. The peers that have been away longest are forgotten first.
+	maxAbsent = 1024
+
+	// pausePerMember paces the reviews. Building a member's table of paths takes a few microseconds, so
+	// the reviews take a few percent of a CPU at most, however large and restless the cluster is.
+	pausePerMember = 100 * time.Microsecond
+)
+
+// Config connects a [Tracker] to the evidence. The functions must not block, send probes or call the Tracker.
+type Config struct {
+	Self     peer.Name
+	Members  func() []peer.Name // the peers in the mesh
+	Evidence func(peer.Name) Evidence
+}
+
+// A Tracker keeps the presence of all peers. It is safe for concurrent use, and never calls its readers,
+// so they may hold their own locks.
+type Tracker struct {
+	cfg     Config
+	created time.Time
+	wake    chan struct{} // the evidence may have changed
+
+	mu      sync.RWMutex
+	records map[peer.Name]record
+	owners  []peer.Name   // the argument of the last SetOwners
+	changed chan struct{} // closed and replaced when a state changes
+}
+
+// NewTracker returns a Tracker that knows no peers. Call [Tracker.Run], and call [Tracker.Notify] after
+// each change of the evidence.
+func NewTracker(c Config) *Tracker {
+	return &Tracker{
+		cfg:     c,
+		created: time.Now(),
+		wake:    make(chan struct{}, 1),
+		records: map[peer.Name]record{},
+		changed: make(chan struct{}),
+	}
+}
+
+// Of returns the presence of any peer, according to the current evidence. The local peer is always Present,
+// and a peer about which nothing is known is Suspect.
+func (t *Tracker) Of(name peer.Name) Presence {
+	if name == t.cfg.Self {
+		return Presence{State: Present, Since: t.created, Leaf: t.cfg.Evidence(name).Leaf}
+	}
+
+	// Nearly all calls find no change, and concurrent DNS lookups should not wait for each other.
+	t.mu.RLock()
+	before, after := t.assess(name)
+	t.mu.RUnlock()
+	if after == before {
+		return after.Presence
+	}
+
+	// The evidence is read again, so that an older reading cannot overwrite a newer reading.
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	before, after = t.assess(name)
+	t.records[name] = after
+	if after.State != before.State {
+		close(t.changed)
+		t.changed = make(chan struct{})
+	}
+	return after.Presence
+}
+
+// assess returns the stored record of a peer, and the record that should replace it. The caller holds mu.
+func (t *Tracker) assess(name peer.Name) (before, after record) {
+	before, known := t.records[name]
+	if !known {
+		before.Presence = unknown
+	}
+
+	now := time.Now()
+	after = before.next(t.cfg.Evidence(name), now)
+	if after.member && after.Since.IsZero() { // a new member that no path reaches yet
+		after.Since = now
+	}
+	return before, after
+}
+
+// All returns the presence of the other members, and of the absent peers that the Tracker remembers.
+func (t *Tracker) All() map[peer.Name]Presence {
+	all := map[peer.Name]Presence{}
+	for _, name := range t.known(t.cfg.Members()) {
+		all[name] = t.Of(name)
+	}
+	return all
+}
+
+// known returns the peers that have a record or are among members, without the local peer.
+func (t *Tracker) known(members []peer.Name) []peer.Name {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+
+	names := slices.Collect(maps.Keys(t.records))
+	for _, name := range members {
+		if _, listed := t.records[name]; !listed && name != t.cfg.Self {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// Changed returns a channel that is closed when the state of any peer changes. Call it before you read
+// the states, so that you cannot miss a change.
+func (t *Tracker) Changed() <-chan struct{} {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return t.changed
+}
+
+// SetOwners reports which peers own address ranges. A peer that has lost its last range is Gone as soon as
+// it is not a member. The list must be sorted, and the Tracker retains it.
+func (t *Tracker) SetOwners(owners []peer.Name) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if slices.Equal(owners, t.owners) {
+		return
+	}
+
+	for _, name := range t.owners {
+		if _, owns := slices.BinarySearch(owners, name); !owns && name != t.cfg.Self {
+			r, _ := t.assess(name) // the peer may have left before this run began
+			r.dispossessed = true
+			t.records[name] = r
+		}
+	}
+	for _, name := range owners {
+		if r := t.records[name]; r.dispossessed {
+			r.dispossessed = false
+			t.records[name] = r
+		}
+	}
+
+	t.owners = owners
+	t.Notify()
+}
+
+// Notify tells the Tracker that the evidence about any peer may have changed. It does not block.
+func (t *Tracker) Notify() { chans.Wake(t.wake) }
+
+// Run reviews all peers after each call of [Tracker.Notify], so that a change is dated correctly even if
+// nobody reads the state. It does no work while the evidence stays the same, and returns nil when ctx is done.
+func (t *Tracker) Run(ctx context.Context) error {
+	for {
+		members := t.cfg.Members()
+		for _, name := range t.known(members) {
+			t.Of(name)
+		}
+		t.forgetOldest()
+
+		_ = backoff.Sleep(ctx, time.Duration(len(members))*pausePerMember) // the select notices the end of ctx
+		select {
+		case <-t.wake:
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// forgetOldest limits the records of absent peers to maxAbsent.
+func (t *Tracker) forgetOldest() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	var absent []peer.Name
+	for name, r := range t.records {
+		if r.isAbsent() {
+			absent = append(absent, name)
+		}
+	}
+	if len(absent) <= maxAbsent {
+		return
+	}
+
+	newestFirst := func(a, b peer.Name) int { return t.records[b].Since.Compare(t.records[a].Since) }
+	slices.SortFunc(absent, newestFirst)
+	for _, name := range absent[maxAbsent:] {
+		delete(t.records, name)
+	}
+}
