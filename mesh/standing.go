@@ -12,6 +12,7 @@ import (
 var (
 	_ overlay.MeasuredRoutes = (*frameRoutes)(nil)
 	_ optional.SparseRoutes  = (*frameRoutes)(nil)
+	_ optional.WatchedRoutes = (*frameRoutes)(nil)
 	_ optional.LeafRoutes    = (*frameRoutes)(nil)
 	_ optional.RestartRoutes = (*frameRoutes)(nil)
 )
@@ -26,6 +27,7 @@ type frameRoutes struct {
 type standing struct {
 	sparse             bool
 	alive, onDemand    []peer.Name // sorted
+	dead               []peer.Name // sorted; the other peers that are not alive are merely cut off
 	leaves             []peer.Name // sorted
 	stopping, returned []peer.Name // sorted
 }
@@ -34,8 +36,11 @@ func (m *membership) standing() standing {
 	s, r := standing{sparse: m.planner.Sparse()}, m.roster()
 	s.leaves = r.graph.Leaves()
 	for i, e := range r.graph.Entries() {
-		if alive, _ := r.state(i); alive {
+		switch alive, reason := r.state(i); {
+		case alive:
 			s.alive = append(s.alive, e.Name)
+		case reason == reasonSilent || reason == reasonLeft:
+			s.dead = append(s.dead, e.Name)
 		}
 		if e.Details.Sparse() {
 			s.onDemand = append(s.onDemand, e.Name)
@@ -46,7 +51,8 @@ func (m *membership) standing() standing {
 
 func (s standing) equal(other standing) bool {
 	return s.sparse == other.sparse && slices.Equal(s.alive, other.alive) && slices.Equal(s.onDemand, other.onDemand) &&
-		slices.Equal(s.stopping, other.stopping) && slices.Equal(s.returned, other.returned) && slices.Equal(s.leaves, other.leaves)
+		slices.Equal(s.stopping, other.stopping) && slices.Equal(s.returned, other.returned) && slices.Equal(s.leaves, other.leaves) &&
+		slices.Equal(s.dead, other.dead)
 }
 
 // Returned reports whether a stopping peer has connected again as a new instance.
@@ -64,6 +70,12 @@ func (s standing) Sparse() bool { return s.sparse }
 // Alive reports whether a peer is known, and has neither failed nor left.
 func (s standing) Alive(name peer.Name) bool {
 	_, found := slices.BinarySearch(s.alive, name)
+	return found
+}
+
+// Dead reports whether the watchers of a peer have declared it dead, or the peer has left.
+func (s standing) Dead(name peer.Name) bool {
+	_, found := slices.BinarySearch(s.dead, name)
 	return found
 }
 

@@ -24,6 +24,12 @@ type SparseRoutes interface {
 	Alive(peer.Name) bool
 }
 
+// WatchedRoutes are the overlay.Routes of a mesh that tells a failed peer from a peer behind a failed relay.
+type WatchedRoutes interface {
+	// Dead reports whether the watchers of a peer have declared it dead, or the peer has left.
+	Dead(peer.Name) bool
+}
+
 // LeafRoutes are the overlay.Routes of a mesh that can have leaves.
 type LeafRoutes interface {
 	// Leaf reports whether a peer, which may be the local peer, has a slow or metered link.

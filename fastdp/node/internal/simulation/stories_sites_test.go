@@ -86,17 +86,15 @@ func TestOrdinaryDayHubRestart(t *testing.T) {
 		hubs    int
 		leaves  bool
 		restart func(*day, *machine)
-		known   []ordinary.Figure
 	}{
 		{name: "upgrade, full mesh", hubs: 1, restart: upgradeHub},
 		{name: "upgrade, leaves with two hubs", hubs: 2, leaves: true, restart: upgradeHub},
-		{name: "upgrade, leaves with one hub", hubs: 1, leaves: true, restart: upgradeHub, known: []ordinary.Figure{ordinary.LostFrames}},
+		{name: "upgrade, leaves with one hub", hubs: 1, leaves: true, restart: upgradeHub},
 		{name: "reboot, full mesh", hubs: 1, restart: rebootHub},
 		{name: "reboot, leaves with two hubs", hubs: 2, leaves: true, restart: rebootHub},
-		{name: "reboot, leaves with one hub", hubs: 1, leaves: true, restart: rebootHub, known: []ordinary.Figure{ordinary.LostFrames, ordinary.FailedCalls}},
+		{name: "reboot, leaves with one hub", hubs: 1, leaves: true, restart: rebootHub},
 	} {
 		playDay(t, ordinary.HubRestart, c.name, func(d *day) {
-			d.KnownFailure("leaves drop their direct path, and later each other's names, when their only hub stops", c.known...)
 			d.mode = hostnet.ModeBridgedFastdp
 
 			hubs := d.found("hub", c.hubs)

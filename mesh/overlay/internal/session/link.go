@@ -50,6 +50,7 @@ type link[F any] struct {
 	// These fields belong to serve.
 	entry         table.Session // the link's entry in the peer's path table
 	doubted       *bundle.Event // the link is not used until it reports again after this event
+	failure       failure       // what the mesh last said about the peer
 	relay         peer.Name     // the last relay that worked
 	streamErr     error         // the error of the closed stream, if the link has outlived it
 	outdated      bool          // the peer may have restarted, and would then not know the link's key
@@ -192,10 +193,15 @@ func hasRelay(t *table.Table) bool {
 	return t.Routed != nil && t.Routed.Via != 0 && t.Routed.State.Works()
 }
 
-// relayIsLost reports whether this peer has lost the relay of the session. A direct path then outlives the
-// stream. If the relay is still there, the stream was closed because the peer left or was removed.
+// relayIsLost reports whether this peer has lost the first relay of the session, or a later relay has announced
+// its stop. A direct path then outlives the stream. Otherwise the stream may have been closed because a relay
+// no longer admits the peer.
 func (l *link[F]) relayIsLost() bool {
 	tables := l.session.cfg.Tables.Load()
+	if tables.BehindRestart(l.session.remote) {
+		return true
+	}
+
 	_, routed := tables.Routes.NextHop(l.relay)
 	return l.relay != 0 && (!routed || !tables.Table(l.relay).Reachable())
 }
@@ -241,7 +247,7 @@ func (l *link[F]) feed(tables *table.Snapshot) {
 	if l.lastEvent.Load().Kind != bundle.OnHold {
 		l.silence = 0
 	}
-	l.entry = table.Session{OnDemand: l.onDemand, Tunnel: l.tunnelPath()}
+	l.entry = table.Session{OnDemand: l.onDemand, Tunnel: l.tunnelPath(), Refutes: l.verifyFailure(tables)}
 	usable := l.established.Load() && l.lastEvent.Load() != l.doubted
 	remote, _ := l.Measure()
 	if sealed := l.encrypted && l.canRelay() && l.silence < maxSilence; usable && (sealed || remote.IsValid()) {
@@ -268,7 +274,7 @@ func (l *link[F]) check(tables *table.Snapshot) error {
 		return errReplaced
 	case s.renew.Load() || s.cfg.Encrypted() != l.encrypted || l.failedLink && !s.hasFailedLink() || l.tunnelIsOutdated(tables):
 		return errReplaced
-	case l.streamErr == nil && l.idle >= maxIdle:
+	case l.streamErr == nil && l.idle >= maxIdle && !t.Detached(): // without a relay, it could not be opened again
 		return errIdle
 	case l.streamErr == nil:
 		return nil

@@ -131,7 +131,7 @@ func (l *link[F]) pace() (dormant bool) {
 	switch {
 	case l.metered && (l.entry.Direct || l.indirect%leafSearchPeriod >= leafSearch):
 		interval = table.LeafHeartbeat
-	case !l.onDemand || l.idle < table.AwakeTime || l.session.used.Load() || l.streamErr != nil:
+	case !l.onDemand || l.idle < table.AwakeTime || l.session.used.Load() || l.streamErr != nil || l.failure.lost:
 		interval = 0 // the link's own pace
 	case l.entry.Tunnel.State == paths.Up && !l.metered:
 		interval = dormantHeartbeat

@@ -5,6 +5,12 @@ import (
 	"github.com/overweave/overweave/internal/link/presence"
 )
 
+// Detached reports whether the direct path of the session works, and no path over connections does.
+func (t *Table) Detached() bool {
+	routed := t.Routed != nil && t.Routed.State.Works()
+	return !routed && t.verdictOn(paths.Session) == presence.Up
+}
+
 // Evidence summarizes the table for package presence.
 func (t *Table) Evidence() presence.Paths {
 	e := presence.Paths{

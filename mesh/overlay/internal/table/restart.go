@@ -77,6 +77,9 @@ func (s *Snapshot) stopping(name peer.Name) bool {
 	return s.restarts != nil && s.restarts.Stopping(name)
 }
 
+// BehindRestart reports whether frames to a peer are expected to wait for the restart of another peer.
+func (s *Snapshot) BehindRestart(name peer.Name) bool { return s.Expects(name) && !s.stopping(name) }
+
 // holdStopping holds the paths to dst that need a daemon that is stopping. A kernel tunnel to such a peer
 // is held too. Its datapath then keeps the tunnel as it is, and is not misled by outdated relays.
 func (s *Snapshot) holdStopping(list []Path, dst peer.Name) {

@@ -145,6 +145,7 @@ type Session struct {
 	Direct  bool // otherwise the link encrypts frames from end to end, and sends them via the best relay
 
 	OnDemand bool // both ends know that the mesh is sparse
+	Refutes  bool // the link has answered a probe since the peer was declared dead
 	Tunnel   Path // the kernel tunnel, once it has worked
 }
 

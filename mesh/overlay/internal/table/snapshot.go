@@ -27,6 +27,7 @@ type Snapshot struct {
 	inputs
 	measured MeasuredRoutes         // nil if the routes have no distances, which rules out alternates
 	sparse   optional.SparseRoutes  // nil if the mesh is always full
+	watched  optional.WatchedRoutes // nil if the mesh has no failure detector
 	leaves   optional.LeafRoutes    // nil if the mesh has no leaves
 	restarts optional.RestartRoutes // nil if no peer announces its stop
 
@@ -39,6 +40,7 @@ func newSnapshot(in inputs) *Snapshot {
 	s := &Snapshot{inputs: in}
 	s.measured, _ = in.Routes.(MeasuredRoutes)
 	s.sparse, _ = in.Routes.(optional.SparseRoutes)
+	s.watched, _ = in.Routes.(optional.WatchedRoutes)
 	s.leaves, _ = in.Routes.(optional.LeafRoutes)
 	s.restarts, _ = in.Routes.(optional.RestartRoutes)
 	s.tables, s.ownFlood = sync.OnceValue(s.makeSlots), sync.OnceValue(s.floodWithLastResorts)

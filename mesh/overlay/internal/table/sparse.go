@@ -3,6 +3,7 @@ package table
 import (
 	"time"
 
+	"github.com/overweave/overweave/internal/link/paths"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -34,9 +35,34 @@ func (s *Snapshot) OnDemand(name peer.Name) bool {
 	return (s.Sparse() && s.sparse.OnDemand(name)) || s.Metered(name)
 }
 
-// Failed reports whether the watchers of a peer have declared it dead. Idle paths do not notice that.
+// Failed reports whether the mesh has lost a peer whose idle paths would not notice that. Either the peer is
+// [Snapshot.Dead], or all routes to it lead through peers that are.
 func (s *Snapshot) Failed(name peer.Name) bool {
 	return s.sparse != nil && s.OnDemand(name) && !s.sparse.Alive(name)
+}
+
+// Dead reports whether a peer has failed itself, according to its watchers.
+func (s *Snapshot) Dead(name peer.Name) bool {
+	return s.watched != nil && s.Failed(name) && s.watched.Dead(name)
+}
+
+// markFailed marks the paths to dst as down that the failure detector has disproved. They are not held,
+// because the peer's kernel may still forward.
+//
+// The direct path of a session needs no relay, so a failed relay says nothing about it. The path may even
+// work although the peer's watchers cannot reach the peer. The session therefore probes it again.
+func (s *Snapshot) markFailed(list []Path, dst peer.Name) {
+	if !s.Failed(dst) {
+		return
+	}
+
+	sessionStands := !s.Dead(dst) || s.sessions[dst].Refutes
+	for i, p := range list {
+		exempt := p.Kind == paths.TCP || (p.Kind == paths.Session && sessionStands)
+		if p.State.Works() && !exempt {
+			list[i].State = paths.Down
+		}
+	}
 }
 
 // WakeRelays keeps the connections to the relays awake that would take over the frames to dst. A leaf

@@ -90,11 +90,7 @@ func (s *Snapshot) build(dst peer.Name) *Table {
 	if session.Direct {
 		t.Paths = append(t.Paths, Path{Kind: paths.Session, Overlay: session.Overlay, State: paths.Up, Cost: costSession, Handle: session.Link})
 	}
-	for i, p := range t.Paths {
-		if p.State.Works() && p.Kind != paths.TCP && s.Failed(dst) { // its kernel may still forward, so frames stay
-			t.Paths[i].State = paths.Down
-		}
-	}
+	s.markFailed(t.Paths, dst)
 	s.holdStopping(t.Paths, dst)
 	t.Routed = t.at(paths.Best(t.Paths, current, func(p *Path) bool { return p.Kind != paths.Session }))
 	t.Sealed = session.Link != nil && !session.Direct
