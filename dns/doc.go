@@ -29,10 +29,10 @@
 //   - A peer can change only its own entries.
 //   - A removed entry remains as a tombstone for 30 to 60 minutes, so a peer that was unreachable
 //     cannot bring it back.
-//   - A peer's entries are dropped when it leaves the mesh, or [Config.Hold] later, but not while
-//     [Config.Forwards] says that its addresses work. Entries that arrive before the peer that
-//     registered them is known as a member are set aside for at least 30 seconds, and are merged if
-//     that peer joins.
+//   - A peer's entries are dropped when it leaves the mesh, or [Config.Hold] later. While
+//     [Config.Forwards] says that its addresses work, that time does not begin.
+//   - Entries that arrive before the peer that registered them is known as a member are set aside for
+//     at least 30 seconds, and are merged if that peer joins.
 //   - A restarted peer receives the other peers' entries within one gossip interval. With
 //     [Config.Memory], it answers from the entries that it had before until then. It must register its
 //     own names again. Its entries from the previous run are removed unless [Config.Keep] accepts them.

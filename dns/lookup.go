@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/near"
+	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -115,16 +116,37 @@ func (r *records) nearestFirst(addrs []netip.Addr, recs []*record) []netip.Addr 
 type originState int
 
 const (
-	originAlive originState = iota
+	originAlive    originState = iota
+	originDetached             // its addresses work, but it could not have withdrawn them
 	originSuspect
 	originLeft
 )
+
+// rank returns the state of an origin. Its presence matters only if it shares the name with other origins.
+func (r *records) rank(origin peer.Name, shared bool) originState {
+	state := presence.Present
+	if shared {
+		state = r.presence.Of(origin).State
+	}
+
+	switch {
+	case state == presence.Forwarding:
+		return originAlive
+	case state == presence.Detached:
+		return originDetached
+	case r.left[origin]:
+		return originLeft
+	case state == presence.Present:
+		return originAlive
+	}
+	return originSuspect
+}
 
 // answering selects the addresses that a lookup returns. Unhealthy addresses and the remaining
 // addresses are ranked separately, and each group keeps only the addresses whose origins are in the
 // best state.
 //
-// The unhealthy group is omitted if a healthy address has an alive origin, or if the origins of the
+// The unhealthy group is omitted if a healthy address has an origin that answers, or if the origins of the
 // other group are in a better state. The result is empty only if recs is, because an address that
 // may be dead is more useful to a client than no address.
 func (r *records) answering(recs []*record) []netip.Addr {
@@ -133,19 +155,12 @@ func (r *records) answering(recs []*record) []netip.Addr {
 	working.addrs = make([]netip.Addr, 0, len(recs))
 	confirmed := false // a healthy address is known to be reachable
 	for _, rec := range recs {
-		state := originAlive
-		switch {
-		case shared && r.forwards(rec.Origin):
-		case r.left[rec.Origin]:
-			state = originLeft
-		case shared && r.suspect(rec.Origin):
-			state = originSuspect
-		}
+		state := r.rank(rec.Origin, shared)
 		if health := r.health(rec); health == Unhealthy {
 			failing.add(rec.Addr, state)
 		} else {
 			working.add(rec.Addr, state)
-			confirmed = confirmed || health == Healthy && state == originAlive
+			confirmed = confirmed || (health == Healthy && state <= originDetached)
 		}
 	}
 	if confirmed || len(working.addrs) > 0 && working.state < failing.state {

@@ -254,8 +254,8 @@ func TestNamesLastWhileHostForwards(t *testing.T) {
 		during(t, 30*time.Second, "a forwards again", func() bool { return b.knows("a") && c.knows("a") })
 
 		a.forwarding.Clear()
-		time.Sleep(forwardsPatience)
-		synctest.Wait()
+		during(t, b.cfg.Hold-time.Second, "the hold begins again", func() bool { return b.knows("a") && c.knows("a") })
+		time.Sleep(2 * time.Second)
 		require.False(t, b.knows("a") || c.knows("a"))
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -35,11 +36,12 @@ func (r receiver) OnPeerJoined(name peer.Name) {
 	}
 }
 
-// OnPeerGone drops the entries of a peer that has left, now or after the hold time.
+// OnPeerGone drops the entries of a peer that has left, now or after the hold time. A detached peer keeps
+// its entries even without a hold time.
 func (r receiver) OnPeerGone(name peer.Name) {
 	r.t.membership.Lock()
 	defer r.t.membership.Unlock()
-	if r.t.cfg.Hold <= 0 {
+	if r.t.cfg.Hold <= 0 && r.t.recs.presence.Of(name).State != presence.Detached {
 		r.t.dropOrigin(name)
 		return
 	}

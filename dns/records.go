@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -23,9 +24,9 @@ type records struct {
 	live     int                  // number of live records, not counting annotations
 	hidden   int                  // number of annotations, including their tombstones
 	left     map[peer.Name]bool   // origins that have left the mesh and are within Config.Hold
-	suspect  func(peer.Name) bool // see Config.Suspect
-	forwards func(peer.Name) bool // see Config.Forwards
-	changed  func(name string)    // see Config.OnName
+	stale    map[peer.Name]bool   // the origins in left whose entries grant no access; see package dnsstale
+	presence presence.Source
+	changed  func(name string) // see Config.OnName
 
 	distance func(peer.Name) time.Duration // see Config.Distance; may be nil
 
@@ -62,8 +63,8 @@ func newRecords(domain string, self peer.Name) *records {
 		addrs:    map[netip.Addr][]*record{},
 		owners:   map[string][]*record{},
 		left:     map[peer.Name]bool{},
-		suspect:  func(peer.Name) bool { return false },
-		forwards: func(peer.Name) bool { return false },
+		presence: presence.Callbacks{},
+		stale:    map[peer.Name]bool{},
 		changed:  func(string) {},
 
 		tombstones: map[string]int{},

@@ -9,6 +9,7 @@ import (
 
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/format/cursor"
+	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -127,7 +128,7 @@ func (t *Table) verifyRemembered(ctx context.Context) {
 			case !t.isMember(origin):
 				delete(requests, origin)
 			case time.Since(sent.last) < requestInterval:
-			case sent.count >= maxRequests && !t.recs.suspect(origin):
+			case sent.count >= maxRequests && t.recs.presence.Of(origin).State == presence.Present:
 				t.dropRemembered(origin)
 			default:
 				requests[origin] = attempts{sent.count + 1, time.Now()}

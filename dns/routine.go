@@ -3,6 +3,7 @@ package dns
 import (
 	"slices"
 
+	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/mesh/gossip"
 )
 
@@ -51,7 +52,7 @@ func (r *records) replacesFailed(k key) bool {
 		if rec.key == k {
 			continue
 		}
-		if !rec.remembered && !r.left[rec.Origin] && !r.suspect(rec.Origin) {
+		if !rec.remembered && !r.left[rec.Origin] && r.presence.Of(rec.Origin).State == presence.Present {
 			return false
 		}
 		failed = true

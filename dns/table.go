@@ -10,8 +10,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/overweave/overweave/internal/engine/dnsstale"
 	"github.com/overweave/overweave/internal/engine/lifecycle"
 	"github.com/overweave/overweave/internal/link/optional"
+	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -56,8 +58,8 @@ type Config struct {
 	// immediately.
 	Hold time.Duration
 	// Forwards reports whether the addresses of a peer still work although the peer's program is down, for
-	// example because its kernel forwards packets. Such a peer counts as reachable, and [Table.Run] extends
-	// its Hold. Forwards must not block or call the table. It may be nil.
+	// example because its kernel forwards packets. Such a peer counts as reachable, and its Hold begins only
+	// when Forwards turns false. Forwards must not block or call the table. It may be nil.
 	Forwards func(peer.Name) bool
 	// Memory keeps the other peers' entries across a restart. By default, nothing is saved.
 	Memory Memory
@@ -81,7 +83,8 @@ type Config struct {
 	// caller's goroutine and without locks. Removed entries are passed as tombstones. Use it to store
 	// names across restarts. It may be nil.
 	OnChange func([]Entry)
-	// OnName is called whenever a name gains or loses a live entry, whichever peer registered it.
+	// OnName is called whenever a name gains or loses a live entry, whichever peer registered it. It may
+	// also be called for the unchanged names of a peer that has left the mesh.
 	// The name is fully qualified and in lower case. OnName is called with the table locked, so it
 	// must not block or call the table. It may be nil.
 	OnName func(name string)
@@ -89,7 +92,15 @@ type Config struct {
 	Now func() time.Time
 	// Log receives messages for the operator. If nil, they are discarded.
 	Log *slog.Logger
+
+	presenceField
 }
+
+// presenceField lets a node or a station pass its presence.Tracker, which replaces Suspect and Forwards.
+type presenceField = presence.Carrier
+
+// staleField gives a Table its dnsstale.Checker without exporting a name.
+type staleField = dnsstale.Checker
 
 // A Table is one peer's replica of the DNS records. It is safe for concurrent use.
 type Table struct {
@@ -118,6 +129,8 @@ type Table struct {
 
 	mu   sync.RWMutex // guards recs
 	recs *records
+
+	staleField
 }
 
 // New returns a table and joins its gossip channel on c.Bus. It starts no goroutines.
@@ -149,13 +162,9 @@ func New(c Config) (*Table, error) {
 	if c.OnName != nil {
 		t.recs.changed = c.OnName
 	}
-	if c.Suspect != nil {
-		t.recs.suspect = func(p peer.Name) bool { return p != t.self && c.Suspect(p) }
-	}
+	t.recs.presence = presence.SourceOf(&c, presence.Callbacks{Self: t.self, Suspect: c.Suspect, Forwards: c.Forwards})
 	t.recs.distance = c.Distance
-	if c.Forwards != nil {
-		t.recs.forwards = c.Forwards
-	}
+	t.staleField = t.isStale
 	if c.Memory.File != "" {
 		t.openFile()
 	}
@@ -220,8 +229,10 @@ func (t *Table) maintain(ctx context.Context) {
 	holds := time.NewTimer(0)
 	defer holds.Stop()
 	for {
-		holds.Reset(t.endHolds(t.cfg.Now()))
+		next, presenceChanged := t.endHolds(t.cfg.Now())
+		holds.Reset(next)
 		select {
+		case <-presenceChanged:
 		case <-t.peerLeft:
 		case <-holds.C:
 		case <-expire.C:

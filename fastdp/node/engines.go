@@ -27,7 +27,7 @@ func (b *builder) buildEngines() (err error) {
 	b.dns = nameservice.New(nameservice.Config{
 		Disabled: s.NoDNS, Server: s.Resolver, Listen: s.ResolverAddr, Range: s.IPAM.Universe,
 		Bridge: s.Host.Bridge, DockerBridge: cmp.Or(s.Host.DockerBridge, "docker0"), Restarted: b.host.Status().Adopted,
-		Forwards: b.plane.Forwards, Limit: b.plane.Limit(),
+		Limit:   b.plane.Limit(),
 		Targets: b.targets.Current, Machine: b.machine, HostAddrs: b.hostAddrs, Store: b.store, Files: b.files, Terms: b.options.Terms, Log: b.log,
 	})
 
@@ -110,7 +110,6 @@ func (b *builder) registryConfig() (c network.Config, err error) {
 	return network.Config{
 		Archive: archived, SaveArchive: archive.Add, DeleteArchive: archive.Delete,
 		OnRoutes:   b.routesHaveChanged,
-		Forwards:   b.plane.Forwards,
 		Unenforced: b.host.Status().Unisolated,
 		InUse:      func(n network.Network) string { return b.attachments.NetworkInUse(n) },
 		OnNetworks: func() { b.attachments.RegistryChanged(); b.watchers.markNetworks() },

@@ -71,7 +71,7 @@ type Engines struct {
 // Build creates the engines without starting them.
 func Build(c Config) (*Engines, error) {
 	e := new(Engines)
-	for _, step := range []func(Config) error{e.buildSwitch, e.buildMesh, e.buildPresence, e.buildAllocators, e.buildRegistries} {
+	for _, step := range []func(Config) error{e.buildPresence, e.buildSwitch, e.buildMesh, e.buildAllocators, e.buildRegistries} {
 		if err := step(c); err != nil {
 			return nil, err
 		}
@@ -107,6 +107,7 @@ func (e *Engines) buildSwitch(c Config) (err error) {
 		return ErrNoOverlay
 	}
 	s.Self, s.Log = c.Self, c.Log
+	presence.Use(&s, e.Presence)
 	s.Announce = func(m overlay.Memberships) {
 		e.groups.Change(func(overlay.Memberships) overlay.Memberships { return m })
 	}
@@ -158,17 +159,18 @@ func (e *Engines) buildRegistries(c Config) (err error) {
 		c.Names.Distance = e.Distances.Distance
 	}
 
-	suspect := func(p peer.Name) bool { return !e.Switch.Forwarder().Reachable(p) }
 	if e.IPAM != nil {
 		n := c.Networks
-		n.Bus, n.IPAM, n.IPAM6, n.Suspect, n.Log = e.Router, e.IPAM, e.IPAM6, suspect, c.Log
+		n.Bus, n.IPAM, n.IPAM6, n.Log = e.Router, e.IPAM, e.IPAM6, c.Log
+		presence.Use(&n, e.Presence)
 		n.Probe = c.Sockets.host.ObserveProbe(e.Switch.Forwarder().KeepBusy)
 		if e.Networks, err = network.New(n); err != nil {
 			return err
 		}
 	}
 	d := c.Names
-	d.Bus, d.IPv6, d.Suspect, d.Log = e.Router, e.IPAM6 != nil, suspect, c.Log
+	d.Bus, d.IPv6, d.Log = e.Router, e.IPAM6 != nil, c.Log
+	presence.Use(&d, e.Presence)
 	e.Names, err = dns.New(d)
 	return err
 }

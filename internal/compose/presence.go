@@ -8,11 +8,11 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// buildPresence connects the tracker to its evidence: the switch's tables of paths and the mesh's members.
+// buildPresence connects the tracker to its evidence: the switch's tables of paths and the mesh's members. The
+// tracker reads them only when all engines have been built.
 func (e *Engines) buildPresence(c Config) error {
-	readPaths := presence.PathsOf(e.Switch)
 	evidence := func(name peer.Name) presence.Evidence {
-		paths := readPaths(name)
+		paths := presence.PathsOf(e.Switch)(name)
 		if c.Forwards != nil && c.Forwards(name) {
 			paths.Echo = presence.Up
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/rpc"
@@ -63,10 +64,9 @@ type cluster struct {
 	bus      gossip.Bus
 	records  *gossip.Map
 	calls    *rpc.Service
-	suspect  func(peer.Name) bool // Config.Suspect; never nil
-	forwards func(peer.Name) bool // Config.Forwards; never nil
-	synced   chan struct{}        // closed after the first synchronization, or syncTimeout
-	mixed    atomic.Bool          // a member has a Registry of release 0.6 or earlier
+	presence presence.Source
+	synced   chan struct{} // closed after the first synchronization, or syncTimeout
+	mixed    atomic.Bool   // a member has a Registry of release 0.6 or earlier
 }
 
 func (c *cluster) self() peer.Name { return c.bus.Self().Name }
@@ -229,7 +229,7 @@ func (c *cluster) isOlder(name peer.Name) bool {
 
 // responds reports whether a call to a peer is likely to get a response.
 func (c *cluster) responds(name peer.Name) bool {
-	return name == c.self() || c.isMember(name) && !c.suspect(name)
+	return name == c.self() || (c.isMember(name) && c.presence.Of(name).State == presence.Present)
 }
 
 func (c *cluster) call(ctx context.Context, to peer.Name, method string, in, out any) error {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -21,7 +22,7 @@ const (
 	// standby normally takes over first, and that moves all peers together.
 	bypassDelay = restartGrace + time.Second
 	// lastGatewayHold is how long the last gateway stays in use while it is suspect. Its daemon may only be
-	// restarting, on a host for which Config.Forwards has no evidence.
+	// restarting, on a host that returns no echoes.
 	lastGatewayHold = 30 * time.Second
 )
 
@@ -173,7 +174,7 @@ func (g *gateways) candidates() map[routeKey][]candidate {
 			switch {
 			case !c.offered:
 				c.rank, c.Problem = rankNotReady, cmp.Or(o.Problem, "no address in the network")
-			case silence >= lastGatewayHold:
+			case silence >= lastGatewayHold || p.state == presence.Gone:
 				c.rank, c.Problem = rankNotReady, "unreachable"
 			case silence >= bypassDelay:
 				c.rank, c.Problem = rankSuspect, "unreachable"

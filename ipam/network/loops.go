@@ -116,20 +116,28 @@ func (r *Registry) rebuild(ctx context.Context) {
 	started, tick := time.Now(), time.NewTimer(suspectInterval)
 	defer tick.Stop()
 	for changed := true; ; {
-		again := r.roster.findSuspects(time.Since(started) < startGrace) // a change wakes this loop again
+		presenceChanged := r.cluster.presence.Changed()
+		watched, timed := r.roster.followPresence(time.Since(started) < startGrace) // a change wakes this loop again
+		if !watched {
+			presenceChanged = nil
+		}
+
 		if changed || r.gateways.holdsGateway() {
 			r.gateways.update()
 		}
 		if changed {
 			r.services.update()
 		}
+
 		tick.Stop()
-		if again > 0 {
-			tick.Reset(again)
+		if timed || r.gateways.holdsGateway() {
+			tick.Reset(suspectInterval)
 		}
 		select {
 		case <-r.stale.wake:
 			changed = true
+		case <-presenceChanged:
+			changed = false
 		case <-tick.C:
 			changed = false
 		case <-ctx.Done():

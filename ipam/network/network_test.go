@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/dns"
+	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -49,6 +50,7 @@ type host struct {
 	disk              disk
 	notified          atomic.Pointer[[]network.Service]
 	onServices        atomic.Pointer[func()] // is called before notified changes
+	presence          *presence.Tracker      // if not nil, it replaces the cluster's callbacks
 	stop              func()
 }
 
@@ -86,7 +88,7 @@ func (c *cluster) start(h *host, registry bool) {
 	require.NoError(c.t, err)
 	parts := []func(context.Context) error{h.addrs.Run, addrs6.Run}
 	if registry {
-		h.Registry, err = network.New(network.Config{
+		config := network.Config{
 			Bus: tappedBus{node, c}, IPAM: h.addrs, IPAM6: addrs6, State: h.state, SaveState: h.saveState,
 			Archive: h.archive, SaveArchive: h.saveArchive, DeleteArchive: h.deleteArchive,
 			Suspect:  func(p peer.Name) bool { _, silent := c.silent.Load(p); return silent },
@@ -98,7 +100,9 @@ func (c *cluster) start(h *host, registry bool) {
 				}
 				h.notified.Store(&list)
 			},
-		})
+		}
+		presence.Use(&config, h.presence)
+		h.Registry, err = network.New(config)
 		require.NoError(c.t, err)
 		parts = append(parts, h.Registry.Run)
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/link/optional"
+	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/internal/inspect"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -101,7 +102,12 @@ type Config struct {
 	OnLostOffer func(offer Offer, removed bool)
 	// Log receives messages for the operator. Nil discards them.
 	Log *slog.Logger
+
+	presenceField
 }
+
+// presenceField lets a node or a station pass its presence.Tracker, which replaces Suspect and Forwards.
+type presenceField = presence.Carrier
 
 // Registry is one peer's replica of the named networks, the services and the routes. It is safe for concurrent use.
 //
@@ -142,13 +148,8 @@ func New(c Config) (*Registry, error) {
 	if err := stored.restoreArchive(c.Archive); err != nil {
 		return nil, fmt.Errorf("network: invalid Config.Archive: %w", err)
 	}
-	cluster := &cluster{bus: c.Bus, suspect: c.Suspect, forwards: c.Forwards, synced: make(chan struct{})}
-	if c.Suspect == nil {
-		cluster.suspect = func(peer.Name) bool { return false }
-	}
-	if c.Forwards == nil {
-		cluster.forwards = func(peer.Name) bool { return false }
-	}
+	cluster := &cluster{bus: c.Bus, synced: make(chan struct{})}
+	cluster.presence = presence.SourceOf(&c, presence.Callbacks{Self: cluster.self(), Suspect: c.Suspect, Forwards: c.Forwards})
 	if cluster.records, err = gossip.NewMap(gossip.MapConfig{Bus: c.Bus, Channel: mapChannel}); err != nil {
 		return nil, fmt.Errorf("network: %w", err)
 	}
@@ -209,7 +210,11 @@ func assemble(c Config, cluster *cluster, stored state) *Registry {
 	failover := &failover{cluster: cluster, gateways: gateways, probe: c.Probe, created: time.Now()}
 
 	for name, p := range stored.Peers {
-		roster.peers[name] = peerState{name: name, peerRecord: p, unreachable: stored.Suspects[name], lost: stored.Suspects[name]}
+		restored := peerState{name: name, peerRecord: p}
+		if stored.Suspects[name] {
+			restored.standing = standing{state: presence.Suspect, lost: true}
+		}
+		roster.peers[name] = restored
 	}
 	catalog.apply(newNetworkTable(stored.entries(), false))
 	own.record.Unenforced = c.Unenforced

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/internal/inspect"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -17,14 +18,12 @@ import (
 )
 
 const (
-	// suspectInterval is how often Config.Suspect is asked about the peers that have backends or routes.
+	// suspectInterval is how often the roster is checked while a decision depends on the passing of time.
 	suspectInterval = 250 * time.Millisecond
 	// startGrace is how long after the start no peer becomes suspect. Until the connections and links are
-	// up, every peer looks dead, although the kernel may still forward to it.
+	// up, every peer looks dead, although the kernel may still forward to it. It is also how long the record
+	// of a returning peer may take to arrive.
 	startGrace = 5 * time.Second
-	// lapseGrace is how long a peer still counts as forwarding after the evidence has ended. If its daemon has
-	// returned and stopped again, Config.Forwards needs a round trip to find new evidence.
-	lapseGrace = 100 * time.Millisecond
 )
 
 // peerState is what this peer knows about another peer that takes part in services or routes.
@@ -34,29 +33,59 @@ type peerState struct {
 	announcing bool // the record is still in the map
 	outdated   bool // the record in the map lacks some changes of routes; see keepNewerRoutes
 
-	unreachable      bool      // the peer's program has left the mesh, or Config.Suspect reports it
-	unreachableSince time.Time // zero if that dates from a previous run
-	forwarding       bool      // the peer is unreachable, but its host forwards packets
-	forwardedAt      time.Time // when Config.Forwards last said so
-	lapsedAt         time.Time // when forwarding was first found to lack evidence; otherwise zero
+	standing
+}
+
+// A standing says how a peer's backends and routes are treated.
+type standing struct {
+	// state is the peer's presence, except that a peer counts as Present only with a current record.
+	state presence.State
+	// absentSince is when the peer was last Present. It is zero if the absence dates from a previous run.
+	absentSince time.Time
+	// returning is set while a peer whose host has kept answering is Present again, but its record is not.
+	returning bool
 	// lost is set when the peer has been suspect for longer than a restart takes. The next run learns only
 	// of such suspicions. It must not avoid a peer that was merely stopped a moment before this peer.
 	lost bool
 }
 
 // isSuspect reports whether the peer's backends and routes are to be avoided.
-func (p peerState) isSuspect() bool { return p.unreachable && !p.forwarding }
+func (s standing) isSuspect() bool { return !s.state.Answers() }
 
-// silence returns how long a suspect peer has been unreachable, and zero for any other peer. It is very long
+// silence returns how long a suspect peer has been absent, and zero for any other peer. It is very long
 // if the suspicion dates from a previous run.
-func (p peerState) silence() time.Duration {
-	if !p.isSuspect() {
+func (s standing) silence() time.Duration {
+	if !s.isSuspect() {
 		return 0
 	}
-	return time.Since(p.unreachableSince)
+	return time.Since(s.absentSince)
 }
 
-// roster keeps the records of the other peers, and decides which of those peers are suspect. It keeps the
+// follow returns the standing of a peer whose presence is state. announcing tells whether its record is current.
+func (s standing) follow(state presence.State, announcing bool) standing {
+	if state == presence.Present && !announcing {
+		// The path to a restarted peer works before its record has arrived. If no record follows, the peer
+		// has come back without a Registry.
+		if s.state.AnswersOutsideMesh() && !s.returning {
+			s.returning = true
+			s.absentSince = time.Now()
+		}
+		if s.returning && time.Since(s.absentSince) < startGrace {
+			return s
+		}
+		state = presence.Suspect
+	}
+
+	if s.state == presence.Present && state != presence.Present {
+		s.absentSince = time.Now()
+	}
+	s.state = state
+	s.returning = false
+	s.lost = s.silence() >= bypassDelay
+	return s
+}
+
+// roster keeps the records of the other peers, and follows their presence. It keeps the
 // record of a peer that has left, because the peer's containers may outlive its daemon.
 type roster struct {
 	cluster  *cluster
@@ -166,63 +195,30 @@ func (r *roster) noteGateway(e gossip.MapEvent) {
 	r.put(p)
 }
 
-// findSuspects updates which peers are suspect, and returns when it has to be called again. The result is zero
-// unless a suspicion could begin or end without a new record, and would affect a backend or a route.
-func (r *roster) findSuspects(starting bool) (again time.Duration) {
+// followPresence updates the standing of all peers. It reports whether the presence of a peer could affect a
+// backend or a route, and whether a standing could change merely because time passes.
+func (r *roster) followPresence(starting bool) (watched, timed bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	var poll, forwarding bool
 	for _, p := range r.peers {
-		next := r.assess(p, starting)
-		r.peers[p.name] = next
-		if next.unreachable != p.unreachable || next.forwarding != p.forwarding || next.lost != p.lost {
-			r.put(next)
+		next := p.follow(r.cluster.presence.Of(p.name).State, p.announcing)
+		excused := starting && next.state == presence.Suspect && !p.isSuspect()
+		if next != p.standing && !excused {
+			p.standing = next
+			r.put(p)
 		}
-		poll = poll || starting || len(p.Backends)+len(p.Routes) > 0
-		forwarding = forwarding || next.forwarding
-	}
 
-	switch {
-	case forwarding:
-		// The end of the evidence is noticed sooner, so that the grace does not slow down the failover.
-		return lapseGrace
-	case poll:
-		return suspectInterval
+		watched = watched || len(p.Backends)+len(p.Routes) > 0
+		timed = timed || starting || p.returning || (p.isSuspect() && !p.lost)
 	}
-	return 0
-}
-
-// assess returns the state of a peer with its current reachability.
-func (r *roster) assess(p peerState, starting bool) peerState {
-	// Forwards turns false when Suspect does, so in the opposite order a returning peer could seem dead.
-	forwards := r.cluster.forwards(p.name)
-	suspect := r.cluster.suspect(p.name)
-	if unreachable := suspect || !p.announcing; unreachable != p.unreachable && (p.unreachable || !starting) {
-		p.unreachable, p.unreachableSince = unreachable, time.Now()
-	}
-	if forwards {
-		p.forwardedAt = time.Now()
-	}
-	// The path to a restarted peer works before its record has arrived.
-	returning := p.forwarding && !suspect && time.Since(p.forwardedAt) < startGrace
-	switch {
-	case forwards || returning || !p.forwarding:
-		p.lapsedAt = time.Time{}
-	case p.lapsedAt.IsZero():
-		p.lapsedAt = time.Now()
-	}
-	lapsing := !p.lapsedAt.IsZero() && time.Since(p.lapsedAt) < lapseGrace
-
-	p.forwarding = p.unreachable && (forwards || returning || lapsing)
-	p.lost = p.silence() >= bypassDelay
-	return p
+	return watched, timed
 }
 
 // forgetDeparted drops the records of peers that have left and own no addresses any more. That turns a
 // suspicion into a fact, because other peers may now allocate the addresses of their backends.
 func (r *roster) forgetDeparted() {
-	if !slices.ContainsFunc(r.all(), func(p peerState) bool { return p.unreachable }) {
+	if !slices.ContainsFunc(r.all(), func(p peerState) bool { return p.state != presence.Present }) {
 		return
 	}
 	r.mu.Lock()

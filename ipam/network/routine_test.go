@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/internal/link/optional"
+	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/gossip/gossiptest"
 	"github.com/overweave/overweave/mesh/peer"
@@ -45,7 +46,7 @@ func TestWhichWritesCanWait(t *testing.T) {
 	require.True(t, tableOf(onHost(old)).isRoutine(addNext))
 
 	failed := onHost(old)
-	failed.unreachable = true
+	failed.state = presence.Suspect
 	old.NotReady = true
 	for what, table := range map[string]*serviceTable{
 		"the other host has failed":          tableOf(failed),
@@ -91,7 +92,7 @@ func TestLeavesTakeRolesLast(t *testing.T) {
 	records, err := gossip.NewMap(gossip.MapConfig{Bus: bus.Bus, Channel: mapChannel})
 	require.NoError(t, err)
 
-	c := &cluster{records: records, suspect: func(peer.Name) bool { return false }}
+	c := &cluster{records: records, presence: presence.Callbacks{}}
 	for name := peer.Name(1); name <= 9; name++ {
 		bus.members = append(bus.members, gossip.Member{Name: name, Leaf: name <= 7})
 		c.set(peerKey+name.String(), peerRecord{Run: runPrefix + "1"})

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -147,11 +148,24 @@ func servicesOf(backends []Backend) map[serviceKey]bool {
 // The ranks of backends. Only the backends with the best rank in their service get new connections, so
 // a service never loses its last backend on suspicion.
 const (
-	rankReady = iota
+	rankReady    = iota
+	rankDetached // it answers, but its health checks are out of date
 	rankSuspect
 	rankNotReady
 	ranks
 )
+
+func rankBackend(b Backend, host standing) int {
+	switch {
+	case b.NotReady:
+		return rankNotReady
+	case host.isSuspect():
+		return rankSuspect
+	case host.state == presence.Detached:
+		return rankDetached
+	}
+	return rankReady
+}
 
 // buildServices combines the records of all peers.
 func buildServices(peers []peerState, networks *networkTable, old serviceTable) *serviceTable {
@@ -174,13 +188,11 @@ func buildServices(peers []peerState, networks *networkTable, old serviceTable) 
 			s := of(k) // a service exists even without backends
 			s.addrs, held[k] = append(s.addrs, h.Addr.Addr()), held[k] || p.announcing
 		}
+		if p.state == presence.Gone {
+			continue
+		}
 		for _, b := range p.Backends {
-			s, rank := of(b.key()), rankReady
-			if b.NotReady {
-				rank = rankNotReady
-			} else if p.isSuspect() {
-				rank = rankSuspect
-			}
+			s, rank := of(b.key()), rankBackend(b, p.standing)
 			s.backends[rank] = append(s.backends[rank], b.Addr.Addr())
 			if rank == rankReady {
 				ready[b.key()] = true

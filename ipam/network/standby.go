@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/rpc"
@@ -22,7 +23,7 @@ const (
 	// has failed. Detecting that failure takes up to 0.65 s, and a failover should take less than a second.
 	confirmTime = 150 * time.Millisecond
 	// restartGrace is how long a standby waits for a gateway whose daemon has closed its connections, unless
-	// Config.Forwards extends the wait. A takeover breaks masqueraded connections, whereas they survive a
+	// its host keeps answering. A takeover breaks masqueraded connections, whereas they survive a
 	// restart of the daemon.
 	restartGrace = 2 * time.Second
 	// maxWitnesses is the number of other peers that a standby calls to rule out that it is cut off itself.
@@ -68,7 +69,7 @@ func (f *failover) run(ctx context.Context) {
 
 // standBy takes over the routes of an active gateway when that gateway fails. It returns when ctx is done.
 //
-// Config.Suspect alone would take seconds, because it waits until no relay has a path to the gateway either.
+// The gateway becomes Suspect only when no relay has a path to it either, which can take seconds.
 // standBy therefore also reacts to the loss of the direct path, and then checks whether only that path has failed.
 func (f *failover) standBy(ctx context.Context, gateway peer.Name) {
 	w := &watch{failover: f, gateway: gateway, needsWitness: true, notBefore: f.created.Add(startGrace)}
@@ -119,8 +120,10 @@ func (w *watch) hasFailed(ctx context.Context) bool {
 	witnesses := w.witnesses(w.gateway)
 	w.needsWitness = w.needsWitness || len(witnesses) > 0
 
-	// If the gateway's daemon returns and stops again during the calls, this evidence lapses for a round trip.
-	forwarded := w.cluster.forwards(w.gateway)
+	// A detached gateway was reached through a third peer. This peer may be the one that has lost the mesh.
+	before := w.cluster.presence.Of(w.gateway).State
+	w.needsWitness = w.needsWitness || before == presence.Detached
+
 	instance, _ := w.cluster.bus.Member(w.gateway)
 	alive, connected := w.confirm(ctx, w.gateway, witnesses)
 
@@ -136,8 +139,8 @@ func (w *watch) hasFailed(ctx context.Context) bool {
 		// The gateway returned during the calls, but was too busy to respond.
 		w.direct = true
 		w.lastSeen = time.Now()
-	case forwarded || w.cluster.forwards(w.gateway):
-	case w.gateways.roster.get(w.gateway).forwarding: // this also covers the daemon's return
+	case before.AnswersOutsideMesh() || w.cluster.presence.Of(w.gateway).State.AnswersOutsideMesh():
+	case w.gateways.roster.get(w.gateway).returning:
 	case w.needsWitness && !connected:
 		// When the network is back, the gateway may be the last to respond.
 		w.notBefore = time.Now().Add(startGrace)

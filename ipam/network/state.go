@@ -25,7 +25,7 @@ type state struct {
 	// Peers holds the last record of each other peer that takes part in services or routes. It lets this peer
 	// keep their backends and gateways if it restarts while their daemons are down.
 	Peers    map[peer.Name]peerRecord `json:"peers,omitempty"`
-	Suspects map[peer.Name]bool       `json:"suspects,omitempty"` // see peerState.lost
+	Suspects map[peer.Name]bool       `json:"suspects,omitempty"` // see standing.lost
 	Offers   []offerRecord            `json:"offers,omitempty"`   // of this peer
 	RouteLog routeLog                 `json:"routeLog,omitzero"`  // of this peer
 	Expiring []heldAddr               `json:"expiring,omitempty"` // this peer's virtual addresses without backends
@@ -67,7 +67,7 @@ func decodeState(data []byte) (state, error) {
 	s.Unproven = append(s.Unproven, stored.Unproven...)
 
 	for name, p := range stored.Peers {
-		s.putPeer(peerState{name: name, peerRecord: p.valid(), lost: stored.Suspects[name]})
+		s.putPeer(peerState{name: name, peerRecord: p.valid(), standing: standing{lost: stored.Suspects[name]}})
 	}
 	s.Self = stored.Self
 	s.Former = append(s.Former, latest(stored.Former, maxFormerGateways)...)

@@ -86,7 +86,7 @@ type SessionStatus struct {
 func (s *Switch) RunSessions(ctx context.Context, c SessionConfig) {
 	cfg := session.Config[Frame]{
 		Mesh: session.Mesh(c), Tables: s.forwarder.tables, Log: s.log, Prepare: s.prepareSession, Send: s.sendHeld,
-		Evicted: func(name peer.Name) bool { _, evicted := s.forwarder.Evicted()[name]; return evicted },
+		Evicted: s.isRemoved, Ended: s.forwarder.forgetIfDeparted,
 	}
 	for _, name := range s.names {
 		if _, ok := s.overlays[name].(SessionOverlay); ok {

@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/internal/engine/lifecycle"
 	"github.com/overweave/overweave/internal/link/floodsplit"
 	"github.com/overweave/overweave/internal/link/optional"
+	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/mesh/overlay/internal/fdb"
 	"github.com/overweave/overweave/mesh/overlay/internal/multicast"
 	"github.com/overweave/overweave/mesh/overlay/internal/neighbour"
@@ -46,6 +47,8 @@ type SwitchConfig struct {
 	Forwarder *Forwarder
 	// Log receives messages for the operator. If it is nil, they are discarded.
 	Log *slog.Logger
+
+	presenceField
 }
 
 // Switch is the Ethernet switch of one peer. It has a port to the local containers on one side, and
@@ -59,6 +62,7 @@ type Switch struct {
 	requeuer  optional.RequeuingPort // nil unless the port supports it
 	forwarder *Forwarder
 	announce  func(Memberships) // nil if snooping is off
+	presence  *presence.Tracker // may be nil
 	log       *slog.Logger
 
 	run     lifecycle.Run
@@ -72,7 +76,7 @@ type Switch struct {
 	requests neighbour.Recent
 	scratch  sync.Pool // of *batch
 
-	presenceField
+	pathsField
 }
 
 func (c *SwitchConfig) check() error {
@@ -121,7 +125,8 @@ func NewSwitch(c SwitchConfig) (*Switch, error) {
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)
 	}
-	s.presenceField = s.forwarder.evidence
+	s.pathsField = s.forwarder.evidence
+	s.presence = presence.TrackerOf(&c)
 	s.limit.read(s.port)
 	s.requeuer, _ = c.Port.(optional.RequeuingPort)
 	s.scratch.New = func() any { return new(batch) }

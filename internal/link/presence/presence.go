@@ -48,6 +48,10 @@ func (s State) String() string {
 // Answers reports whether frames are believed to reach the workloads of a peer in this state.
 func (s State) Answers() bool { return s < Suspect }
 
+// AnswersOutsideMesh reports whether frames reach the workloads of a peer, although gossip and calls do not
+// reach its daemon.
+func (s State) AnswersOutsideMesh() bool { return s == Detached || s == Forwarding }
+
 // A Presence is the state of one peer.
 type Presence struct {
 	State State

@@ -12,40 +12,41 @@ type Source interface {
 	Changed() <-chan struct{}
 }
 
-// SourceOf returns the Tracker in a configuration. If there is no Tracker, it returns an adapter for the
-// configuration's public callbacks Suspect and Forwards, each of which may be nil.
-func SourceOf(config carrying, self peer.Name, suspect, forwards func(peer.Name) bool) Source {
+// SourceOf returns the Tracker in a configuration, or else the configuration's public callbacks.
+func SourceOf(config carrying, fallback Callbacks) Source {
 	if t := TrackerOf(config); t != nil {
 		return t
 	}
-	return callbacks{self: self, suspect: suspect, forwards: forwards}
+	return fallback
 }
 
 // pollInterval is how often the callbacks are asked, because they cannot announce a change. It adds to
 // the time of a failover.
 const pollInterval = 100 * time.Millisecond
 
-// callbacks is the Source of a program that wires the engines itself. It knows only the states Present,
-// Forwarding and Suspect, and does not date them.
-type callbacks struct {
-	self              peer.Name
-	suspect, forwards func(peer.Name) bool
+// Callbacks is the Source of a program that wires the engines itself. It knows only the states Present,
+// Forwarding and Suspect, and does not date them. With the zero value, all peers are Present.
+type Callbacks struct {
+	Self              peer.Name
+	Suspect, Forwards func(peer.Name) bool // as in dns.Config and network.Config; each may be nil
 }
 
-func (c callbacks) Of(name peer.Name) Presence {
+// Of implements [Source].
+func (c Callbacks) Of(name peer.Name) Presence {
 	// When a daemon returns, both callbacks turn false. In the opposite order, the peer could seem dead.
 	switch {
-	case name == c.self:
-	case c.forwards != nil && c.forwards(name):
+	case name == c.Self:
+	case c.Forwards != nil && c.Forwards(name):
 		return Presence{State: Forwarding}
-	case c.suspect != nil && c.suspect(name):
+	case c.Suspect != nil && c.Suspect(name):
 		return Presence{State: Suspect}
 	}
 	return Presence{State: Present}
 }
 
-func (c callbacks) Changed() <-chan struct{} {
-	if c.suspect == nil && c.forwards == nil {
+// Changed implements [Source].
+func (c Callbacks) Changed() <-chan struct{} {
+	if c.Suspect == nil && c.Forwards == nil {
 		return nil
 	}
 

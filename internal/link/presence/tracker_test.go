@@ -196,7 +196,7 @@ func TestCallbacks(t *testing.T) {
 		{"forwards, whatever Suspect says", yes, yes, Forwarding},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			source := SourceOf(new(Carrier), self, c.suspect, c.forwards)
+			source := SourceOf(new(Carrier), Callbacks{Self: self, Suspect: c.suspect, Forwards: c.forwards})
 			require.Equal(t, c.want, source.Of(other).State)
 			require.Equal(t, Present, source.Of(self).State)
 		})

@@ -64,7 +64,9 @@ type layout struct {
 	noUDP    bool // the branch has only TCP
 	fullMesh int
 	lines    func(from, to int) line
-	targets  map[int][]int // if set, the only hosts that each host dials
+	targets  map[int][]int           // if set, the only hosts that each host dials
+	discover bool                    // the hosts discover each other, and seek direct paths, although targets is set
+	firewall func(from, to int) bool // see network.firewall
 }
 
 // simulate runs a test in a bubble, on a cluster that has had time to settle.
@@ -73,6 +75,7 @@ func simulate(t *testing.T, l layout, test func(t *testing.T, c *cluster)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{network: newNetwork(l.seed), t: t, hosts: make([]*host, l.size+1)}
 		c.forgets = l.nat
+		c.firewall = l.firewall
 		if l.lines != nil {
 			c.setLines(l.lines)
 		}
@@ -126,7 +129,7 @@ func (c *cluster) start(number int, l layout) {
 			config.Mesh.Targets = append(config.Mesh.Targets, target.addr.String())
 		}
 	}
-	config.Mesh.NoDiscovery = l.targets != nil
+	config.Mesh.NoDiscovery = l.targets != nil && !l.discover
 	h.Engines, err = compose.Build(config)
 	require.NoError(c.t, err)
 

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/backoff"
@@ -47,7 +48,8 @@ type network struct {
 	hosts    map[netip.Addr]int // by public address
 	lines    func(from, to int) line
 	up, down int
-	forgets  bool // the NAT of the branch forgets idle TCP connections
+	forgets  bool                    // the NAT of the branch forgets idle TCP connections
+	firewall func(from, to int) bool // reports whether a TCP connection is refused; may be nil
 }
 
 func newNetwork(seed uint64) *network {
@@ -117,6 +119,10 @@ type tcpStack struct {
 var _ mesh.Network = tcpStack{}
 
 func (s tcpStack) Dial(ctx context.Context, from netip.Addr, to netip.AddrPort) (net.Conn, error) {
+	if s.net.firewall != nil && s.net.firewall(s.host, s.net.number(to.Addr())) {
+		return nil, syscall.ECONNREFUSED
+	}
+
 	for timeout := time.Second; s.net.carry(s.host, s.net.number(to.Addr()), tcpHeaders) < 0; timeout *= 2 {
 		if err := backoff.Sleep(ctx, timeout); err != nil {
 			return nil, err

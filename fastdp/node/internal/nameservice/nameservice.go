@@ -28,11 +28,10 @@ import (
 	"github.com/overweave/overweave/internal/host/dnshold"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
-	"github.com/overweave/overweave/mesh/peer"
 )
 
-// nameHold is how long other hosts keep answering for the names of a node that has stopped, if Config.Forwards
-// has no evidence that its host still forwards. It is longer than a restart takes.
+// nameHold is how long other hosts keep answering for the names of a node that has left the mesh, once its
+// host does not answer either. It is longer than a restart takes.
 const nameHold = 30 * time.Second
 
 // Config configures a Service.
@@ -46,8 +45,7 @@ type Config struct {
 	Bridge, DockerBridge string
 	Restarted            bool // a previous run created the bridge
 
-	Forwards func(peer.Name) bool // see dns.Config.Forwards
-	Limit    time.Duration        // how long the state of an absent host lasts
+	Limit time.Duration // how long the state of an absent host lasts
 
 	Targets   func() []string // the peers to connect to
 	Machine   *machine.Machine
@@ -95,7 +93,7 @@ func (n *Service) TableConfig() dns.Config {
 		return dns.Config{}
 	}
 	return dns.Config{
-		Domain: n.cfg.Server.Domain, Hold: nameHold, Forwards: n.cfg.Forwards, Memory: n.memory(),
+		Domain: n.cfg.Server.Domain, Hold: nameHold, Memory: n.memory(),
 		Keep: n.isNamed, OnChange: n.syncStoredNames, OnName: n.nameChanged,
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/engine/dnsstale"
 	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -114,17 +115,20 @@ func (m *Manager) readNames() {
 	}
 }
 
-// entriesOf returns no entries if DNS was disabled after a workload had got its rules.
+// entriesOf returns the entries of a name that may grant access. There are no such entries if DNS was disabled after
+// a workload had got its rules.
 func (m *Manager) entriesOf(full string) []dns.Entry {
 	if m.cfg.Names == nil {
 		return nil
 	}
-	return m.cfg.Names.EntriesOf(full)
+
+	isStale := dnsstale.Of(m.cfg.Names)
+	return slices.DeleteFunc(m.cfg.Names.EntriesOf(full), func(e dns.Entry) bool { return isStale(e.Origin) })
 }
 
 // noteDeparture schedules a review of the connections of an address that has lost a name. The address may have a new
 // owner already, which could have used the name until now. The connections stay if the name has only expired because
-// its host's daemon is down.
+// the mesh has lost its host.
 func (m *Manager) noteDeparture(addr netip.Addr, origin peer.Name) {
 	if _, up := m.cfg.Bus.Member(origin); up {
 		m.departed[addr] = true

@@ -7,7 +7,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/fastdp"
+	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/fastdp/node/internal/simhost"
 	"github.com/overweave/overweave/internal/rig/ordinary"
 )
 
@@ -41,6 +44,23 @@ func TestOrdinaryDayLostUplink(t *testing.T) {
 		d.disconnect(site.hosts, hub)
 		site.work(d, time.Hour)
 	})
+
+	for name, firewall := range map[string]bool{"two busy leaves": false, "two busy leaves that cannot connect": true} {
+		playDay(t, ordinary.LostUplink, name, func(d *day) {
+			hub := d.found("hub", 1)
+			shops := d.addLeaves("shop", 2, hub...)
+			if firewall {
+				d.s.network.Block(simhost.TCP, shops[0].Host, shops[1].Host)
+			}
+			useDirectPath(d, shops)
+
+			reconnect := d.disconnect(shops, hub)
+			time.Sleep(10 * time.Minute)
+
+			reconnect()
+			time.Sleep(2 * time.Minute)
+		})
+	}
 }
 
 // A site is some monitored hosts on one LAN, each with a container.
@@ -82,17 +102,20 @@ func TestOrdinaryDayHubRestart(t *testing.T) {
 	t.Parallel()
 
 	for _, c := range []struct {
-		name    string
-		hubs    int
-		leaves  bool
-		restart func(*day, *machine)
+		name     string
+		hubs     int
+		leaves   bool
+		firewall bool // the two hosts cannot open a connection to each other
+		restart  func(*day, *machine)
 	}{
 		{name: "upgrade, full mesh", hubs: 1, restart: upgradeHub},
 		{name: "upgrade, leaves with two hubs", hubs: 2, leaves: true, restart: upgradeHub},
 		{name: "upgrade, leaves with one hub", hubs: 1, leaves: true, restart: upgradeHub},
+		{name: "upgrade, leaves that cannot connect", hubs: 1, leaves: true, firewall: true, restart: upgradeHub},
 		{name: "reboot, full mesh", hubs: 1, restart: rebootHub},
 		{name: "reboot, leaves with two hubs", hubs: 2, leaves: true, restart: rebootHub},
 		{name: "reboot, leaves with one hub", hubs: 1, leaves: true, restart: rebootHub},
+		{name: "reboot, leaves that cannot connect", hubs: 1, leaves: true, firewall: true, restart: rebootHub},
 	} {
 		playDay(t, ordinary.HubRestart, c.name, func(d *day) {
 			d.mode = hostnet.ModeBridgedFastdp
@@ -101,6 +124,9 @@ func TestOrdinaryDayHubRestart(t *testing.T) {
 			spokes := d.addMachines("host", 2, hubs...)
 			for _, m := range spokes {
 				m.leaf = c.leaves
+			}
+			if c.firewall {
+				d.s.network.Block(simhost.TCP, spokes[0].Host, spokes[1].Host)
 			}
 			useDirectPath(d, spokes)
 
@@ -124,6 +150,44 @@ func useDirectPath(d *day, pair []*machine) {
 
 	path := pair[0].Node().Parts().Switch.Forwarder().Path(pair[1].peer)
 	require.Zero(d.t, path.Best.Via, "the frames must not pass through a hub")
+}
+
+// A leaf that the mesh has lost could give the address of a name to another workload, and could not say so.
+func TestOrdinaryDayLostUplinkAgesAccessLists(t *testing.T) {
+	t.Parallel()
+
+	playDay(t, ordinary.LostUplink, "an access list between leaves that cannot connect", func(d *day) {
+		hub := d.found("hub", 1)
+		shops := d.addLeaves("shop", 2, hub...)
+		d.s.network.Block(simhost.TCP, shops[0].Host, shops[1].Host)
+		useDirectPath(d, shops)
+
+		client := d.run(d.newContainer(shops[0], ""))
+		server := d.newContainer(shops[1], "")
+		list, err := allow.Parse(client.request.ID + ":80")
+		require.NoError(d.t, err)
+		server.request.AllowFrom = list
+		d.run(server)
+
+		admitted := func() bool {
+			from, to := client.attached.Addresses[0].Addr(), server.attached.Addresses[0].Addr()
+			return !shops[1].Node().Decide(allow.Connection{Source: from, Destination: to, Protocol: allow.TCP, Port: 80}).Denied
+		}
+		time.Sleep(30 * time.Second)
+		require.True(d.t, admitted())
+
+		require.NoError(d.t, hub[0].Stop())
+		time.Sleep(fastdp.DefaultHold - 5*time.Second)
+		require.True(d.t, admitted(), "within the limit")
+
+		time.Sleep(10 * time.Second)
+		require.False(d.t, admitted(), "after the limit")
+		d.lookUp(server, client)
+
+		d.start(hub...)
+		time.Sleep(time.Minute)
+		require.True(d.t, admitted(), "gossip is back")
+	})
 }
 
 func upgradeHub(d *day, hub *machine) {

@@ -52,6 +52,8 @@ type Config[F any] struct {
 	Send func([]F)
 	// Evicted reports whether the operator has removed a peer.
 	Evicted func(peer.Name) bool
+	// Ended is called when the session with a peer has ended.
+	Ended func(peer.Name)
 }
 
 // Params describes a link to Config.Prepare.

@@ -119,6 +119,7 @@ func (s *session[F]) run() {
 			s.queue.release()
 		}
 		if (err == errIdle || !s.pause(pause)) && s.remove(s) {
+			s.cfg.Ended(s.remote)
 			return
 		}
 	}

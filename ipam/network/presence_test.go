@@ -1,0 +1,111 @@
+package network_test
+
+import (
+	"net/netip"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/link/presence"
+	"github.com/overweave/overweave/ipam/network"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// evidenceFor has evidence that leads to each state.
+var evidenceFor = map[presence.State]presence.Paths{
+	presence.Present:  {Link: presence.Up},
+	presence.Detached: {Session: presence.Up},
+	presence.Suspect:  {},
+	presence.Gone:     {Evicted: true},
+}
+
+// track restarts a host with a tracker, as a node has. All peers are Present until set is called.
+func (c *cluster) track(h *host) (set func(*host, presence.State)) {
+	var states sync.Map
+	tracker := presence.NewTracker(presence.Config{
+		Self:    h.name,
+		Members: func() []peer.Name { return c.seeds },
+		Evidence: func(name peer.Name) presence.Evidence {
+			state, _ := states.LoadOrStore(name, presence.Present)
+			return presence.Evidence{Paths: evidenceFor[state.(presence.State)]}
+		},
+	})
+	go func() { _ = tracker.Run(c.t.Context()) }()
+
+	h.stop()
+	h.presence = tracker
+	c.start(h, true)
+	time.Sleep(10 * time.Second)
+
+	return func(other *host, state presence.State) {
+		states.Store(other.name, state)
+		tracker.Notify()
+	}
+}
+
+func TestBackendsFollowPresence(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 3, 0, func(t *testing.T, c *cluster) {
+		one, two, client := c.hosts[0], c.hosts[1], c.hosts[2]
+		set := c.track(client)
+		one.SetBackends([]network.Backend{{Service: "web.weave.local", Addr: one.via()}})
+		two.SetBackends([]network.Backend{{Service: "web.weave.local", Addr: two.via()}})
+		time.Sleep(time.Second)
+
+		first, second := one.via().Addr(), two.via().Addr()
+		for _, step := range []struct {
+			one, two          presence.State
+			backends, standby []netip.Addr
+		}{
+			{presence.Detached, presence.Present, []netip.Addr{second}, []netip.Addr{first}},
+			{presence.Detached, presence.Detached, []netip.Addr{first, second}, nil},
+			{presence.Detached, presence.Suspect, []netip.Addr{first}, []netip.Addr{second}},
+			{presence.Gone, presence.Suspect, []netip.Addr{second}, nil},
+			{presence.Present, presence.Present, []netip.Addr{first, second}, nil},
+		} {
+			set(one, step.one)
+			set(two, step.two)
+			time.Sleep(10 * time.Millisecond) // no poll is needed
+
+			service := client.Services()[0]
+			require.ElementsMatch(t, step.backends, service.Backends, "%v and %v", step.one, step.two)
+			require.ElementsMatch(t, step.standby, service.Standby, "%v and %v", step.one, step.two)
+		}
+	})
+}
+
+func TestDetachedGatewayKeepsItsRoute(t *testing.T) {
+	simulateGateways(t, func(t *testing.T, c *cluster, active, standby, client *host) {
+		set := c.track(standby)
+
+		// The client responds as a witness, so only the gateway's presence prevents a takeover.
+		set(active, presence.Detached)
+		c.bus.Partition([]peer.Name{active.name}, []peer.Name{standby.name, client.name})
+		keepVia(t, time.Minute, active.via(), standby)
+
+		set(active, presence.Suspect)
+		c.relayed.Store(active.name, true)
+		requireVia(t, 500*time.Millisecond, standby.via(), standby, client)
+	})
+}
+
+// The standby has lost all connections, and later its direct path. The gateway may still serve everybody else.
+func TestStandbyWithoutConnectionTakesNothingOver(t *testing.T) {
+	simulateGateways(t, func(t *testing.T, c *cluster, active, standby, client *host) {
+		set := c.track(standby)
+
+		c.bus.Partition([]peer.Name{standby.name}, []peer.Name{active.name, client.name})
+		set(active, presence.Detached)
+		keepVia(t, time.Minute, active.via(), standby)
+
+		set(active, presence.Suspect)
+		c.relayed.Store(active.name, true)
+		time.Sleep(time.Minute)
+
+		c.bus.Heal()
+		set(active, presence.Present)
+		c.relayed.Clear()
+		requireVia(t, time.Minute, active.via(), active, standby, client)
+	})
+}
