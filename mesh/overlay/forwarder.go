@@ -317,10 +317,11 @@ func (f *Forwarder) Expire(now time.Time) {
 
 // ForgetPeer removes the FDB entries of a peer that has left. If the peer returns, it receives all
 // multicast groups until it announces its memberships again. If the peer is expected to return, its
-// FDB entries are removed only when that time is up; see [Forwarder.Expect].
+// FDB entries are removed only when that time is up; see [Forwarder.Expect]. They also stay as long as
+// a session has a direct path to the peer.
 func (f *Forwarder) ForgetPeer(name peer.Name) {
 	f.snooper.ForgetPeer(name)
-	if !f.tables.Load().Expects(name) {
+	if tables := f.tables.Load(); !tables.Expects(name) && !tables.Table(name).Detached() {
 		f.fdb.ForgetPeer(name)
 	}
 	f.neighbours.ForgetPeer(name)
