@@ -126,6 +126,7 @@ var bans = []ban{
 	{
 		`mesh/internal/topology mesh/internal/identity mesh/internal/detector mesh/internal/plumtree mesh/gossip/internal/replica
 		ipam/internal/... !ipam/internal/vectortest fastdp/internal/translate fastdp/internal/flowtable fastdp/internal/v1 fastdp/internal/v2
+		fastdp/internal/echo fastdp/internal/retain
 		sleeve/internal/fq sleeve/internal/packet internal/link/ippacket internal/engine/acl`,
 		"std/os std/syscall golang.org/x/sys/... internal/host/...", "protocol logic does no I/O, so that it can be simulated",
 	},

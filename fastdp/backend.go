@@ -6,6 +6,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/internal/bridged"
 	"github.com/overweave/overweave/fastdp/internal/driver"
+	"github.com/overweave/overweave/fastdp/internal/keeper"
 	"github.com/overweave/overweave/fastdp/internal/simkernel"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/fastdp/internal/v2"
@@ -21,6 +22,7 @@ type backend interface {
 	Run(context.Context) error
 	Problem() string
 	Translator() *translate.Translator
+	Keeper() *keeper.Keeper
 	Changed(overlay.Change)
 
 	AddPort(ctx context.Context, device string) error
@@ -40,16 +42,22 @@ func (d *Datapath) newBackend() backend {
 		guard = c.Protector.Guard
 	}
 	checkTunnel := func(device string) { d.offloads.Reconcile(device) }
+
+	retention := keeper.Config{Hold: c.Hold, HostExists: c.HostExists, Sweep: c.Sweep}
+	if p, ok := c.Protector.(RenewingProtector); ok {
+		retention.Renewed = p.RenewHold
+	}
+
 	if c.Bridge != "" {
 		return bridged.New(bridged.Config{
 			Forwarder: c.Forwarder, Bridge: c.Bridge, Anchor: c.Name, Port: c.Port, UserPort: c.UserPort, MTU: c.MTU, NetNS: c.ODP.NetNS,
-			MaxFlows: c.MaxFlows, Hold: c.Hold, Sweep: c.Sweep, Log: c.Log, ConnUID: v2.ConnUID, Guard: guard, CheckTunnel: checkTunnel,
+			MaxFlows: c.MaxFlows, Retention: retention, Sweep: c.Sweep, Log: c.Log, ConnUID: v2.ConnUID, Guard: guard, CheckTunnel: checkTunnel,
 			Shortcut: c.shortcutFeed(), Files: fdstore.Of(&c.filesField), Kernel: simkernel.Of(&c.kernelField).Bridge,
 		})
 	}
 	return driver.New(driver.Config{
 		Forwarder: c.Forwarder, Name: c.Name, Port: c.Port, UserPort: c.UserPort, HostPort: c.HostPort, ODP: c.ODP,
-		Handlers: c.Readers, MaxFlows: c.MaxFlows, Hold: c.Hold, Sweep: c.Sweep, Idle: c.Idle, Log: c.Log,
+		Handlers: c.Readers, MaxFlows: c.MaxFlows, Retention: retention, Sweep: c.Sweep, Idle: c.Idle, Log: c.Log,
 		ConnUID: v2.ConnUID, Guard: guard, CheckTunnel: checkTunnel, Files: fdstore.Of(&c.filesField),
 	})
 }

@@ -9,10 +9,13 @@ import (
 	"sync/atomic"
 
 	"github.com/overweave/overweave/fastdp/internal/driver"
+	"github.com/overweave/overweave/fastdp/internal/keeper"
 	"github.com/overweave/overweave/fastdp/internal/netdev"
 	"github.com/overweave/overweave/fastdp/internal/simkernel"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/internal/engine/cowmap"
+	"github.com/overweave/overweave/internal/link/paths"
+	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/odp"
 )
 
@@ -24,7 +27,7 @@ type Datapath struct {
 	driver     backend
 	translator *translate.Translator
 	devices    netdev.Host
-	absent     *absentPeers
+	keeper     *keeper.Keeper
 
 	links     cowmap.Map[uint64, *vxlanLink] // confirmed links, by connection UID
 	preferred cowmap.Map[uint64, bool]       // connections that have a fastdp2 link
@@ -45,8 +48,7 @@ func New(c Config) (*Datapath, error) {
 	d.useDevices(cmp.Or[netdev.Host](simkernel.Of(&c.kernelField).Devices, netdev.Devices{NetNS: c.ODP.NetNS}))
 	d.driver = d.newBackend()
 	d.translator = d.driver.Translator()
-	d.absent = newAbsentPeers(d)
-	d.translator.Echoed, d.translator.Adopted = d.absent.receive, d.absent.wake
+	d.keeper = d.driver.Keeper()
 	return d, nil
 }
 
@@ -61,12 +63,27 @@ func (d *Datapath) useDevices(h netdev.Host) {
 // returns, and keep forwarding. Run may be called only once.
 func (d *Datapath) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
+	defer d.keeper.Clear()
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	defer cancel()
 	watching.Go(func() { d.watchEvictions(ctx) })
-	watching.Go(func() { d.absent.run(ctx) })
+	watching.Go(func() { d.keeper.Run(ctx) })
 	return d.driver.Run(ctx)
+}
+
+// Forwards reports whether the kernel of a peer still forwards frames although the peer's daemon is
+// unreachable, because it has stopped, crashed or frozen. It takes no lock.
+//
+// The evidence is an echo frame that the peer's kernel reflects through the tunnel. The result becomes
+// true at most one round trip after the direct path to the peer has stopped working. It becomes false within
+// 0.7 s after the peer's host has failed, and when the tunnel is removed; see [Config.Hold].
+//
+// The result is always false for a peer without a direct tunnel, for Weave Net, and for Overweave 0.6
+// and earlier.
+func (d *Datapath) Forwards(name peer.Name) bool {
+	e, ok := d.translator.Entry(name)
+	return ok && e.State == paths.Up
 }
 
 // AddPort attaches a device, such as the host end of a container's veth pair, as a local port. If

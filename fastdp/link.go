@@ -46,7 +46,6 @@ type vxlanLink struct {
 	unaddressable atomic.Uint64 // frames from or to peers without a short ID
 	notOpen       atomic.Uint64 // frames dropped because the link was not open
 	refused       atomic.Uint64 // frames that the kernel rejected
-	receiveOnly   atomic.Bool   // see SetReceiveOnly
 	quality       liveness.Gauge
 
 	// used only by the runner's goroutine
@@ -111,7 +110,7 @@ func (l *vxlanLink) Tunnel() *translate.Tunnel { return l.tunnel }
 
 // SetReceiveOnly implements [optional.KernelLink]. The link then gets no reflector, because the host cannot
 // send while its daemon is down.
-func (l *vxlanLink) SetReceiveOnly() { l.receiveOnly.Store(true) }
+func (l *vxlanLink) SetReceiveOnly() { l.tunnel.ReceiveOnly.Store(true) }
 
 // Confirm implements [overlay.Link].
 func (l *vxlanLink) Confirm() {
@@ -200,8 +199,8 @@ func (l *vxlanLink) Control(tag byte, payload []byte) {
 	l.Update(func(now time.Time) {
 		switch {
 		case tag == v2.TagEchoes && l.name == nameV2:
-			l.tunnel.Echoes.Store(!l.receiveOnly.Load())
-			l.d.absent.wake()
+			l.tunnel.Echoes.Store(true)
+			l.d.keeper.LinkChanged()
 		case tag != tagInitSARemote:
 			l.protocol.Control(now, tag, payload)
 		case l.params.Key != nil && len(payload) <= maxControl && len(l.controls) < maxPendingControl:
@@ -274,7 +273,7 @@ func (l *vxlanLink) Close() {
 		}
 		l.d.driver.ReleaseTunnel(l.tunnel.UDP)
 		l.d.removeLink(l)
-		l.d.absent.wake()
+		l.d.keeper.LinkChanged()
 		l.d.driver.Changed(overlay.Change{})
 		l.unprotect()
 		l.endTrial()

@@ -32,7 +32,7 @@ func (l *vxlanLink) tick(now time.Time, buf []link.Effect) ([]link.Effect, time.
 	l.protocol.Tick(now)
 	if l.tester != nil {
 		l.quality.Set(l.tester.Quality())
-		l.d.absent.setSilent(l.tunnel, l.tester.Silent(now))
+		l.setSilent(l.tester.Silent(now))
 	}
 	next := l.protocol.Next()
 	switch {
@@ -42,6 +42,14 @@ func (l *vxlanLink) tick(now time.Time, buf []link.Effect) ([]link.Effect, time.
 		next = l.resend
 	}
 	return s.Effects(buf), next
+}
+
+// setSilent records whether the peer's daemon has stopped answering probes.
+func (l *vxlanLink) setSilent(silent bool) {
+	was := l.tunnel.Silent.Swap(silent)
+	if was != silent {
+		l.d.keeper.LinkChanged()
+	}
 }
 
 // pace tells the fastdp2 protocol about the tunnel's traffic since the last tick, which determines
@@ -206,7 +214,7 @@ func (l *vxlanLink) carryOut(e link.Effect) {
 		first := e.Event.Kind == overlay.Established && !l.tunnel.Established.Swap(true)
 		l.params.Report(e.Event)
 		if first {
-			l.d.absent.wake()
+			l.d.keeper.LinkChanged()
 		}
 		if first && l.UnicastOnly() {
 			l.d.driver.Changed(overlay.Change{}) // the bridge offloads only to established tunnels

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/overweave/overweave/internal/link/retained"
 	"github.com/overweave/overweave/mesh/overlay/internal/detour"
 	"github.com/overweave/overweave/mesh/overlay/internal/fdb"
 	"github.com/overweave/overweave/mesh/overlay/internal/multicast"
@@ -96,12 +97,14 @@ type Forwarder struct {
 	floodRequests atomic.Bool // Resolve still learns and reports claims, but floods all requests
 
 	floodsField
+	retainedField
 }
 
 // NewForwarder returns a Forwarder for the peer self, with no routes and an empty FDB.
 func NewForwarder(self peer.Name) *Forwarder {
 	f := &Forwarder{self: self}
 	f.tables = table.NewSet(self, func() { f.watchers.notify(Change{}) })
+	f.retainedField = retained.Carry(&retainedTunnels{forwarder: f})
 	f.detours = detour.New(f.tables)
 	f.fdb = fdb.New(self, func(m fdb.MAC) { f.watchers.notify(Change{Station: m}) })
 	f.snooper = multicast.New(f.tables, func(m multicast.MAC) { f.watchers.notify(Change{Station: MAC(m)}) })
@@ -303,24 +306,27 @@ func (f *Forwarder) report(src peer.Name, local bool) Decision {
 // Station looks up a MAC address in the FDB, and returns the peer at which it was last seen.
 func (f *Forwarder) Station(m MAC) (at peer.Name, known bool) { return f.fdb.Lookup(m) }
 
-// Expire removes the FDB entries that have been idle for longer than [MACAge]. In a sparse mesh, it
-// keeps up to 4,096 idle entries that a kernel datapath needs to forward frames on its own, so that a
-// quiet connection can resume while a daemon is down.
+// Expire removes the FDB entries that have been idle for longer than [MACAge]. It keeps up to 4,096 idle
+// entries that a kernel datapath needs to forward frames on its own, so that a quiet connection can resume
+// while a daemon is down. These are the entries of a sparse mesh, and of peers that have only a retained tunnel.
 func (f *Forwarder) Expire(now time.Time) {
 	tables := f.tables.Load()
 	f.fdb.Expire(now, func(at peer.Name) bool {
 		t := tables.Table(at)
+		if t.Best == nil && f.hasRetained(at) {
+			return true
+		}
 		return tables.Sparse() && (at == f.self || t.Best != nil && !t.Relayed() && t.Best.Handle.InKernel())
 	})
 	f.neighbours.Expire(now)
 }
 
 // ForgetPeer removes the FDB entries of a peer that has left. If the peer returns, it receives all
-// multicast groups until it announces its memberships again. If the peer is expected to return, its
-// FDB entries are removed only when that time is up; see [Forwarder.Expect].
+// multicast groups until it announces its memberships again. Its FDB entries stay for as long as
+// it is expected to return (see [Forwarder.Expect]), or a kernel datapath retains a tunnel to it.
 func (f *Forwarder) ForgetPeer(name peer.Name) {
 	f.snooper.ForgetPeer(name)
-	if !f.tables.Load().Expects(name) {
+	if !f.tables.Load().Expects(name) && !f.hasRetained(name) {
 		f.fdb.ForgetPeer(name)
 	}
 	f.neighbours.ForgetPeer(name)

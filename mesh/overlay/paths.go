@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/overweave/overweave/internal/link/paths"
+	"github.com/overweave/overweave/internal/link/retained"
 	"github.com/overweave/overweave/mesh/overlay/internal/table"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -28,12 +30,15 @@ type PathStatus struct {
 	// to end. Sessions cannot do that without a password, or while either peer reaches the relay
 	// through a kernel tunnel.
 	RelayCanRead bool `json:"relay_can_read"`
+	// Retained is set while the kernel keeps frames in a tunnel although the tunnel's link is gone or does not
+	// answer, as it does while the peer's daemon is down. It works if the peer's kernel returns echo frames.
+	Retained Path `json:"retained,omitzero"`
 }
 
 // A Path is one way to reach a peer.
 type Path struct {
 	// Kind is "direct" for the link of a connection, "session" for the direct path of a session, "relay"
-	// for a path through other peers, or "tcp" for a [FallbackLink].
+	// for a path through other peers, "tcp" for a [FallbackLink], or "retained" for [PathStatus.Retained].
 	Kind    string    `json:"kind"`
 	Overlay string    `json:"overlay,omitempty"` // the overlay of the link to the peer, or to Via
 	Via     peer.Name `json:"via,omitzero"`      // the first relay
@@ -60,8 +65,17 @@ func (f *Forwarder) Path(name peer.Name) PathStatus {
 	t := tables.Table(name)
 	return PathStatus{
 		Peer: name, Best: describe(t.Best), Alternate: describe(t.Alternate), Reason: string(t.Reason),
-		RelayCanRead: t.Relayed() && !t.Sealed,
+		RelayCanRead: t.Relayed() && !t.Sealed, Retained: f.retainedPath(tables, name),
 	}
+}
+
+// retainedPath returns the value of [PathStatus.Retained].
+func (f *Forwarder) retainedPath(tables *table.Snapshot, name peer.Name) Path {
+	e, ok := retained.Of(f).Entry(name)
+	if !ok || tables.ChooseRetained(name, e) <= retained.Standby {
+		return Path{}
+	}
+	return Path{Kind: paths.Retained.String(), Via: e.Via, Works: e.State == paths.Up}
 }
 
 // Reachable reports whether a working path to a peer is known, directly or through relays. It is true

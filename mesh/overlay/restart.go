@@ -42,9 +42,7 @@ func (f *Forwarder) Expect(peers ...peer.Name) {
 	f.tables.Expect(names, time.Now().Add(RestartTimeout))
 	time.AfterFunc(RestartTimeout, func() {
 		for _, name := range f.tables.EndExpectations(time.Now()) {
-			if _, member := f.Routes().ShortID(name); !member && f.tables.Load().Table(name).Best == nil {
-				f.ForgetPeer(name)
-			}
+			f.forgetIfGone(name)
 		}
 	})
 }

@@ -54,7 +54,7 @@ func TestSenderOfEarlierRelease(t *testing.T) {
 	host, err := labtest.New(t).Host("host")
 	require.NoError(t, err)
 	require.NoError(t, host.Do(func() error {
-		p := Path{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2"), 6784}
+		p := Path{Local: netip.MustParseAddr("192.0.2.1"), Remote: netip.MustParseAddr("192.0.2.2"), Port: 6784}
 		old := &netlink.Vxlan{LinkAttrs: netlink.LinkAttrs{Name: senderName("br", p.Local)}, SrcAddr: p.Local.AsSlice(), Port: 4000}
 		require.NoError(t, netlink.LinkAdd(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "br"}}))
 		require.NoError(t, netlink.LinkAdd(old))

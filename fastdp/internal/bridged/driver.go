@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/overweave/overweave/fastdp/internal/keeper"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/engine/chans"
@@ -30,9 +31,8 @@ const (
 	maxPause    = 100 * time.Millisecond // keeps failover fast
 	pauseFactor = 4
 
-	settleInterval = 250 * time.Millisecond // between updates while an offload is about to expire
-	dropsInterval  = time.Second            // between readings of the senders' drop counters
-	retryInterval  = time.Second            // after an error, and between checks triggered by suspect
+	dropsInterval = time.Second // between readings of the senders' drop counters
+	retryInterval = time.Second // after an error, and between checks triggered by suspect
 )
 
 var (
@@ -56,7 +56,7 @@ type Config struct {
 	MTU       int
 	NetNS     int // file descriptor; 0 selects the namespace of the process
 	MaxFlows  int
-	Hold      time.Duration  // how long offloads to an unreachable peer, and unused devices, are kept
+	Retention keeper.Config
 	Sweep     time.Duration  // interval
 	Files     *fdstore.Store // keeps the raw sockets between runs; optional
 	Log       *slog.Logger
@@ -77,6 +77,7 @@ type Config struct {
 type Driver struct {
 	cfg        Config
 	translator *translate.Translator
+	keeper     *keeper.Keeper
 	changes    changes
 	wake       chan struct{}
 	active     chan struct{} // a link that is not resting has sent a probe or a frame
@@ -94,12 +95,16 @@ type Driver struct {
 // New returns a Driver. It starts nothing.
 func New(c Config) *Driver {
 	d := &Driver{cfg: c, translator: translate.New(c.Forwarder), wake: make(chan struct{}, 1), active: make(chan struct{}, 1)}
+	d.keeper = keeper.New(d.translator, d, c.Retention)
 	d.snapshot.Store(new(Snapshot))
 	return d
 }
 
 // Translator returns the tunnels and ports on which offloads are based.
 func (d *Driver) Translator() *translate.Translator { return d.translator }
+
+// Keeper returns the Keeper of the driver's tunnels, which the caller must run.
+func (d *Driver) Keeper() *keeper.Keeper { return d.keeper }
 
 // Changed schedules an update of the kernel.
 func (d *Driver) Changed(c overlay.Change) {
@@ -166,18 +171,19 @@ func (d *Driver) Run(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("fastdp: %w", err)
 	}
-	p := newPlanner(d.translator, d.cfg.Hold, min(d.cfg.MaxFlows, MaxOffloads))
-	p.adopt(r, time.Now())
+	p := newPlanner(d.translator, min(d.cfg.MaxFlows, MaxOffloads))
+	p.adopt(r)
 	p.claims = k.previousTargets()
 	p.learnLocal(r, time.Now())
 	d.count.adopted.Add(uint64(len(r.remote)))
 	d.setKernel(k)
 	defer d.setKernel(nil)
+	d.keeper.Adopt(r.remnants())
 	var watching sync.WaitGroup
 	watching.Go(func() { d.watchDrops(ctx, k) })
 	d.maintain(ctx, k, p)
 	watching.Wait()
-	want := p.final(time.Now())
+	want := p.final()
 	if !maps.Equal(want.paths, p.last.paths) || !maps.Equal(want.remote, p.last.remote) || !maps.Equal(want.echoes, p.last.echoes) {
 		s, err := k.write(want)
 		d.publish(s)
@@ -202,14 +208,12 @@ func (d *Driver) maintain(ctx context.Context, k kernel, p *planner) {
 	for ctx.Err() == nil {
 		began := time.Now()
 		if macs, all := d.changes.take(); all || swept || !d.updateLocal(k, p, macs) {
-			settling, err := d.update(k, p, swept)
+			err := d.update(k, p, swept)
 			d.setProblem(err)
 			again = nil
 			if err != nil {
 				d.verify.Store(true)
 				again = time.After(retryInterval)
-			} else if settling {
-				again = time.After(settleInterval)
 			}
 		}
 		time.Sleep(min(max(pauseFactor*time.Since(began), minPause), maxPause))
@@ -242,14 +246,14 @@ func (d *Driver) updateLocal(k kernel, p *planner, macs []overlay.MAC) bool {
 }
 
 // update makes the kernel match a new plan. In a sweep, or if d.verify is set, it reads the kernel first.
-func (d *Driver) update(k kernel, p *planner, sweep bool) (settling bool, err error) {
+func (d *Driver) update(k kernel, p *planner, sweep bool) error {
 	suspect := d.verify.Swap(false)
 	verify := suspect || sweep
 	if verify {
 		withPorts := suspect || p.portsDue(time.Now())
 		r, err := k.read(withPorts)
 		if err != nil {
-			return false, err
+			return err
 		}
 		if r.damaged && d.Problem() == "" {
 			d.count.repairs.Add(1)
@@ -260,15 +264,14 @@ func (d *Driver) update(k kernel, p *planner, sweep bool) (settling bool, err er
 		}
 		d.account(r, p)
 	}
-	want, settling := p.plan(time.Now())
-	s, err := k.write(want)
+	s, err := k.write(p.plan(time.Now()))
 	d.publish(s)
 	if verify && d.cfg.CheckTunnel != nil {
 		for local := range s.Senders {
 			d.cfg.CheckTunnel(senderName(d.cfg.Bridge, local))
 		}
 	}
-	return settling, err
+	return err
 }
 
 // account adds the frames that the kernel has forwarded to the counters of their tunnels.
@@ -279,7 +282,7 @@ func (d *Driver) account(r reading, p *planner) {
 		d.count.hits.Add(sent.Frames + received.Frames)
 		if received.Frames > 0 {
 			p.refresh(mac, o.Peer, now)
-			d.translator.Heard(o.Remote, now)
+			d.keeper.Heard(o.Remote)
 		}
 		if t := d.tunnelOf(o); t != nil {
 			// nftables counts the outer headers too.

@@ -34,9 +34,8 @@ func TestRequestsAtTwoSizes(t *testing.T) {
 	defer k.close()
 	require.NoError(t, k.rtnl.change(unix.RTM_NEWLINK, netlink.Create, ifinfo(0), text(unix.IFLA_IFNAME, "br"),
 		nlmsg.Attr(unix.IFLA_ADDRESS, []byte{2, 0, 0, 0, 0, 1}), u32(unix.IFLA_MTU, d.cfg.MTU), nest(unix.IFLA_LINKINFO, text(unix.IFLA_INFO_KIND, "bridge"))))
-	p := newPlanner(d.translator, time.Minute, 1)
-	_, err = d.update(k, p, true)
-	require.NoError(t, err)
+	p := newPlanner(d.translator, 1)
+	require.NoError(t, d.update(k, p, true))
 	links, err := nlwatch.Open(nlwatch.Config{Protocol: unix.NETLINK_ROUTE, Groups: []uint32{unix.RTNLGRP_LINK}, NetNS: d.cfg.NetNS})
 	require.NoError(t, err)
 	defer links.Close()
@@ -59,8 +58,7 @@ func TestRequestsAtTwoSizes(t *testing.T) {
 			require.NoError(t, k.rtnl.changeBridge(unix.RTM_NEWNEIGH, netlink.Create, newMAC(), port.index))
 		}
 		d.verify.Store(true)
-		_, err := d.update(k, p, false)
-		require.NoError(t, err)
+		require.NoError(t, d.update(k, p, false))
 
 		links.Drain()
 		addPort(fmt.Sprint("new", size))
@@ -82,6 +80,7 @@ func TestRequestsAtTwoSizes(t *testing.T) {
 		r.attach = change(before + 1)
 		f.Expire(time.Now())
 		r.detach = change(before)
+		var err error
 		r.sweep = labtest.CountRequests(t, host.Namespace, func() { _, err = k.read(false) })
 		require.NoError(t, err)
 		return r

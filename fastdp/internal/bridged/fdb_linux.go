@@ -10,6 +10,7 @@ import (
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/fastdp/internal/echo"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/internal/host/nlmsg"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -111,7 +112,7 @@ func (k *linux) readFDB(r *reading, withPorts bool) error {
 	for mac, index := range k.steered {
 		switch o, ok := k.sent[senderEntry{index, mac}]; {
 		case !ok:
-		case translate.IsEcho(mac):
+		case echo.IsReserved(mac):
 			r.echoes[mac] = o
 		default:
 			r.remote[mac] = o
@@ -135,7 +136,7 @@ func (k *linux) addEntries(r *reading, list []netlink.Message) {
 		remote, hasRemote := netip.AddrFromSlice(a.Get(unix.NDA_DST))
 		switch d, tunnel := tunnels[index]; {
 		case tunnel && hasRemote:
-			k.sent[senderEntry{index, mac}] = Offload{Path: Path{d.local, remote, uint16(a.Get(unix.NDA_PORT).Number())}, VNI: translate.VNI(a.Get(unix.NDA_VNI).Int())}
+			k.sent[senderEntry{index, mac}] = Offload{Path: Path{Local: d.local, Remote: remote, Port: uint16(a.Get(unix.NDA_PORT).Number())}, VNI: translate.VNI(a.Get(unix.NDA_VNI).Int())}
 		case a.Get(unix.NDA_MASTER).Int() != k.bridge.index: // an address of the port's own device
 		case state == unix.NUD_PERMANENT:
 			r.reserved[mac] = true

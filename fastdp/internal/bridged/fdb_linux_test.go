@@ -36,7 +36,7 @@ func bridgeWithOffloads(t testing.TB, n int) (*linux, plan) {
 	k := openInNewHost(t, Config{Bridge: "br", UserPort: "none", Port: 6784, MTU: 1376}, ignore{})
 	require.NoError(t, k.rtnl.change(unix.RTM_NEWLINK, netlink.Create, ifinfo(0), text(unix.IFLA_IFNAME, "br"),
 		nest(unix.IFLA_LINKINFO, text(unix.IFLA_INFO_KIND, "bridge"))))
-	path := Path{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2"), 6784}
+	path := Path{Local: netip.MustParseAddr("192.0.2.1"), Remote: netip.MustParseAddr("192.0.2.2"), Port: 6784}
 	want := plan{remote: map[overlay.MAC]Offload{}, paths: map[Path]bool{path: true}}
 	for i := range n {
 		want.remote[overlay.MAC{2, 0, 0, 0, byte(i >> 8), byte(i)}] = Offload{Path: path, VNI: 1}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 
+	"github.com/overweave/overweave/fastdp/internal/retain"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/mesh/overlay"
 )
@@ -85,6 +86,20 @@ type reading struct {
 	reserved map[overlay.MAC]bool    // permanent and static entries of the bridge, which must not be replaced
 	traffic  map[overlay.MAC]traffic // since the previous reading
 	damaged  bool                    // another program has changed a device or an FDB since the last write
+}
+
+// remnants returns the tunnels that a previous run has left in the kernel.
+func (r reading) remnants() (found []retain.Remnant) {
+	for _, path := range r.paths {
+		found = append(found, retain.Remnant{Tunnel: retain.Tunnel{Key: retain.Key{Endpoints: path, To: retain.Nobody}}})
+	}
+	for _, o := range r.remote {
+		found = append(found, retain.Remnant{Tunnel: retain.Tunnel{Key: o.key()}, Sends: true})
+	}
+	for mac, o := range r.echoes {
+		found = append(found, retain.Remnant{Tunnel: retain.Tunnel{Key: o.key(), Echo: mac, From: o.VNI.Src()}, Sends: true})
+	}
+	return found
 }
 
 // traffic counts the offloaded frames to and from a remote address.

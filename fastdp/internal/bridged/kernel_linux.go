@@ -266,7 +266,7 @@ func probe() error {
 	if _, err := k.read(true); err != nil {
 		return err
 	}
-	p := Path{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2"), c.Port}
+	p := Path{Local: netip.MustParseAddr("192.0.2.1"), Remote: netip.MustParseAddr("192.0.2.2"), Port: c.Port}
 	_, err = k.write(plan{remote: map[overlay.MAC]Offload{{2}: {Path: p, VNI: 1}}, paths: map[Path]bool{p: true}})
 	return err
 }

@@ -5,19 +5,15 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/overweave/overweave/fastdp/internal/retain"
 	"github.com/overweave/overweave/fastdp/internal/translate"
-	"github.com/overweave/overweave/internal/link/paths"
+	"github.com/overweave/overweave/internal/link/retained"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
 // Path holds the outer addresses of a tunnel, and its UDP port in both directions.
-type Path struct {
-	Local, Remote netip.Addr
-	Port          uint16
-}
-
-func pathOf(t *translate.Tunnel) Path { return Path{t.Outer.Src, t.Outer.Dst, t.UDP} }
+type Path = retain.Endpoints
 
 // Offload is the tunnel through which the kernel exchanges frames with a remote MAC address.
 type Offload struct {
@@ -25,6 +21,8 @@ type Offload struct {
 	VNI  translate.VNI // of sent frames; received frames have VNI.Reversed()
 	Peer peer.Name     // zero if the offload was adopted and its peer is not known yet
 }
+
+func (o Offload) key() retain.Key { return retain.Key{Endpoints: o.Path, To: o.VNI.Dst()} }
 
 // Snapshot describes the frames that the kernel forwards. Its maps must not be changed.
 type Snapshot struct {
@@ -55,55 +53,33 @@ type target struct {
 // not safe for concurrent use.
 type planner struct {
 	t     *translate.Translator
-	hold  translate.Hold
 	limit int // of entries
 
 	last     plan
 	entries  map[overlay.MAC]*entry
-	paths    map[Path]time.Time  // when each path was last in use
 	ports    map[overlay.MAC]int // the local addresses in the bridge's FDB
 	reserved map[overlay.MAC]bool
 	learned  time.Time                  // when ports and reserved were read
 	claims   map[netip.Addr]overlay.MAC // the IP addresses of the entries
 }
 
-// entry is an offload that the Forwarder chooses now, or chose within the hold time.
+// entry is an offload that the Forwarder chooses, or whose tunnel is retained.
 type entry struct {
 	Offload
-	active   bool      // it is in the kernel
-	used     bool      // its tunnel has carried unicast frames
-	absent   bool      // its peer is not in the mesh, or not known yet
-	lost     time.Time // since when the Forwarder has not chosen it; zero if it does
-	rerouted time.Time // since when the Forwarder has chosen another link or a relay; zero if it does not
-	replaced time.Time // when another overlay or a relay last took its frames although the peer had a link
+	chosen bool // its tunnel is the best path
+	active bool // it is in the kernel
+	used   bool // its tunnel has carried unicast frames
 }
 
-// justLeft reports whether frames used the tunnel until a moment ago. Such a tunnel is put back
-// into the kernel if either daemon stops, because every alternative path needs both daemons.
-func (e *entry) justLeft(now time.Time) bool {
-	return now.Sub(e.lost) < translate.SettleTime || now.Sub(e.replaced) < translate.SettleTime
+func newPlanner(t *translate.Translator, limit int) *planner {
+	return &planner{t: t, limit: limit, entries: map[overlay.MAC]*entry{}, claims: map[netip.Addr]overlay.MAC{}}
 }
 
-func newPlanner(t *translate.Translator, hold time.Duration, limit int) *planner {
-	return &planner{
-		t: t, hold: translate.Hold{Neighbours: t, Limit: hold}, limit: limit,
-		entries: map[overlay.MAC]*entry{}, paths: map[Path]time.Time{}, claims: map[netip.Addr]overlay.MAC{},
-	}
-}
-
-// adopt takes over the state of a previous run for the hold time.
-func (p *planner) adopt(r reading, now time.Time) {
+// adopt takes over the offloads of a previous run.
+func (p *planner) adopt(r reading) {
 	for mac, o := range r.remote {
-		p.entries[mac] = &entry{Offload: o, active: true, absent: true, lost: now}
+		p.entries[mac] = &entry{Offload: o, active: true}
 	}
-	for _, path := range r.paths {
-		p.paths[path] = now
-	}
-	reflectors := map[overlay.MAC]translate.Reflector{}
-	for mac, o := range r.echoes {
-		reflectors[mac] = translate.Reflector{Outer: translate.Outer{Src: o.Local, Dst: o.Remote}, UDP: o.Port, VNI: o.VNI}
-	}
-	p.t.AdoptReflectors(reflectors)
 }
 
 // learnLocal tells the Forwarder about the addresses that the bridge has learned. The switch never
@@ -132,18 +108,18 @@ func (p *planner) portsDue(now time.Time) bool {
 func (p *planner) refresh(mac overlay.MAC, at peer.Name, now time.Time) {
 	f := p.t.Forwarder
 	_, member := f.Routes().ShortID(at)
-	if current, known := f.Station(mac); member && (!known || current == at) {
+	if current, known := f.Station(mac); member && !known || known && current == at {
 		f.LearnRemote(now, mac, at)
 	}
 }
 
-// plan returns the state that the kernel should have now. settling is true if the plan will change
-// within translate.SettleTime even if the Forwarder does not.
-func (p *planner) plan(now time.Time) (want plan, settling bool) {
+// plan returns the state that the kernel should have now.
+func (p *planner) plan(now time.Time) plan {
 	f := p.t.Forwarder
-	want = plan{remote: map[overlay.MAC]Offload{}, local: map[overlay.MAC]int{}, paths: map[Path]bool{}}
+	want := plan{remote: map[overlay.MAC]Offload{}, local: map[overlay.MAC]int{}, paths: map[Path]bool{}}
 	want.reportUse = p.t.Rests()
-	p.recall(now)
+
+	p.learnAdopted(now)
 	for _, m := range f.MACs() {
 		if m.Peer == f.Self() {
 			want.local[m.MAC] = p.ports[m.MAC]
@@ -151,38 +127,22 @@ func (p *planner) plan(now time.Time) (want plan, settling bool) {
 		}
 		p.choose(m.MAC, &want)
 	}
+
 	for mac, e := range p.entries {
-		if _, chosen := want.remote[mac]; chosen {
-			continue
-		}
-		remembered := p.revise(mac, e, now)
-		switch {
-		case !remembered:
-			delete(p.entries, mac)
-		case e.active:
-			want.remote[mac], want.paths[e.Path] = e.Offload, true
-			settling = settling || now.Sub(e.rerouted) < translate.SettleTime
-		default:
-			// The tunnel may have been established since the first loop, which revise mistakes for a failed path.
-			p.choose(mac, &want)
+		if _, chosen := want.remote[mac]; !chosen {
+			p.retain(mac, e, &want)
 		}
 	}
+
 	for _, t := range p.t.Tunnels.All() {
-		want.paths[pathOf(t)] = true
+		want.paths[t.Endpoints()] = true
 	}
-	for path := range want.paths {
-		p.paths[path] = now
-	}
-	maps.DeleteFunc(p.paths, func(path Path, used time.Time) bool {
-		return !p.hold.Lasts(translate.Held{Addr: path.Remote, Lost: used}, now)
-	})
-	for path := range p.paths {
-		want.paths[path] = true
-	}
+	maps.Copy(want.paths, p.t.Retained.Load().Endpoints)
 	p.addReflectors(&want)
+
 	want.targets = p.targets()
 	p.last = want
-	return want, settling
+	return want
 }
 
 // choose adds a remote address to a plan if it has a direct offload.
@@ -193,17 +153,51 @@ func (p *planner) choose(mac overlay.MAC, want *plan) {
 	}
 	f := p.t.Forwarder
 	t := p.t.Tunnels.Of(f.Link(o.Peer, f.Self(), o.Peer))
-	p.entries[mac] = &entry{Offload: o, active: true, used: t != nil && t.Uses.Load() > 0}
+	p.entries[mac] = &entry{Offload: o, chosen: true, active: true, used: t != nil && t.Uses.Load() > 0}
 	want.remote[mac], want.paths[o.Path] = o, true
+}
+
+// retain adds an entry that the Forwarder no longer chooses to a plan, if its frames are to stay in their tunnel.
+func (p *planner) retain(mac overlay.MAC, e *entry, want *plan) {
+	use := p.use(mac, e)
+	e.chosen = false
+
+	// In a sparse mesh, a session replaces the tunnel of a connection that has closed.
+	if e.used && use != retained.Only && p.t.Sparse() {
+		p.t.Forwarder.NoteSent(mac, 1)
+		e.used = false
+	}
+
+	switch use {
+	case retained.Never:
+		delete(p.entries, mac)
+		p.choose(mac, want) // the reason may be a tunnel that has been established just now
+		return
+	case retained.Standby:
+		e.active = false
+	case retained.Stay, retained.Both: // an FDB entry has only one destination
+	case retained.Only:
+		e.active = true
+	}
+
+	if e.active {
+		want.remote[mac], want.paths[e.Path] = e.Offload, true
+	}
+}
+
+func (p *planner) use(mac overlay.MAC, e *entry) retained.Use {
+	if p.reserved[mac] {
+		return retained.Never
+	}
+	return p.t.UseOwn(e.Path, e.VNI, mac)
 }
 
 // addReflectors adds the entries of the reflectors to a plan, and accepts their paths.
 func (p *planner) addReflectors(want *plan) {
 	want.echoes = map[overlay.MAC]Offload{}
-	for mac, r := range p.t.Reflectors.All() {
-		if path := (Path{r.Outer.Src, r.Outer.Dst, r.UDP}); !p.t.Evicted(0, path.Remote) {
-			want.echoes[mac], want.paths[path] = Offload{Path: path, VNI: r.VNI}, true
-		}
+	for mac, r := range p.t.Retained.Load().Reflectors {
+		want.echoes[mac] = Offload{Path: r.Endpoints, VNI: translate.NewVNI(r.From, r.To)}
+		want.paths[r.Endpoints] = true
 	}
 }
 
@@ -235,7 +229,7 @@ func (p *planner) planLocal(macs []overlay.MAC) (changed []overlay.MAC, ok bool)
 }
 
 // targets returns the IP addresses of the entries. The Forwarder forgets the addresses of a peer that has
-// left, so the planner remembers them for as long as it holds the peer's tunnel.
+// left, so the planner remembers them for as long as the peer's tunnel is retained.
 func (p *planner) targets() map[netip.Addr]target {
 	for _, c := range p.t.Forwarder.Claims() {
 		if _, known := p.claims[c.Addr]; known || p.entries[c.MAC] != nil && len(p.claims) < maxTargets {
@@ -246,7 +240,7 @@ func (p *planner) targets() map[netip.Addr]target {
 	for addr, mac := range p.claims {
 		if e := p.entries[mac]; e != nil {
 			// The link to a frozen daemon stays open and chosen, but that daemon delivers no flooded request.
-			targets[addr] = target{mac: mac, held: !e.lost.IsZero() || !p.t.Forwarder.Reachable(e.Peer)}
+			targets[addr] = target{mac: mac, held: !e.chosen || !p.t.Forwarder.Reachable(e.Peer)}
 		} else {
 			delete(p.claims, addr)
 		}
@@ -254,23 +248,19 @@ func (p *planner) targets() map[netip.Addr]target {
 	return targets
 }
 
-// recall tells the Forwarder about the addresses of peers that have returned to the mesh, including the peers
-// of adopted entries. Their frames stay in the kernel, so the switch would not learn them.
-func (p *planner) recall(now time.Time) {
+// learnAdopted tells the Forwarder about the adopted addresses whose peers have returned to the mesh. Their
+// frames stay in the kernel, so the switch would not learn them.
+func (p *planner) learnAdopted(now time.Time) {
 	f := p.t.Forwarder
-	routes := f.Routes()
 	for mac, e := range p.entries {
-		if e.Peer == 0 {
-			if name, ok := routes.Named(e.VNI.Dst()); ok && name != f.Self() {
-				e.Peer = name
-			}
+		if e.Peer != 0 {
+			continue
 		}
 
-		_, member := routes.ShortID(e.Peer)
-		if e.absent && member {
-			p.refresh(mac, e.Peer, now)
+		if name, ok := f.Routes().Named(e.VNI.Dst()); ok && name != f.Self() {
+			e.Peer = name
+			p.refresh(mac, name, now)
 		}
-		e.absent = !member
 	}
 }
 
@@ -286,113 +276,28 @@ func (p *planner) direct(mac overlay.MAC) (Offload, bool) {
 	if t == nil || !ok || !t.Established.Load() {
 		return Offload{}, false
 	}
-	return Offload{Path: pathOf(t), VNI: vni, Peer: d.Dst}, true
-}
-
-// revise decides whether an entry that the Forwarder no longer chooses stays in the kernel, because
-// the kernel of a stopped daemon keeps forwarding. It returns false if the entry is to be forgotten.
-func (p *planner) revise(mac overlay.MAC, e *entry, now time.Time) bool {
-	f := p.t.Forwarder
-	if e.lost.IsZero() {
-		e.lost = now
-	}
-	held := translate.Held{Hop: e.Peer, Addr: e.Remote, Lost: e.lost}
-	if p.moved(mac, e) || !p.hold.Lasts(held, now) || p.renumbered(e) {
-		return false
-	}
-	hop := f.Outbound(mac).Hop
-	if hop == 0 || (hop != e.Peer && !f.Reachable(e.Peer)) {
-		// No other route to the peer works. A relay that claimed a route a moment ago was out of date.
-		e.active, e.rerouted = e.active || e.justLeft(now), time.Time{}
-		return true
-	}
-
-	// A session is no better than a relay at showing that the tunnel has been replaced.
-	interim := p.t.AwaitsConnection(e.Peer)
-	alt := translate.ViaRelay
-	if hop == e.Peer && !interim {
-		alt = translate.OtherLink
-	}
-	if e.rerouted.IsZero() {
-		e.rerouted = now
-		if e.used && p.t.Sparse() {
-			f.NoteSent(mac, 1) // in a sparse mesh, a session replaces the tunnel of a connection that has closed
-		}
-	}
-
-	// An FDB entry has only one destination, so a held tunnel replaces the alternative. If an open link
-	// shows that the path has failed, and not the daemon, the alternative takes over at once.
-	sends := p.hold.Sends(held, alt, e.rerouted, now)
-	frozen := sends && p.t.Frozen(e.Peer)
-	link := f.Link(e.Peer, f.Self(), e.Peer)
-	switch {
-	case link != nil && !interim:
-		keep := frozen || (p.expectsTunnel(e, link) && (sends || hop == e.Peer))
-		if e.active && !keep {
-			e.active = false
-			e.replaced = now
-		}
-	case f.Path(e.Peer).Reason == string(paths.Unanswered):
-		e.active = e.active && frozen // the open link belongs to a session
-	default:
-		e.active = e.active && sends
-	}
-	return true
+	return Offload{Path: t.Endpoints(), VNI: vni, Peer: d.Dst}, true
 }
 
 // final returns the plan to leave in the kernel at exit. Relays and other overlays need the daemon,
-// so final restores the tunnels that they replaced only moments ago. Evicted peers are left out,
+// so final restores the tunnels that are on standby. Evicted peers are left out,
 // because the next run would adopt their tunnels.
-func (p *planner) final(now time.Time) plan {
+func (p *planner) final() plan {
 	if p.last.remote == nil {
 		return p.last // the kernel still has the state of the previous run
 	}
+
 	want := plan{remote: maps.Clone(p.last.remote), local: p.last.local, targets: p.last.targets, paths: maps.Clone(p.last.paths)}
+	p.addReflectors(&want)
 	for mac, e := range p.entries {
-		if e.justLeft(now) && !p.reserved[mac] {
+		if p.use(mac, e) != retained.Never {
 			want.remote[mac], want.paths[e.Path] = e.Offload, true
 		}
 	}
-	maps.DeleteFunc(want.remote, func(_ overlay.MAC, o Offload) bool { return p.t.Evicted(o.Peer, o.Remote) })
+
+	isEvicted := func(_ overlay.MAC, o Offload) bool { return p.t.Evicted(o.Peer, o.Remote) }
+	maps.DeleteFunc(want.remote, isEvicted)
+	maps.DeleteFunc(want.echoes, isEvicted)
 	maps.DeleteFunc(want.paths, func(path Path, _ bool) bool { return p.t.Evicted(0, path.Remote) })
-	p.addReflectors(&want)
 	return want
-}
-
-// expectsTunnel reports whether the connection to an entry's peer has the entry's tunnel or is setting it
-// up again, and has not seen it fail. link is the link in use.
-func (p *planner) expectsTunnel(e *entry, link overlay.Link) bool {
-	t := p.t.Tunnels.Of(link)
-	if t == nil {
-		inbound := translate.Outer{Src: e.Remote, Dst: e.Local}
-		return p.t.SetsUpTunnel(e.Peer) && len(p.t.Tunnels.Arriving(inbound, e.Port)) > 0
-	}
-	if pathOf(t) != e.Path || p.t.Unresponsive(t) {
-		return false
-	}
-
-	// The routes lead around a tunnel that works while they wait for the topology of a new connection,
-	// and just before the link of an ended connection closes.
-	bypassed := p.t.Forwarder.Path(e.Peer).Reason == string(paths.Pending)
-	return bypassed || !t.Established.Load()
-}
-
-// moved reports whether an entry's address is at another peer now. An adopted entry has only the short ID
-// of its peer, which the routes may learn after the link works. Until then, the address counts as not moved.
-func (p *planner) moved(mac overlay.MAC, e *entry) bool {
-	f := p.t.Forwarder
-	at, known := f.Station(mac)
-	switch {
-	case !known:
-		return false
-	case e.Peer != 0 || at == f.Self():
-		return at != e.Peer
-	}
-	return p.t.Misdirected(translate.Action{VNI: e.VNI, Dst: at})
-}
-
-// renumbered reports whether one of the two peers has a different short ID now.
-func (p *planner) renumbered(e *entry) bool {
-	own, known := p.t.OwnID()
-	return e.Peer != 0 && (known && own != e.VNI.Src() || p.t.Misdirected(translate.Action{VNI: e.VNI, Dst: e.Peer}))
 }

@@ -8,20 +8,20 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/fastdp/internal/keeper"
 	"github.com/overweave/overweave/fastdp/internal/testbed"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/internal/link/checksum"
 	"github.com/overweave/overweave/mesh/overlay"
-	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
 var (
-	pathToB = Path{testbed.SelfAddr, testbed.AddrB, 6784}
+	pathToB = Path{Local: testbed.SelfAddr, Remote: testbed.AddrB, Port: 6784}
 	toB     = Offload{Path: pathToB, VNI: translate.NewVNI(testbed.ID(testbed.Self), testbed.ID(testbed.NameB)), Peer: testbed.NameB}
 )
 
-// bench is a Driver without a kernel, and a planner with a simulated clock.
+// bench is a Driver without a kernel, and a planner.
 type bench struct {
 	*Driver
 	t         *testing.T
@@ -75,9 +75,12 @@ func (o fakeTunnel) Close()                      { o.b.translator.Tunnels.Remove
 
 func newBench(t *testing.T) *bench {
 	b := &bench{t: t, f: overlay.NewForwarder(testbed.Self), now: testbed.Epoch, tunnel: &fakeLink{name: "fastdp2"}, sleeve: &fakeLink{name: "sleeve2"}}
-	b.Driver = New(Config{Forwarder: b.f, MTU: 1376, Log: slog.New(slog.DiscardHandler), ConnUID: func([]byte) (uint64, bool) { return 0, false }})
+	b.Driver = New(Config{
+		Forwarder: b.f, MTU: 1376, Retention: keeper.Config{Hold: time.Minute},
+		Log: slog.New(slog.DiscardHandler), ConnUID: func([]byte) (uint64, bool) { return 0, false },
+	})
 	b.publish(Snapshot{Receivers: map[uint16]int{pathToB.Port: 7}})
-	b.planner = newPlanner(b.translator, time.Minute, 2)
+	b.planner = newPlanner(b.translator, 2)
 	var err error
 	b.sw, err = overlay.NewSwitch(overlay.SwitchConfig{
 		Self: testbed.Self, Forwarder: b.f, Overlays: []overlay.Overlay{fakeTunnel{fakeLink: b.tunnel, b: b}, b.sleeve},
@@ -99,52 +102,24 @@ func (b *bench) connect(at netip.Addr, overlays string) *overlay.Bundle {
 	return bundle
 }
 
-// connectRelay connects to C over a link that works, and returns the parameters of that link.
-func (b *bench) connectRelay() overlay.Params {
-	toB := b.sleeve.params
-	bundle, err := b.sw.Prepare(overlay.Params{
-		Self: testbed.Self, Remote: testbed.NameC, ConnUID: 2, Features: map[string]string{overlay.FeatureKey: "sleeve2"},
-		FastFailover: b.fastFailover,
-	}, func(byte, []byte) error { return nil }, func(overlay.Event) {})
-	require.NoError(b.t, err)
-	b.t.Cleanup(bundle.Close)
-	bundle.Confirm()
-	b.sleeve.report(overlay.Established)
-
-	toC := b.sleeve.params
-	b.sleeve.params = toB
-	return toC
-}
-
 // established returns a bench whose kernel has the offload to B.
 func established(t *testing.T) (*bench, *overlay.Bundle) {
 	b := newBench(t)
 	bundle := b.connect(testbed.AddrB, "fastdp2 sleeve2")
 	b.f.LearnRemote(b.now, testbed.AtB, testbed.NameB)
 	b.sleeve.report(overlay.Established)
-	require.False(t, b.offloaded(0), "the tunnel has not worked yet")
+	require.False(t, b.offloaded(), "the tunnel has not worked yet")
 	b.translator.Tunnels.Connection(1).Established.Store(true)
 	b.tunnel.report(overlay.Established)
-	require.True(t, b.offloaded(0))
+	require.True(t, b.offloaded())
 	return b, bundle
 }
 
-// offloaded advances the clock, and reports whether the plan has the offload to B.
-func (b *bench) offloaded(after time.Duration) bool {
-	b.now = b.now.Add(after)
-	want, _ := b.planner.plan(b.now)
+// offloaded reports whether a new plan has the offload to B.
+func (b *bench) offloaded() bool {
+	want := b.planner.plan(b.now)
 	o, ok := want.remote[testbed.AtB]
 	return ok && o.Path == toB.Path && o.VNI == toB.VNI && want.paths[pathToB]
-}
-
-// route sets the next hop to B. Zero makes B unreachable.
-func (b *bench) route(hop peer.Name) {
-	r := testbed.Routes()
-	if r.Hops[testbed.NameB] = hop; hop == 0 {
-		delete(r.Hops, testbed.NameB)
-		delete(r.IDs, testbed.NameB)
-	}
-	b.f.SetRoutes(r)
 }
 
 func TestOnlyDirectUnicastIsOffloaded(t *testing.T) {
@@ -156,232 +131,32 @@ func TestOnlyDirectUnicastIsOffloaded(t *testing.T) {
 		local:    map[overlay.MAC]int{testbed.Here1: 5, testbed.AtB: 6}, // the bridge alone does not move an address
 		reserved: map[overlay.MAC]bool{testbed.Novel: true},
 	}, b.now.Add(time.Minute))
-	want, _ := b.planner.plan(b.now)
+	want := b.planner.plan(b.now)
 	require.Equal(t, map[overlay.MAC]Offload{testbed.AtB: toB}, want.remote)
 	require.Equal(t, map[overlay.MAC]int{testbed.Here1: 5}, want.local)
 
 	for i := range byte(5) {
 		b.f.LearnRemote(b.now, overlay.MAC{2, 9, i}, testbed.NameB)
 	}
-	want, _ = b.planner.plan(b.now)
+	want = b.planner.plan(b.now)
 	require.Len(t, want.remote, 2, "the limit")
 }
 
-func TestOffloadEnds(t *testing.T) {
-	for name, change := range map[string]func(*bench, *overlay.Bundle){
-		"sleeve takes over": func(b *bench, _ *overlay.Bundle) { b.tunnel.report(overlay.OnHold) },
-		"the path fails":    func(b *bench, _ *overlay.Bundle) { b.route(testbed.NameC) },
-		"moved away":        func(b *bench, _ *overlay.Bundle) { b.f.LearnRemote(b.now, testbed.AtB, testbed.NameC) },
-		"moved here":        func(b *bench, _ *overlay.Bundle) { b.f.LearnLocal(b.now.Add(time.Minute), testbed.AtB) },
-		"back without tunnels": func(b *bench, c *overlay.Bundle) {
-			c.Close()
-			b.connect(testbed.AddrB, "sleeve2")
-		},
-		"back at another address": func(b *bench, c *overlay.Bundle) {
-			c.Close()
-			b.connect(testbed.AddrB.Next(), "fastdp2 sleeve2")
-		},
-		"back with another short ID": func(b *bench, c *overlay.Bundle) {
-			c.Close()
-			b.connect(testbed.AddrB, "fastdp2 sleeve2")
-			r := testbed.Routes()
-			r.IDs[testbed.NameB] = 99
-			b.f.SetRoutes(r)
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			b, bundle := established(t)
-			change(b, bundle)
-			require.False(t, b.offloaded(0))
-		})
-	}
-}
-
-func TestOffloadOutlivesRemoteDaemon(t *testing.T) {
-	b, bundle := established(t)
-	bundle.Close()
-	b.route(testbed.NameC) // C has not noticed yet
-	require.True(t, b.offloaded(0))
-	b.route(0)
-	b.f.ForgetPeer(testbed.NameB)
-	require.True(t, b.offloaded(30*time.Second))
-
-	b.route(testbed.NameC) // B is back, and connects to C first
-	b.f.LearnRemote(b.now, testbed.AtB, testbed.NameB)
-	require.True(t, b.offloaded(time.Second))
-	bundle = b.connect(testbed.AddrB, "fastdp2 sleeve2")
-	require.True(t, b.offloaded(time.Second))
-	b.sleeve.report(overlay.Established)
-	require.True(t, b.offloaded(time.Second), "while the tunnel is set up")
-
-	bundle.Close()
-	b.route(0)
-	require.False(t, b.offloaded(30*time.Second), "after the hold time")
-	want, _ := b.planner.plan(b.now.Add(2 * time.Minute))
-	require.Empty(t, want.paths)
-}
-
-func TestRelayTakesOverFromEndedConnection(t *testing.T) {
-	b, bundle := established(t)
-	bundle.Close()
-	b.route(testbed.NameC)
-	_, settling := b.planner.plan(b.now)
-	require.True(t, settling)
-	require.False(t, b.offloaded(translate.SettleTime))
-}
-
-func TestDeadRelayDoesNotTakeOver(t *testing.T) {
-	b, bundle := established(t)
-	b.fastFailover = true
-	relay := b.connectRelay()
-	bundle.Close()
-	b.route(testbed.NameC)
-	relay.Report(overlay.Event{Kind: overlay.OnHold})
-	require.True(t, b.offloaded(0))
-	require.True(t, b.offloaded(2*translate.SettleTime))
-}
-
-// The peer crashes twice, and no sweep comes between its return and the second crash.
-func TestEachOutageHasTheWholeHoldTime(t *testing.T) {
-	b, bundle := established(t)
-	for range 2 {
-		bundle.Close()
-		b.route(0)
-		b.f.ForgetPeer(testbed.NameB)
-		require.True(t, b.offloaded(0))
-		require.True(t, b.offloaded(50*time.Second))
-
-		bundle = b.connect(testbed.AddrB, "fastdp2 sleeve2")
-		b.translator.Tunnels.Connection(1).Established.Store(true)
-		b.tunnel.report(overlay.Established)
-		require.True(t, b.offloaded(0))
-	}
-}
-
-func TestMistakenRelay(t *testing.T) {
-	b, bundle := established(t)
-	b.route(testbed.NameC)
-	require.False(t, b.offloaded(0))
-	bundle.Close()
-	b.route(0)
-	require.True(t, b.offloaded(time.Second))
-}
-
-// The routes lead around a link that works, because its connection is being replaced, or because the
-// daemon at the other end has stopped and the link has not closed yet.
-func TestRoutesChangeBeforeLinkCloses(t *testing.T) {
-	bypassed := func(t *testing.T) (*bench, *overlay.Bundle) {
-		b, bundle := established(t)
-		b.connectRelay()
-		b.route(testbed.NameC)
-		require.True(t, b.offloaded(0), "a relay would lose the frames if the other daemon crashed")
-		return b, bundle
-	}
-	t.Run("the link stays open", func(t *testing.T) {
-		b, _ := bypassed(t)
-		require.False(t, b.offloaded(translate.SettleTime), "the other end holds the link down")
-	})
-	t.Run("the tunnel is unresponsive", func(t *testing.T) {
-		b, _ := bypassed(t)
-		b.translator.Tunnels.Connection(1).Silent.Store(true)
-		b.translator.SetEchoAnswers(map[overlay.MAC]translate.EchoAnswer{translate.EchoMAC(testbed.NameB): {}})
-		require.True(t, b.offloaded(0), "the peer's kernel still answers")
-
-		b.translator.SetEchoAnswers(nil)
-		require.False(t, b.offloaded(0))
-	})
-	t.Run("the link closes", func(t *testing.T) {
-		b, bundle := bypassed(t)
-		bundle.Close()
-		require.True(t, b.offloaded(time.Millisecond))
-		require.False(t, b.offloaded(translate.SettleTime), "the relay has kept its route")
-		b.route(0)
-		require.False(t, b.offloaded(time.Second))
-		b.route(testbed.NameC)
-		require.False(t, b.offloaded(time.Second), "the relay has found the peer again")
-	})
-	t.Run("the path had failed", func(t *testing.T) {
-		b, bundle := bypassed(t)
-		b.tunnel.report(overlay.OnHold)
-		require.False(t, b.offloaded(0))
-		bundle.Close()
-		require.False(t, b.offloaded(time.Millisecond))
-	})
-	t.Run("this daemon stops too", func(t *testing.T) {
-		b, _ := bypassed(t)
-		b.tunnel.report(overlay.OnHold)
-		require.False(t, b.offloaded(0))
-
-		require.Equal(t, toB, b.planner.final(b.now.Add(time.Second)).remote[testbed.AtB])
-		require.Empty(t, b.planner.final(b.now.Add(translate.SettleTime)).remote)
-		b.planner.learnLocal(reading{reserved: map[overlay.MAC]bool{testbed.AtB: true}}, b.now)
-		require.Empty(t, b.planner.final(b.now).remote, "another program has claimed the address")
-	})
-}
-
-// After a slow restart, sleeve takes over for a moment. A second restart must find the tunnel in the kernel.
-func TestTwoRestarts(t *testing.T) {
-	b, bundle := established(t)
-	bundle.Close()
-	b.route(0)
-	require.True(t, b.offloaded(0))
-	bundle = b.connect(testbed.AddrB, "fastdp2 sleeve2")
-	b.sleeve.report(overlay.Established)
-	b.tunnel.report(overlay.OnHold)
-	require.False(t, b.offloaded(2*translate.SettleTime))
-	require.Contains(t, b.planner.final(b.now).remote, testbed.AtB, "this daemon stops")
-	bundle.Close()
-	b.route(0)
-	require.True(t, b.offloaded(time.Second), "the other daemon stops")
-}
-
-// The tunnel of a new connection works before the routes have that connection.
-func TestTunnelReturnsBeforeItsRoute(t *testing.T) {
-	b, bundle := established(t)
-	b.connectRelay()
-	bundle.Close()
-	b.connect(testbed.AddrB, "fastdp2 sleeve2")
-	b.route(testbed.NameC)
-	require.True(t, b.offloaded(0))
-
-	b.translator.Tunnels.Connection(1).Established.Store(true)
-	b.tunnel.report(overlay.Established)
-	require.True(t, b.offloaded(0))
-	require.False(t, b.offloaded(translate.SettleTime), "the routes have kept the relay")
-}
-
-func TestAdoption(t *testing.T) {
+func TestDaemonThatStopsAtOnceChangesNothing(t *testing.T) {
 	b := newBench(t)
-	b.planner.adopt(reading{remote: map[overlay.MAC]Offload{testbed.AtB: {Path: toB.Path, VNI: toB.VNI}}}, b.now)
-	require.Zero(t, b.planner.final(b.now), "a daemon that stops at once changes nothing")
-	b.f.SetRoutes(overlaytest.Routes{IDs: map[peer.Name]peer.ShortID{testbed.Self: testbed.ID(testbed.Self)}})
-	require.True(t, b.offloaded(10*time.Second))
-	b.connect(testbed.AddrB, "fastdp2 sleeve2")
-	require.True(t, b.offloaded(0))
-	at, _ := b.f.Station(testbed.AtB)
-	require.Equal(t, testbed.NameB, at)
-	require.False(t, b.offloaded(time.Minute), "the tunnel was never established")
+	b.planner.adopt(reading{remote: map[overlay.MAC]Offload{testbed.AtB: {Path: toB.Path, VNI: toB.VNI}}})
+	require.Zero(t, b.planner.final())
 }
 
-// After a restart, a link can work before the routes have the short ID of its peer.
-func TestAdoptedPeerReturnsBeforeItsShortID(t *testing.T) {
+func TestReservedAddressLeavesRetainedTunnel(t *testing.T) {
 	b := newBench(t)
-	b.planner.adopt(reading{remote: map[overlay.MAC]Offload{testbed.AtB: {Path: toB.Path, VNI: toB.VNI}}}, b.now)
-	b.connect(testbed.AddrB, "fastdp2 sleeve2")
-	b.route(0)
-	b.f.LearnRemote(b.now, testbed.AtB, testbed.NameB)
-	b.sleeve.report(overlay.Established)
-	require.True(t, b.offloaded(0))
-	b.route(testbed.NameB)
-	require.True(t, b.offloaded(0))
-}
+	found := reading{remote: map[overlay.MAC]Offload{testbed.AtB: {Path: toB.Path, VNI: toB.VNI}}}
+	b.planner.adopt(found)
+	b.keeper.Adopt(found.remnants())
+	require.True(t, b.offloaded())
 
-func TestAdoptedAddressHasMoved(t *testing.T) {
-	b := newBench(t)
-	b.planner.adopt(reading{remote: map[overlay.MAC]Offload{testbed.AtB: {Path: toB.Path, VNI: toB.VNI}}}, b.now)
-	b.route(0)
-	b.f.LearnRemote(b.now, testbed.AtB, testbed.NameC)
-	require.False(t, b.offloaded(0))
+	b.planner.learnLocal(reading{reserved: map[overlay.MAC]bool{testbed.AtB: true}}, b.now)
+	require.False(t, b.offloaded(), "another program has claimed the address")
 }
 
 // tappedRoutes calls a function before each lookup of a short ID.
@@ -408,7 +183,7 @@ func TestTunnelReturnsDuringAPlan(t *testing.T) {
 		}
 	}})
 	planning = true
-	require.True(t, b.offloaded(0))
+	require.True(t, b.offloaded())
 	require.True(t, tunnel.Established.Load())
 }
 
@@ -503,74 +278,5 @@ func BenchmarkFinish(b *testing.B) {
 	frame := offloadedTCP(60000)
 	for b.Loop() {
 		finish(frame, 1376)
-	}
-}
-
-func TestEvictedPeerHasNoGracePeriod(t *testing.T) {
-	evict := func(b *bench) { b.f.SetEvicted(map[peer.Name]netip.Addr{testbed.NameB: testbed.AddrB}) }
-	requireGone := func(t *testing.T, want plan) {
-		require.Empty(t, want.remote)
-		require.Empty(t, want.paths)
-	}
-	t.Run("while connected", func(t *testing.T) {
-		b, bundle := established(t)
-		evict(b)
-		require.True(t, b.offloaded(time.Second), "an open link is not affected")
-		requireGone(t, b.planner.final(b.now))
-		bundle.Close()
-		b.route(testbed.NameC)
-		want, _ := b.planner.plan(b.now)
-		requireGone(t, want)
-	})
-	t.Run("during the hold time", func(t *testing.T) {
-		b, bundle := established(t)
-		bundle.Close()
-		b.route(0)
-		require.True(t, b.offloaded(time.Second))
-		require.Len(t, b.planner.final(b.now).remote, 1)
-		evict(b)
-		want, _ := b.planner.plan(b.now)
-		requireGone(t, want)
-	})
-	t.Run("adopted", func(t *testing.T) {
-		b := newBench(t)
-		b.planner.adopt(reading{remote: map[overlay.MAC]Offload{testbed.AtB: {Path: toB.Path, VNI: toB.VNI}}, paths: []Path{pathToB}}, b.now)
-		evict(b)
-		want, _ := b.planner.plan(b.now)
-		requireGone(t, want)
-	})
-}
-
-func TestHostWithoutDaemon(t *testing.T) {
-	for _, end := range []string{"silent", "deleted", "evicted"} {
-		b, bundle := established(t)
-		bundle.Close()
-		b.route(0)
-		b.f.ForgetPeer(testbed.NameB)
-		sends, exists := true, true
-		offloadedAfter := func(d time.Duration) (offloaded bool) {
-			for range d / (5 * time.Second) {
-				if sends {
-					b.planner.t.Heard(testbed.AddrB, b.now)
-				}
-				b.planner.t.RenewHolds(func(addr netip.Addr) bool { return exists && addr == testbed.AddrB }, b.now)
-				offloaded = b.offloaded(5 * time.Second)
-			}
-			return offloaded
-		}
-		require.True(t, offloadedAfter(time.Hour))
-		require.True(t, b.planner.last.paths[pathToB])
-		switch end {
-		case "silent":
-			sends = false
-			require.True(t, offloadedAfter(4*time.Minute))
-			require.False(t, offloadedAfter(2*time.Minute))
-		case "deleted":
-			exists = false
-			require.False(t, offloadedAfter(time.Minute))
-		case "evicted":
-			b.f.SetEvicted(map[peer.Name]netip.Addr{testbed.NameB: testbed.AddrB})
-			require.False(t, offloadedAfter(5*time.Second))
-		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"sync"
 
+	"github.com/overweave/overweave/fastdp/internal/echo"
 	"github.com/overweave/overweave/fastdp/internal/link"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/internal/engine/chans"
@@ -52,11 +53,11 @@ func (d *Driver) Send(t *translate.Tunnel, packets []translate.Packet) (err erro
 	defer buffers.Put(b)
 	for _, p := range packets {
 		if p.AsOffloaded {
-			err = cmp.Or(d.kernel.sendProbe(pathOf(t), p.VNI, p.Frame), err)
+			err = cmp.Or(d.kernel.sendProbe(t.Endpoints(), p.VNI, p.Frame), err)
 			continue
 		}
 		*b = encapsulate((*b)[:0], p.VNI, p.Frame)
-		if errSend := d.kernel.send(pathOf(t), *b); errSend != nil {
+		if errSend := d.kernel.send(t.Endpoints(), *b); errSend != nil {
 			err = errSend
 		}
 	}
@@ -71,7 +72,7 @@ func (d *Driver) SendFromHost(t *translate.Tunnel, vni translate.VNI, send func(
 	if d.kernel == nil {
 		return errNotRunning
 	}
-	return d.kernel.sendFromHost(pathOf(t), vni, send)
+	return d.kernel.sendFromHost(t.Endpoints(), vni, send)
 }
 
 // encapsulate appends a VXLAN header and a frame to b.
@@ -107,11 +108,12 @@ func (d *Driver) packet(from translate.Outer, udp []byte, scratch *[1]overlay.Fr
 		}
 		return
 	}
-	tr := d.translator
-	if translate.IsEcho(overlay.MAC(frame)) {
-		tr.Echoed(frame)
+	if echo.IsReserved(overlay.MAC(frame)) {
+		d.keeper.Echoed(frame)
 		return
 	}
+
+	tr := d.translator
 	k := translate.FlowKey{Kind: translate.KindRelay, Port: tr.Ports.Load().Tunnels[port], VNI: vni, Outer: from}
 	t := tr.TunnelFrom(k)
 	src, dst, known := tr.Peers(vni)

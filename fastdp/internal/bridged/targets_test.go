@@ -22,7 +22,7 @@ func TestKernelResolvesForFrozenPeer(t *testing.T) {
 
 	for _, event := range []overlay.EventKind{overlay.Established, overlay.OnHold, overlay.Healthy} {
 		b.tunnel.report(event)
-		require.True(t, b.offloaded(0))
+		require.True(t, b.offloaded())
 		require.Equal(t, target{mac: testbed.AtB, held: event == overlay.OnHold}, b.planner.last.targets[addr], "after %v", event)
 	}
 }

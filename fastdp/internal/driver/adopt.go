@@ -2,22 +2,23 @@ package driver
 
 import (
 	"context"
+	"slices"
 	"time"
 
+	"github.com/overweave/overweave/fastdp/internal/flowtable"
+	"github.com/overweave/overweave/fastdp/internal/retain"
 	"github.com/overweave/overweave/fastdp/internal/translate"
-	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/odp"
 )
 
 // adopt takes over the flows of a previous run. They stay unchanged until the mesh has reconnected
-// and they can be revalidated, or until the hold time expires. Flows that are not ours, or whose
+// and they can be revalidated, or until their tunnels are no longer retained. Flows that are not ours, or whose
 // ports are gone, are deleted.
 func (r *revalidator) adopt(ctx context.Context) error {
 	now := time.Now()
-	r.adopting = now.Add(r.cfg.Hold)
 	var orphans []odp.Flow
 	var adopted []translate.FlowKey
-	reflectors := map[overlay.MAC]translate.Reflector{}
+	var tunnels []retain.Remnant
 	for f, err := range r.datapath.conn.Flows(ctx, r.datapath.index, odp.DumpOptions{}) {
 		if err != nil && f.UFID == "" {
 			return err
@@ -25,21 +26,19 @@ func (r *revalidator) adopt(ctx context.Context) error {
 		f = r.datapath.withActions(ctx, f)
 		k, isOurs := translate.ParseFlow(f.Match, f.UFID)
 		actions, readable := translate.ParseActions(f.Actions)
-		if err != nil || !isOurs || !readable || r.cfg.Hold == 0 || !r.translator.Ports.Load().CanAdopt(k, actions) {
+		if err != nil || !isOurs || !readable || r.cfg.Retention.Hold == 0 || !r.translator.Ports.Load().CanAdopt(k, actions) {
 			orphans = append(orphans, f)
 			continue
 		}
 		r.flows.Adopt(k, actions, f.Stats, now)
 		adopted = append(adopted, k)
-		if reflector, ok := r.reflectorOf(k, actions); ok {
-			reflectors[k.MAC] = reflector
-		}
+		tunnels = append(tunnels, r.remnants(k, actions)...)
 		// The flows of earlier releases do not clear the packet mark, and a busy flow never expires.
 		if len(f.Actions) != len(translate.Encode(actions)) {
 			r.writer.replace(k, f.UFID, actions)
 		}
 	}
-	r.translator.AdoptReflectors(reflectors)
+	r.keeper.Adopt(tunnels)
 	r.count.flowsAdopted.Add(uint64(len(adopted)))
 	for _, k := range adopted {
 		if k.Kind == translate.KindSource {
@@ -54,6 +53,43 @@ func (r *revalidator) adopt(ctx context.Context) error {
 	}
 	r.count.flowsOrphaned.Add(uint64(len(orphans)))
 	return r.writer.flush(ctx)
+}
+
+// remnants returns the tunnels that an adopted flow receives from or sends into.
+func (r *revalidator) remnants(k translate.FlowKey, actions []translate.Action) (found []retain.Remnant) {
+	if k.FromTunnel() {
+		found = append(found, retain.Remnant{Tunnel: retain.Tunnel{Key: r.translator.Ingress(k)}})
+	}
+
+	for _, a := range actions {
+		if a.Kind != translate.OutputTunnel {
+			continue
+		}
+
+		tunnel := retain.Tunnel{Key: r.translator.Egress(a)}
+		if k.Reflects() {
+			tunnel.Echo, tunnel.From = k.MAC, a.VNI.Src()
+		}
+		found = append(found, retain.Remnant{Tunnel: tunnel, Sends: true})
+	}
+	return found
+}
+
+// awaitsMesh reports whether a flow is adopted and has to stay as it is, because its short IDs cannot be mapped
+// to peers yet. Once they can, it passes the flow's MAC address to the Forwarder.
+func (r *revalidator) awaitsMesh(k translate.FlowKey, now time.Time) bool {
+	var adopted []translate.Action
+	r.flows.Update(k, func(e *flowtable.Entry) {
+		if e.Adopted && !k.Reflects() {
+			adopted = e.Actions
+		}
+	})
+	if adopted == nil || r.translator.LearnAdopted(k, adopted, now) {
+		return false
+	}
+
+	ended := func(a translate.Action) bool { return !r.translator.Leads(a) }
+	return r.translator.Accepts(k) && !slices.ContainsFunc(adopted, ended)
 }
 
 // withActions returns a dumped flow with its actions. The kernel omits long action lists from a

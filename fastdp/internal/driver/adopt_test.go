@@ -2,14 +2,16 @@ package driver
 
 import (
 	"net/netip"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/fastdp/internal/retain"
 	"github.com/overweave/overweave/fastdp/internal/testbed"
 	"github.com/overweave/overweave/fastdp/internal/translate"
-	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 )
 
 var flowToD = translate.FlowKey{Kind: translate.KindToPeer, MAC: testbed.AtD}
@@ -51,8 +53,8 @@ func TestAdoptedFlowLeavesItsRelay(t *testing.T) {
 	})
 }
 
-// A peer has crashed and returns as a neighbour. The Forwarder has forgotten its addresses.
-func TestHeldFlowLeavesItsRelay(t *testing.T) {
+// A peer has crashed and returns as a neighbour.
+func TestRetainedFlowLeavesItsRelay(t *testing.T) {
 	bubble(t, func(t *testing.T, r *bench) {
 		r.restartWithUserPort()
 		r.Mesh()
@@ -72,10 +74,10 @@ func TestHeldFlowLeavesItsRelay(t *testing.T) {
 }
 
 // Only the kernel floods over tunnels, so frames to a forgotten address must not go to the switch alone.
-func TestFlowIntoUserSpaceIsNotHeld(t *testing.T) {
+func TestFlowIntoUserSpaceIsNotRetained(t *testing.T) {
 	for name, forget := range map[string]func(*bench){
 		"local restart":  func(r *bench) { r.restartWithUserPort(); r.Mesh() },
-		"remote restart": func(r *bench) { r.Forwarder.ForgetPeer(testbed.NameD); r.Changed(overlay.Change{}) },
+		"remote restart": func(r *bench) { time.Sleep(retain.SettleTime); r.Forwarder.ForgetPeer(testbed.NameD) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, r *bench) {
@@ -90,4 +92,24 @@ func TestFlowIntoUserSpaceIsNotHeld(t *testing.T) {
 			})
 		})
 	}
+}
+
+// After a restart, a neighbour may be outside this host's part of the broadcast tree.
+func TestAdoptedFloodEndsWhenNeighbourIsBack(t *testing.T) {
+	bubble(t, func(t *testing.T, r *bench) {
+		r.Mesh()
+		r.Miss("a", testbed.All, testbed.Here1)
+		k := translate.FlowKey{Kind: translate.KindFromPort, Port: r.Number("a"), MAC: testbed.All, Proto: testbed.Proto}
+		floodsToB := func() bool {
+			r.Settle()
+			return slices.ContainsFunc(r.consistent()[k], func(a translate.Action) bool { return a.Outer.Dst == testbed.AddrB })
+		}
+		require.True(t, floodsToB())
+		r.stop()
+		r.start(nil)
+		require.True(t, floodsToB())
+		r.Connect(testbed.NameB, testbed.AddrB, "fastdp sleeve")
+		r.Forwarder.SetRoutes(overlaytest.Routes{Hops: testbed.Routes().Hops, IDs: testbed.Routes().IDs})
+		require.False(t, floodsToB())
+	})
 }

@@ -8,8 +8,7 @@ import (
 	"github.com/overweave/overweave/odp"
 )
 
-// dropEvicted removes the tunnels of evicted peers from a flow that cannot be translated again, because
-// the mesh is not back yet or the driver is stopping.
+// dropEvicted removes the tunnels of evicted peers from a flow when the driver stops.
 func (w *writer) dropEvicted(k translate.FlowKey) {
 	var id odp.UFID
 	var left []translate.Action

@@ -208,7 +208,7 @@ func TestRemoveTunnels(t *testing.T) {
 func TestUnusedTunnels(t *testing.T) {
 	bubble(t, func(t *testing.T, r *bench) {
 		r.stop()
-		r.start(func(c *Config) { c.Sweep, c.Hold = time.Second, 10*time.Second })
+		r.start(func(c *Config) { c.Sweep, c.Retention.Hold = time.Second, 10*time.Second })
 		r.Mesh()
 		udp := func() []uint16 {
 			ports, err := TunnelPorts(t.Context(), r.Conn, r.Index())

@@ -58,11 +58,15 @@ func (d *Driver) runInstance(ctx context.Context) (up bool, err error) {
 	if err := s.setUp(ctx); err != nil {
 		return false, err
 	}
+	d.kernel.Store(k) // the adopted tunnels get echo frames at once
+	defer d.kernel.Store(nil)
+	s.revalidator = newRevalidator(s.state, k)
+	if err := s.revalidator.adopt(ctx); err != nil {
+		return false, err
+	}
 	d.problem.Store(nil)
 	d.running.Store(s)
 	defer d.running.Store(nil)
-	d.kernel.Store(k)
-	defer d.kernel.Store(nil)
 	d.Changed(overlay.Change{})
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -89,7 +93,7 @@ func (d *Driver) runInstance(ctx context.Context) (up bool, err error) {
 	return true, err
 }
 
-// setUp creates or adopts the datapath, its ports and its flows. It guards all tunnel ports first, because a previous run
+// setUp creates or adopts the datapath and its ports. It guards all tunnel ports first, because a previous run
 // may have left flows that lead to them, and may have used other ports.
 func (s *instance) setUp(ctx context.Context) error {
 	if err := s.openDatapath(ctx); err != nil {
@@ -107,11 +111,7 @@ func (s *instance) setUp(ctx context.Context) error {
 	if err := s.handlers.open(ctx); err != nil {
 		return err
 	}
-	if err := s.ports.reconcile(ctx, s.datapath); err != nil {
-		return err
-	}
-	s.revalidator = newRevalidator(s.state, s.datapath)
-	return s.revalidator.adopt(ctx)
+	return s.ports.reconcile(ctx, s.datapath)
 }
 
 // openDatapath finds or creates the datapath.
@@ -196,7 +196,7 @@ func (s *instance) sweep(ctx context.Context) error {
 	if err := s.handlers.replaceStuck(ctx, time.Now()); err != nil {
 		return err
 	}
-	if err := s.tunnels.removeUnused(ctx, time.Now()); err != nil {
+	if err := s.tunnels.removeUnused(ctx); err != nil {
 		return err
 	}
 	if err := s.revalidator.sweep(ctx); err != nil {

@@ -23,25 +23,6 @@ func (s *state) admit(k translate.FlowKey, frame []byte, now time.Time) bool {
 	return true
 }
 
-// recall learns an unknown destination from the flow that accepts its frames, and reports whether it has. The
-// Forwarder forgets the addresses of a peer that has left. When the peer returns, its frames still match their
-// flows, so the responses would be flooded until the next sweep.
-func (s *state) recall(mac overlay.MAC, now time.Time) bool {
-	f := s.translator.Forwarder
-	if _, known := f.Station(mac); known || !translate.IsUnicast(mac) {
-		return false
-	}
-
-	for _, k := range s.flows.KeysOf(mac) {
-		if k.Kind == translate.KindTunnelSource && !k.Reflects() {
-			s.learn(k, now)
-		}
-	}
-
-	_, known := f.Station(mac)
-	return known
-}
-
 // learn records the location of the source MAC address that a flow matches: its peer in the
 // Forwarder and, for a local address, its port in the FDB. It returns false if the source is not
 // trusted, in which case the flow translates to a drop.

@@ -2,7 +2,6 @@ package driver
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/overweave/overweave/fastdp/internal/flowtable"
@@ -22,7 +21,6 @@ type revalidator struct {
 	*state
 	datapath *kernel
 	writer   *writer
-	adopting time.Time // until when flows of a previous run are kept as they are
 }
 
 func newRevalidator(s *state, k *kernel) *revalidator {
@@ -60,31 +58,15 @@ func (r *revalidator) handleChanges(ctx context.Context) (err error) {
 
 // revalidate translates a flow again, and updates the kernel if the result has changed.
 func (r *revalidator) revalidate(k translate.FlowKey, now time.Time) {
-	var adopted []translate.Action
-	var relayed bool
-	r.flows.Update(k, func(e *flowtable.Entry) {
-		if e.Adopted && now.Before(r.adopting) && !k.Reflects() {
-			adopted = e.Actions
-		}
-		e.Actions = r.translator.NameHops(k, e.Actions)
-		relayed = k.Kind == translate.KindToPeer && slices.ContainsFunc(e.Actions, leadsToRelay)
-	})
-	if adopted != nil && !r.translator.LearnAdopted(k, adopted, now) {
-		r.writer.dropEvicted(k)
+	if r.awaitsMesh(k, now) {
 		r.writer.updateReport(k)
 		return
 	}
 
-	// A held tunnel to the address's peer can wait for the next sweep, but a flood or a former relay cannot.
-	if k.Kind == translate.KindFromPort || relayed {
-		r.recall(k.MAC, now)
-	}
-
-	hold := translate.Hold{Neighbours: r.translator, Limit: r.cfg.Hold}
 	result := r.translator.Translate(k)
 	result.Actions = r.claimUserPort(k, result.Actions, now)
 
-	switch rev := r.flows.Revise(k, result, now, hold); rev.Outcome {
+	switch rev := r.flows.Revise(k, result, now, r.translator); rev.Outcome {
 	case flowtable.Keep:
 		r.writer.updateReport(k)
 	case flowtable.Remove:
@@ -98,8 +80,6 @@ func (r *revalidator) revalidate(k translate.FlowKey, now time.Time) {
 		}
 	}
 }
-
-func leadsToRelay(a translate.Action) bool { return a.Kind == translate.OutputTunnel && !a.IsDirect() }
 
 // removeExpired removes the transient flows and the claims of the user port that have expired.
 func (r *revalidator) removeExpired(ctx context.Context) error {
@@ -173,7 +153,7 @@ func (r *revalidator) sweepOne(k translate.FlowKey, f odp.Flow, number uint64, f
 		return
 	}
 	if k.Outer.Src.IsValid() && len(actions) > 0 {
-		r.translator.Heard(k.Outer.Src, now)
+		r.keeper.Heard(k.Outer.Src)
 	}
 	r.translator.Account(k, actions, packets, bytes)
 	if k.Kind.MatchesSource() && translate.IsUnicast(k.MAC) && len(actions) > 0 && !(r.translator.SourceIsCurrent(k) && r.learn(k, now)) {
@@ -181,12 +161,12 @@ func (r *revalidator) sweepOne(k translate.FlowKey, f odp.Flow, number uint64, f
 	}
 }
 
-// sweepTable removes flows that are idle or missing in the kernel, and revalidates those that were kept for an unreachable peer.
+// sweepTable removes flows that are idle or missing in the kernel, and revalidates those that differ from their translation.
 func (r *revalidator) sweepTable(number uint64, now time.Time) {
 	var idle, again, missing []translate.FlowKey
 	r.flows.Each(func(k translate.FlowKey, e *flowtable.Entry) {
 		switch {
-		case now.Sub(e.Used) >= r.cfg.Idle && !e.Keeps && !r.translator.Retains(k.MAC):
+		case now.Sub(e.Used) >= r.cfg.Idle && !e.Keeps && !r.translator.Pins(k.MAC):
 			idle = append(idle, k)
 		case e.Seen < number-1: // missing twice, since a dump may skip a flow that is being changed
 			missing = append(missing, k)
@@ -211,7 +191,7 @@ func (r *revalidator) sweepTable(number uint64, now time.Time) {
 func (r *revalidator) sweepFDB(now time.Time) {
 	fdb := &r.translator.FDB
 	gone := fdb.RemoveIf(func(m overlay.MAC, s translate.Station) bool {
-		return now.Sub(s.Seen) >= overlay.MACAge && !r.translator.Retains(m)
+		return now.Sub(s.Seen) >= overlay.MACAge && !r.translator.Pins(m)
 	})
 	for _, m := range append(gone, fdb.MakeRoom()...) {
 		r.Changed(overlay.Change{Station: m})

@@ -1,7 +1,9 @@
 package driver
 
 import (
+	"context"
 	"log/slog"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,6 +12,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/overweave/overweave/fastdp/internal/flowtable"
+	"github.com/overweave/overweave/fastdp/internal/keeper"
 	"github.com/overweave/overweave/fastdp/internal/testbed"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/internal/lab/labtest"
@@ -42,8 +45,9 @@ func bubble(t *testing.T, test func(t *testing.T, r *bench)) {
 // testConfig returns a configuration that sweeps when the test says so.
 func testConfig() Config {
 	return Config{
-		Forwarder: overlay.NewForwarder(testbed.Self), Name: "datapath", Port: 6784, Handlers: 2, MaxFlows: 1 << 18, Hold: time.Minute,
-		Sweep: time.Hour, Idle: 5 * time.Minute, Log: slog.New(slog.DiscardHandler),
+		Forwarder: overlay.NewForwarder(testbed.Self), Name: "datapath", Port: 6784, Handlers: 2, MaxFlows: 1 << 18,
+		Retention: keeper.Config{Hold: time.Minute, Sweep: 5 * time.Second},
+		Sweep:     time.Hour, Idle: 5 * time.Minute, Log: slog.New(slog.DiscardHandler),
 		ConnUID: func([]byte) (uint64, bool) { return 0, false },
 	}
 }
@@ -56,8 +60,18 @@ func (r *bench) start(change func(*Config)) {
 		change(&c)
 	}
 	r.Forwarder, r.Driver = c.Forwarder, New(c)
-	r.stop = r.Start(r.Driver, testbed.Tunnels{Owner: r.Driver})
+	r.stop = r.Start(keptDriver{r.Driver}, testbed.Tunnels{Owner: r.Driver})
 	require.True(r.T, r.Status().Running, r.Status().Problem)
+}
+
+// keptDriver runs a Driver together with its Keeper, as a datapath does.
+type keptDriver struct{ *Driver }
+
+func (d keptDriver) Run(ctx context.Context) error {
+	var keeping sync.WaitGroup
+	defer keeping.Wait()
+	keeping.Go(func() { d.keeper.Run(ctx) })
+	return d.Driver.Run(ctx)
 }
 
 // consistent checks that the flow table and the kernel agree, and returns the flows.

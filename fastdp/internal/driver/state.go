@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/overweave/overweave/fastdp/internal/flowtable"
+	"github.com/overweave/overweave/fastdp/internal/keeper"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -25,6 +26,7 @@ func isGone(err error) bool { return errors.Is(err, errGone) || errors.Is(err, o
 type state struct {
 	cfg        Config // constant
 	translator *translate.Translator
+	keeper     *keeper.Keeper
 	flows      flowtable.Table
 	changes    *changes
 	count      counters

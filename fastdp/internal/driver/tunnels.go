@@ -3,9 +3,8 @@ package driver
 import (
 	"context"
 	"errors"
+	"maps"
 	"os"
-	"slices"
-	"time"
 
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/odp"
@@ -55,7 +54,6 @@ func removeTunnel(ctx context.Context, conn *odp.Conn, v odp.Vport) error {
 type tunnelUpkeep struct {
 	*ports
 	datapath *kernel
-	unused   map[uint16]time.Time // by UDP port: since when no link has used the tunnel port
 }
 
 // raise brings up tunnel devices that another program has set down, because such devices drop
@@ -82,29 +80,29 @@ func (u *tunnelUpkeep) raise(ctx context.Context) (err error) {
 	return err
 }
 
-// removeUnused removes tunnel ports that no link has used for the hold time. Such ports were
+// removeUnused removes the tunnel ports that have neither a link nor a retained tunnel. Such ports were
 // created, in this run or an earlier run, for peers whose UDP port differs from ours. Their UDP
 // ports stay guarded, so that no unencrypted packet is accepted there.
-func (u *tunnelUpkeep) removeUnused(ctx context.Context, now time.Time) error {
-	wanted, unused, expired := u.wantedTunnels(), map[uint16]time.Time{}, false
-	for udp := range u.translator.Ports.Load().Tunnels {
-		if slices.Contains(wanted, udp) {
-			continue
-		}
-		since, known := u.unused[udp]
-		if !known {
-			since = now
-		}
-		unused[udp], expired = since, expired || now.Sub(since) >= u.cfg.Hold
+func (u *tunnelUpkeep) removeUnused(ctx context.Context) error {
+	unused := maps.Clone(u.translator.Ports.Load().Tunnels)
+	for _, udp := range u.wantedTunnels() {
+		delete(unused, udp)
 	}
-	u.unused = unused
-	if !expired {
+	if len(unused) == 0 {
 		return nil
 	}
+
+	for at := range u.translator.Retained.Load().Endpoints {
+		delete(unused, at.Port)
+	}
+	if len(unused) == 0 {
+		return nil
+	}
+
 	u.changing.Lock()
 	defer u.changing.Unlock()
 	err := eachTunnel(ctx, u.datapath.conn, u.datapath.index, func(v odp.Vport, udp uint16) error {
-		if since, known := unused[udp]; !known || now.Sub(since) < u.cfg.Hold {
+		if _, ok := unused[udp]; !ok {
 			return nil
 		}
 		u.cfg.Log.Debug("fastdp: unused tunnel removed", "device", v.Name)

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/overweave/overweave/fastdp/internal/echo"
 	"github.com/overweave/overweave/fastdp/internal/link"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -69,8 +70,8 @@ func (h *handler) upcall(up *odp.Upcall, now time.Time) {
 	case f.Tunneled && link.Unaddressed(up.Packet):
 		h.count.heartbeats.Add(1)
 		h.heartbeat(&f, up.Packet)
-	case f.Tunneled && translate.IsEcho(f.Src):
-		h.translator.Echoed(up.Packet)
+	case f.Tunneled && echo.IsReserved(f.Src):
+		h.keeper.Echoed(up.Packet)
 	default:
 		h.count.misses.Add(1)
 		h.miss(up, f, now)
@@ -90,12 +91,9 @@ func (h *handler) miss(up *odp.Upcall, f translate.FrameKey, now time.Time) {
 		if translate.IsUnicast(k.MAC) && k.Kind.MatchesSource() && !h.admit(k, up.Packet, now) {
 			return
 		}
-		if k.Kind == translate.KindFromPort && h.recall(k.MAC, now) {
-			continue
-		}
 
 		r := t.Translate(k)
-		if h.followHeld(up, &f, k, r, now) {
+		if h.followTunnel(up, &f, k, r, now) {
 			return
 		}
 		r.Actions = h.claimUserPort(k, r.Actions, now)
@@ -116,19 +114,20 @@ func (h *handler) miss(up *odp.Upcall, f translate.FrameKey, now time.Time) {
 	}
 }
 
-// followHeld forwards a frame by the held flow for its destination, and reports whether there is such a flow.
+// followTunnel forwards a frame by the flow for its destination if that flow leads into a tunnel but differs from
+// the translation r. It reports whether it has.
 //
-// The first frame of a container misses only its source flow. If the destination's daemon is down, a new
-// translation would replace the held flow, and cut off all other containers too.
-func (h *handler) followHeld(up *odp.Upcall, f *translate.FrameKey, k translate.FlowKey, r translate.Result, now time.Time) bool {
+// The first frame of a container misses only its source flow. If the destination's daemon is down, installing r
+// would remove the retained tunnel, and cut off all other containers too.
+func (h *handler) followTunnel(up *odp.Upcall, f *translate.FrameKey, k translate.FlowKey, r translate.Result, now time.Time) bool {
 	toUnknown := k.Kind == translate.KindFromPort && r.Transient
 	if k.Kind != translate.KindToPeer && !toUnknown {
 		return false
 	}
 
 	toPeer := translate.FlowKey{Kind: translate.KindToPeer, MAC: k.MAC, VLANs: k.VLANs}
-	actions := h.flows.Held(toPeer)
-	if actions == nil {
+	actions := h.flows.IntoTunnel(toPeer)
+	if actions == nil || translate.SameActions(actions, r.Actions) {
 		return false
 	}
 	h.forward(up, f, toPeer, translate.Result{Actions: actions}, now)

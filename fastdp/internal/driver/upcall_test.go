@@ -238,7 +238,7 @@ func TestHold(t *testing.T) {
 		b.Close()
 		r.Forwarder.SetRoutes(overlaytest.Routes{})
 		r.Forwarder.ForgetPeer(testbed.NameB)
-		time.Sleep(testConfig().Hold - time.Second)
+		time.Sleep(testConfig().Retention.Hold - time.Second)
 		r.Settle()
 		require.Equal(t, before, r.consistent(), "as it was")
 		r.Forwarder.LearnRemote(time.Now(), testbed.AtB, testbed.NameB)
@@ -248,7 +248,7 @@ func TestHold(t *testing.T) {
 		require.Equal(t, before, r.consistent(), "it came back")
 		r.Forwarder.SetRoutes(overlaytest.Routes{})
 		b.Close()
-		time.Sleep(testConfig().Hold + 2*time.Second)
+		time.Sleep(testConfig().Retention.Hold + 2*time.Second)
 		r.Settle()
 		after := r.consistent()
 		require.NotContains(t, after, translate.FlowKey{Kind: translate.KindToPeer, MAC: testbed.AtB})
@@ -377,7 +377,7 @@ func TestPeerEnds(t *testing.T) {
 		toD := translate.FlowKey{Kind: translate.KindToPeer, MAC: testbed.AtD}
 		require.Len(t, before[toD], 1)
 		both := maps.Clone(before)
-		both[toD] = []translate.Action{r.ToTunnel(before[toD][0].VNI), before[toD][0]}
+		both[toD] = []translate.Action{before[toD][0], r.ToTunnel(before[toD][0].VNI)}
 
 		r.Forwarder.SetRoutes(through)
 		r.Settle()
@@ -429,7 +429,7 @@ func TestAdopt(t *testing.T) {
 		foreign := odp.Flow{UFID: "0123456789abcdef", Match: odp.Match{odp.Exact(odp.InPort(8))}}
 		require.NoError(t, r.Conn.PutFlow(ctx, r.Index(), foreign))
 
-		r.start(func(c *Config) { c.Sweep, c.Hold = time.Second, 10*time.Second })
+		r.start(func(c *Config) { c.Sweep, c.Retention.Hold = time.Second, 10*time.Second })
 		require.Equal(t, before, r.consistent(), "before the mesh is back")
 		require.EqualValues(t, 5, r.Status().Counts["flows_adopted"])
 		require.EqualValues(t, 2, r.Status().Counts["flows_orphaned"])
@@ -472,7 +472,7 @@ func TestAdoptedFlowsClearMarks(t *testing.T) {
 		}
 		require.NoError(t, r.Conn.Run(t.Context(), &batch))
 		require.Empty(t, clearing())
-		r.start(func(c *Config) { c.Hold = time.Minute })
+		r.start(func(c *Config) { c.Retention.Hold = time.Minute })
 		require.Len(t, clearing(), len(before))
 	})
 }
@@ -487,7 +487,7 @@ func TestAdoptWithoutMesh(t *testing.T) {
 		require.Len(t, r.consistent(), 4)
 		r.stop()
 		r.start(func(c *Config) { c.Sweep = time.Second })
-		time.Sleep(testConfig().Hold + 20*time.Second)
+		time.Sleep(testConfig().Retention.Hold + 20*time.Second)
 		r.Settle()
 		for k := range r.consistent() {
 			require.Equal(t, translate.KindSource, k.Kind)

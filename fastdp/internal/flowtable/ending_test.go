@@ -5,11 +5,15 @@ import (
 	"math/rand/v2"
 	"net/netip"
 	"slices"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/fastdp/internal/keeper"
+	"github.com/overweave/overweave/fastdp/internal/retain"
 	"github.com/overweave/overweave/fastdp/internal/testbed"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -21,54 +25,57 @@ import (
 // of the peer still forwards, so that frames continue to pass to and from a peer that reaches it only through others.
 func TestPeerEnds(t *testing.T) {
 	for seed := range uint64(50) {
-		r := rand.New(rand.NewPCG(seed, 0))
-		m := newMesh(t, r)
-		one, other := m[1], m[5]
-		if !one.send(other) || !other.send(one) {
+		synctest.Test(t, func(t *testing.T) { endPeer(t, seed) })
+	}
+}
+
+func endPeer(t *testing.T, seed uint64) {
+	r := rand.New(rand.NewPCG(seed, 0))
+	m := newMesh(t, r)
+	one, other := m[1], m[5]
+	if !one.send(other) || !other.send(one) {
+		return
+	}
+	time.Sleep(retain.SettleTime)
+	other.ended.Store(true)
+	var news []func()
+	for n := range peer.Name(5) {
+		if m[n] == nil || m[n].conns[5] == nil {
 			continue
 		}
+		for h := range peer.Name(5) {
+			news = append(news, func() { m[h+1].hear(n, 5) })
+		}
+		m[n].conns[5].Close()
+		m[n].hear(n, 5)
+		one.requireNoLoop(t, other)
+	}
+	r.Shuffle(len(news), func(i, j int) { news[i], news[j] = news[j], news[i] })
+	for _, f := range news {
+		f()
+		one.requireNoLoop(t, other)
+	}
+	for _, later := range []time.Duration{0, retain.SettleTime, 5 * retain.SettleTime} {
+		time.Sleep(later)
+		synctest.Wait()
 		for _, h := range m {
-			h.now = h.now.Add(translate.SettleTime)
+			h.revalidate()
 		}
-		other.ended = true
-		var news []func()
-		for n := range peer.Name(5) {
-			if m[n] == nil || m[n].conns[5] == nil {
-				continue
-			}
-			for h := range peer.Name(5) {
-				news = append(news, func() { m[h+1].hear(n, 5) })
-			}
-			m[n].conns[5].Close()
-			m[n].hear(n, 5)
-			one.requireNoLoop(t, other)
-		}
-		r.Shuffle(len(news), func(i, j int) { news[i], news[j] = news[j], news[i] })
-		for _, f := range news {
-			f()
-			one.requireNoLoop(t, other)
-		}
-		for _, later := range []time.Duration{0, translate.SettleTime, 5 * translate.SettleTime} {
-			for _, h := range m {
-				h.now = h.now.Add(later)
-				h.revalidate()
-			}
-			require.True(t, one.send(other), "seed %d, after %s", seed, later)
-			require.True(t, other.send(one), "seed %d, after %s", seed, later)
-		}
+		require.True(t, one.send(other), "seed %d, after %s", seed, later)
+		require.True(t, other.send(one), "seed %d, after %s", seed, later)
 	}
 }
 
 // host is a peer with a flow table in place of a kernel.
 type host struct {
-	mesh  map[peer.Name]*host
-	name  peer.Name
-	t     *translate.Translator
-	flows Table
-	now   time.Time
-	lists map[peer.Name]map[peer.Name]bool // the connections of each peer, as far as this one has heard
-	conns map[peer.Name]*overlay.Bundle
-	ended bool
+	mesh   map[peer.Name]*host
+	name   peer.Name
+	t      *translate.Translator
+	flows  Table
+	keeper *keeper.Keeper
+	lists  map[peer.Name]map[peer.Name]bool // the connections of each peer, as far as this one has heard
+	conns  map[peer.Name]*overlay.Bundle
+	ended  atomic.Bool
 }
 
 // newMesh returns five hosts with random connections, each with a station.
@@ -77,8 +84,10 @@ func newMesh(t *testing.T, r *rand.Rand) map[peer.Name]*host {
 	switches := map[peer.Name]*overlay.Switch{}
 	for n := range peer.Name(5) {
 		f := overlay.NewForwarder(n + 1)
-		h := &host{mesh: m, name: n + 1, t: translate.New(f), now: testbed.Epoch, conns: map[peer.Name]*overlay.Bundle{}}
+		h := &host{mesh: m, name: n + 1, t: translate.New(f), conns: map[peer.Name]*overlay.Bundle{}}
 		h.t.Ports.Store(translate.NewPorts([]translate.Port{{Number: 1, Role: translate.RoleLocal}, {Number: 2, Role: translate.RoleTunnel, UDP: 6784}}))
+		h.keeper = keeper.New(h.t, h, keeper.Config{Hold: time.Minute, Relays: true})
+		go h.keeper.Run(t.Context())
 		var err error
 		switches[h.name], err = overlay.NewSwitch(overlay.SwitchConfig{Self: h.name, Forwarder: f, Overlays: []overlay.Overlay{testbed.Tunnels{Owner: h}}})
 		require.NoError(t, err)
@@ -95,6 +104,7 @@ func newMesh(t *testing.T, r *rand.Rand) map[peer.Name]*host {
 				conn, err := switches[end[0]].Prepare(p, func(byte, []byte) error { return nil }, func(overlay.Event) {})
 				require.NoError(t, err)
 				conn.Confirm()
+				t.Cleanup(conn.Close)
 				m[end[0]].conns[end[1]], lists[end[0]][end[1]] = conn, true
 			}
 		}
@@ -103,10 +113,10 @@ func newMesh(t *testing.T, r *rand.Rand) map[peer.Name]*host {
 		h.lists = map[peer.Name]map[peer.Name]bool{}
 		for n, list := range lists {
 			h.lists[n] = maps.Clone(list)
-			h.t.Forwarder.LearnRemote(h.now, station(n), n)
+			h.t.Forwarder.LearnRemote(time.Now(), station(n), n)
 		}
-		h.t.Forwarder.LearnLocal(h.now, station(h.name))
-		h.t.FDB.Learn(station(h.name), 1, h.now)
+		h.t.Forwarder.LearnLocal(time.Now(), station(h.name))
+		h.t.FDB.Learn(station(h.name), 1, time.Now())
 		h.route()
 	}
 	return m
@@ -117,6 +127,12 @@ func station(n peer.Name) overlay.MAC { return overlay.MAC{2, 0, 0, 0, byte(n), 
 
 // Translator implements [testbed.TunnelOwner].
 func (h *host) Translator() *translate.Translator { return h.t }
+
+// Keeper implements [testbed.TunnelOwner].
+func (h *host) Keeper() *keeper.Keeper { return h.keeper }
+
+// Send implements [keeper.Backend].
+func (h *host) Send(*translate.Tunnel, []translate.Packet) error { return nil }
 
 // AcquireTunnel implements [testbed.TunnelOwner].
 func (h *host) AcquireTunnel(uint16) {}
@@ -129,7 +145,7 @@ func (h *host) Changed(overlay.Change) { h.revalidate() }
 
 func (h *host) revalidate() {
 	for _, k := range h.flows.Keys() {
-		if !h.ended && h.flows.Revise(k, h.t.Translate(k), h.now, translate.Hold{Neighbours: h.t, Limit: time.Minute}).Outcome == Remove {
+		if !h.ended.Load() && h.flows.Revise(k, h.t.Translate(k), time.Now(), h.t).Outcome == Remove {
 			h.flows.Forget(k)
 		}
 	}
@@ -138,7 +154,7 @@ func (h *host) revalidate() {
 // hear removes a connection that a peer no longer lists.
 func (h *host) hear(from, gone peer.Name) {
 	delete(h.lists[from], gone)
-	if !h.ended {
+	if !h.ended.Load() {
 		h.route()
 	}
 }
@@ -162,6 +178,7 @@ func (h *host) route() {
 	}
 	h.t.Forwarder.SetRoutes(r)
 	h.revalidate()
+	synctest.Wait()
 }
 
 func (h *host) connected(a, b peer.Name) bool { return h.lists[a][b] && h.lists[b][a] }
@@ -223,12 +240,12 @@ func (h *host) forward(k translate.FlowKey, src overlay.MAC, hops int) (arrived 
 
 // actions returns those of a flow. A daemon that runs installs it if it is missing.
 func (h *host) actions(k translate.FlowKey) (actions []translate.Action) {
-	if h.flows.Update(k, func(e *Entry) { actions = e.Actions }) || h.ended {
+	if h.flows.Update(k, func(e *Entry) { actions = e.Actions }) || h.ended.Load() {
 		return actions
 	}
 	r := h.t.Translate(k)
 	if !r.SlowPath && !r.Transient {
-		h.flows.Put(k, r, h.now, 0)
+		h.flows.Put(k, r, time.Now(), 0)
 	}
 	return r.Actions
 }

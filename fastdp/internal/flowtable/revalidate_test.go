@@ -1,121 +1,147 @@
 package flowtable
 
 import (
-	"net/netip"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/fastdp/internal/retain"
 	"github.com/overweave/overweave/fastdp/internal/testbed"
 	"github.com/overweave/overweave/fastdp/internal/translate"
+	"github.com/overweave/overweave/internal/link/retained"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// neighbours are all in the same state.
-type neighbours struct{ reachable, ended, back bool }
-
-func (n neighbours) Reachable(peer.Name) bool    { return n.reachable }
-func (n neighbours) LinkEnded(peer.Name) bool    { return n.ended }
-func (n neighbours) SetsUpTunnel(peer.Name) bool { return n.back }
-
-func (neighbours) Standing(translate.Action) translate.Standing { return translate.Uncertain }
-func (neighbours) Sparse() bool                                 { return false }
-func (neighbours) Renewed(netip.Addr) time.Time                 { return time.Time{} }
-func (neighbours) Evicted(peer.Name, netip.Addr) bool           { return false }
-
-func (neighbours) Misdirected(a translate.Action) bool {
-	return a.Dst != 0 && a.VNI.Dst() != testbed.ID(a.Dst)
+// verdict gives every tunnel the same use.
+type verdict struct {
+	use   retained.Use
+	ended bool // neither the source nor the destination of a flow is retained any more
 }
 
-// TestRevalidate checks the outcome for flows after a new result.
-func TestRevalidate(t *testing.T) {
-	out := func(port uint32) translate.Action { return translate.Action{Kind: translate.Output, Port: port} }
-	old := []translate.Action{out(1), {Kind: translate.OutputTunnel, Port: 3, VNI: 5, Outer: translate.Outer{Src: testbed.SelfAddr, Dst: testbed.AddrB}, Hop: testbed.NameB}}
-	gone, there, behind := neighbours{ended: true}, neighbours{reachable: true}, neighbours{reachable: true, ended: true}
-	now := testbed.Epoch
-	e := func() *Entry { return &Entry{Actions: slices.Clone(old)} }
-	check := func(e *Entry, v translate.Result, n neighbours, want Outcome, steps []translate.Action) {
-		t.Helper()
-		j, got := revalidate(e, translate.FlowKey{}, v, now, translate.Hold{Neighbours: n, Limit: 10 * time.Second})
-		require.Equal(t, want, j)
-		if want == Replace {
-			require.True(t, translate.SameActions(steps, got.Actions), "%v", got.Actions)
-			e.Actions = got.Actions
-		}
-	}
-	check(e(), translate.Result{Actions: old}, there, Keep, nil)
-	check(e(), translate.Result{Stale: true}, there, Remove, nil)
-	check(e(), translate.Result{SlowPath: true}, there, Remove, nil)
-	check(e(), translate.Result{Actions: old[:1]}, there, Replace, old[:1]) // the neighbour is there, but others send to it
-	check(e(), translate.Result{Transient: true}, there, Remove, nil)
-	check(&Entry{Expires: now.Add(time.Second)}, translate.Result{Transient: true}, there, Keep, nil)
-	check(&Entry{Expires: now.Add(time.Second)}, translate.Result{Actions: old}, there, Replace, old)
+func (v verdict) Use(translate.FlowKey, translate.Action) retained.Use { return v.use }
+func (v verdict) Accepts(translate.FlowKey) bool                       { return !v.ended }
+func (v verdict) Leads(translate.Action) bool                          { return !v.ended }
 
-	lost := e()
-	check(lost, translate.Result{Transient: true, Unreachable: true}, gone, Keep, nil)
-	check(lost, translate.Result{Actions: old[:1]}, gone, Keep, nil)
-	check(lost, translate.Result{Actions: []translate.Action{out(2)}}, gone, Replace, []translate.Action{out(2), old[1]})
-	now = now.Add(11 * time.Second)
-	check(lost, translate.Result{Actions: []translate.Action{out(2)}}, gone, Replace, []translate.Action{out(2)})
-	lost = e()
-	check(lost, translate.Result{Transient: true, Unreachable: true}, gone, Keep, nil)
-	check(lost, translate.Result{Actions: old}, there, Keep, nil)
-	require.False(t, lost.Keeps, "it works again")
+var (
+	never, standby   = verdict{use: retained.Never}, verdict{use: retained.Standby}
+	both, stay, only = verdict{use: retained.Both}, verdict{use: retained.Stay}, verdict{use: retained.Only}
+	ended            = verdict{ended: true}
+)
 
-	restarted, user := e(), []translate.Action{out(2)}
-	check(restarted, translate.Result{Transient: true, Unreachable: true}, gone, Keep, nil)
-	now = now.Add(translate.SettleTime + time.Second)
-	check(restarted, translate.Result{Actions: user}, neighbours{reachable: true, back: true}, Replace, append(slices.Clone(user), old[1]))
-	require.True(t, restarted.Keeps, "the next sweep looks at it again")
-	check(restarted, translate.Result{Actions: user}, there, Replace, user)
-
-	to := func(hop peer.Name) []translate.Action {
-		dst := testbed.NameD
-		if hop == 0 {
-			dst = 0 // the kernel has no names
-		}
-		return []translate.Action{{Kind: translate.OutputTunnel, VNI: translate.NewVNI(1, testbed.ID(testbed.NameD)), Outer: translate.Outer{Src: testbed.SelfAddr}, Port: uint32(hop), Hop: hop, Dst: dst}}
-	}
-	direct, detour := to(testbed.NameD), to(testbed.NameB)
-	ended := &Entry{Actions: direct}
-	check(ended, translate.Result{Actions: detour}, behind, Replace, append(slices.Clone(detour), direct...))
-	adopted := &Entry{Actions: to(0)}
-	check(adopted, translate.Result{Actions: detour}, behind, Replace, append(slices.Clone(detour), to(0)...))
-	another := to(testbed.NameC)
-	restarts := &Entry{Actions: direct}
-	check(restarts, translate.Result{Actions: detour}, behind, Replace, append(slices.Clone(detour), direct...))
-	check(restarts, translate.Result{Actions: another}, behind, Replace, append(slices.Clone(another), direct...))
-	check(restarts, translate.Result{Transient: true, Unreachable: true}, gone, Replace, direct) // the others have lost it too
-	now = now.Add(translate.SettleTime)
-	check(ended, translate.Result{Actions: detour}, behind, Replace, detour)
-	check(adopted, translate.Result{Actions: detour}, behind, Replace, detour)
-	check(&Entry{Actions: detour}, translate.Result{Actions: direct}, there, Replace, direct)
-	check(&Entry{Actions: detour}, translate.Result{Actions: another}, gone, Replace, another)
-	relayed := &Entry{Actions: detour}
-	check(relayed, translate.Result{Actions: another}, there, Replace, another) // which may just be shorter
-	check(relayed, translate.Result{Transient: true, Unreachable: true}, gone, Replace, detour)
-	check(relayed, translate.Result{Actions: another}, there, Replace, another)
-	now = now.Add(4 * translate.SettleTime) // the detour does not count any more
-	check(relayed, translate.Result{Actions: to(testbed.Self)}, there, Replace, to(testbed.Self))
-	check(relayed, translate.Result{Transient: true, Unreachable: true}, gone, Replace, another)
+// via returns the action that sends frames to D through a neighbour.
+func via(hop peer.Name) []translate.Action {
+	vni := translate.NewVNI(1, testbed.ID(testbed.NameD))
+	return []translate.Action{{Kind: translate.OutputTunnel, Port: uint32(hop), VNI: vni, Hop: hop, Dst: testbed.NameD}}
 }
 
-// TestNewRelayFlow: relays that announce the loss of a peer one after the other may each have a route through the next one. Flows that
-// were made then, and do not lead to the peer itself, are not kept: they may form a loop.
-func TestNewRelayFlow(t *testing.T) {
+func TestRevise(t *testing.T) {
+	tunnel, relay, otherRelay := via(testbed.NameD), via(testbed.NameB), via(testbed.NameC)
+	user := []translate.Action{testbed.ToPort(2)}
+
+	to := func(actions []translate.Action) translate.Result { return translate.Result{Actions: actions} }
+	nowhere := translate.Result{Transient: true, Unreachable: true}
+	reversed := translate.Result{SlowPath: true, Reversed: true}
+
+	type step struct {
+		after   time.Duration
+		result  translate.Result
+		verdict verdict
+		want    []translate.Action // nil if the flow is removed
+	}
+	for name, c := range map[string]struct {
+		kind    translate.Kind
+		actions []translate.Action
+		steps   []step
+	}{
+		"stale":     {translate.KindToPeer, tunnel, []step{{0, translate.Result{Stale: true}, only, nil}}},
+		"slow path": {translate.KindToPeer, tunnel, []step{{0, translate.Result{SlowPath: true}, only, nil}}},
+		"only tunnels are retained": {translate.KindToPeer, user, []step{
+			{0, nowhere, only, nil},
+		}},
+		"frames stay until the tunnel ends": {translate.KindToPeer, tunnel, []step{
+			{0, to(relay), stay, tunnel},
+			{0, nowhere, only, tunnel},
+			{0, to(user), stay, tunnel},
+			{0, nowhere, never, nil},
+		}},
+		"frames return only if they must": {translate.KindToPeer, tunnel, []step{
+			{0, to(relay), standby, relay},
+			{0, to(relay), stay, relay},
+			{0, to(relay), both, relay},
+			{0, nowhere, only, tunnel},
+		}},
+		"frames do not return to a forgotten tunnel": {translate.KindToPeer, tunnel, []step{
+			{0, to(user), never, user},
+			{0, nowhere, only, nil},
+		}},
+		"frames take both paths": {translate.KindToPeer, tunnel, []step{
+			{0, to(relay), both, slices.Concat(tunnel, relay)},
+			{0, to(otherRelay), both, slices.Concat(tunnel, otherRelay)},
+			{0, nowhere, only, tunnel},
+		}},
+		"frames return to the first relay": {translate.KindToPeer, relay, []step{
+			{0, to(otherRelay), standby, otherRelay},
+			{0, nowhere, only, relay},
+			{0, nowhere, only, relay},
+		}},
+		"a flood leaves the tunnel for the tree": {translate.KindFromPort, tunnel, []step{
+			{0, to(user), stay, user},
+			{0, to(user), only, slices.Concat(user, tunnel)},
+			{0, to(user), both, slices.Concat(user, tunnel)},
+			{0, to(user), never, user},
+			{0, to(user), only, user},
+		}},
+		"a flood stays while there is no tree": {translate.KindFromPort, tunnel, []step{
+			{0, translate.Result{Unreachable: true}, stay, tunnel},
+		}},
+		"frames from an absent peer": {translate.KindFlood, slices.Concat(user, tunnel), []step{
+			{0, nowhere, never, slices.Concat(user, tunnel)},
+			{time.Hour, nowhere, never, slices.Concat(user, tunnel)},
+			{0, nowhere, ended, nil},
+		}},
+		"frames that contradict the routes": {translate.KindTunnelSource, user, []step{
+			{0, reversed, never, user},
+			{retain.SettleTime - 1, reversed, never, user},
+			{0, to(user), never, user},
+			{time.Hour, reversed, never, user},
+			{retain.SettleTime, reversed, never, nil},
+		}},
+
+		// Relays that announce the loss of a peer one after the other may each have a route through the next one.
+		"a young relay flow may be in a loop": {translate.KindRelay, relay, []step{{0, nowhere, only, nil}}},
+		"an old relay flow is not":            {translate.KindRelay, relay, []step{{retain.SettleTime, nowhere, only, relay}}},
+		"nor is a flow to the destination":    {translate.KindRelay, tunnel, []step{{0, nowhere, only, tunnel}}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var table Table
+			k, now := translate.FlowKey{Kind: c.kind}, testbed.Epoch
+			table.Put(k, to(c.actions), now, 0)
+
+			inKernel := c.actions
+			for i, s := range c.steps {
+				now = now.Add(s.after)
+				switch rev := table.Revise(k, s.result, now, s.verdict); rev.Outcome {
+				case Replace:
+					inKernel = rev.Actions
+				case Remove:
+					inKernel = nil
+				case Keep:
+				}
+				require.Equal(t, s.want, inKernel, "step %d", i)
+			}
+		})
+	}
+}
+
+func TestTransientFlowRetainsNothing(t *testing.T) {
 	var table Table
-	k := translate.FlowKey{Kind: translate.KindRelay, Port: 3, VNI: 5}
-	gone, unreachable := neighbours{ended: true}, translate.Result{Transient: true, Unreachable: true}
-	for _, c := range []struct {
-		hop  peer.Name
-		age  time.Duration
-		want Outcome
-	}{{testbed.NameB, 0, Remove}, {testbed.NameB, translate.SettleTime, Keep}, {testbed.NameD, 0, Keep}} {
-		way := translate.Action{Kind: translate.OutputTunnel, VNI: translate.NewVNI(1, testbed.ID(testbed.NameD)), Hop: c.hop, Dst: testbed.NameD}
-		table.Put(k, translate.Result{Actions: []translate.Action{way}}, testbed.Epoch, 0)
-		require.Equal(t, c.want, table.Revise(k, unreachable, testbed.Epoch.Add(c.age), translate.Hold{Neighbours: gone, Limit: time.Minute}).Outcome, c)
-		table.Forget(k)
-	}
+	k, flood := translate.FlowKey{Kind: translate.KindFromPort}, translate.Result{Actions: via(testbed.NameD), Transient: true}
+	table.Put(k, flood, testbed.Epoch, 0)
+	require.Equal(t, Keep, table.Revise(k, flood, testbed.Epoch, only).Outcome)
+
+	rev := table.Revise(k, translate.Result{Transient: true, Unreachable: true}, testbed.Epoch, only)
+	require.Equal(t, Replace, rev.Outcome)
+	require.Empty(t, rev.Actions)
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/internal/quota"
+	"github.com/overweave/overweave/fastdp/internal/retain"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/odp"
@@ -41,12 +42,13 @@ type nameShard struct {
 type Entry struct {
 	UFID    odp.UFID
 	Actions []translate.Action
-	Expires time.Time          // zero unless the flow is transient
-	Settles time.Time          // until then, a new relay flow may be part of a routing loop
-	Keeps   bool               // Actions includes held actions; see revalidate
-	Former  []translate.Action // recently replaced paths to the same peers; not in the kernel
-	// Lingers is true while the standing of the flow's held tunnel is [translate.Lingering].
-	Lingers bool
+	Expires time.Time // zero unless the flow is transient
+
+	Settles  time.Time // until then, a new relay flow may be part of a routing loop
+	Reversed time.Time // since when its frames have contradicted the routes, or zero
+
+	Keeps   bool               // Actions differs from the translation because of a retained tunnel
+	Standby []translate.Action // retained tunnels that the frames have left; not in the kernel
 	// Adopted marks a flow from a previous run. Its VNI cannot be mapped to peers until the mesh
 	// has reconnected.
 	Adopted bool
@@ -108,7 +110,7 @@ func (t *Table) Put(k translate.FlowKey, r translate.Result, now time.Time, swee
 		s.byMAC[k.MAC] = same // forget deletes an empty map
 		e = &Entry{UFID: k.UFID(), Seen: sweep}
 		if k.Kind == translate.KindRelay {
-			e.Settles = now.Add(translate.SettleTime)
+			e.Settles = now.Add(retain.SettleTime)
 		}
 		same[k] = e
 		t.add(k, 1)
@@ -121,9 +123,6 @@ func (t *Table) Put(k translate.FlowKey, r translate.Result, now time.Time, swee
 
 // Adopt records a flow that a previous run left in the kernel.
 func (t *Table) Adopt(k translate.FlowKey, actions []translate.Action, st odp.FlowStats, now time.Time) {
-	for i := range actions {
-		actions[i].Lost = now // held until a translation confirms the action
-	}
 	t.Put(k, translate.Result{Actions: actions}, now, 0)
 	t.Update(k, func(e *Entry) { e.Adopted, e.Settles, e.Packets, e.Bytes = true, time.Time{}, st.Packets, st.Bytes })
 }
@@ -190,11 +189,10 @@ func (t *Table) Forwards(k translate.FlowKey) (yes bool) {
 	return yes
 }
 
-// Held returns the actions of a flow that holds a tunnel, or that was adopted with a tunnel and has not been
-// revalidated yet. It returns nil for any other flow.
-func (t *Table) Held(k translate.FlowKey) (actions []translate.Action) {
+// IntoTunnel returns the actions of a flow if they include a tunnel, and otherwise nil.
+func (t *Table) IntoTunnel(k translate.FlowKey) (actions []translate.Action) {
 	t.Update(k, func(e *Entry) {
-		if (e.Keeps || e.Adopted) && slices.ContainsFunc(e.Actions, intoTunnel) {
+		if slices.ContainsFunc(e.Actions, intoTunnel) {
 			actions = slices.Clone(e.Actions)
 		}
 	})

@@ -3,6 +3,7 @@ package testbed
 import (
 	"net/netip"
 
+	"github.com/overweave/overweave/fastdp/internal/keeper"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -14,9 +15,11 @@ type TunnelOwner interface {
 	AcquireTunnel(udp uint16)
 	ReleaseTunnel(udp uint16)
 	Changed(overlay.Change)
+	Keeper() *keeper.Keeper
 }
 
-// Tunnels is an overlay whose links are tunnels of a datapath and nothing else: they run no protocol.
+// Tunnels is an overlay whose links are tunnels of a datapath and nothing else: they run no protocol, and are
+// established at once.
 type Tunnels struct{ Owner TunnelOwner }
 
 // Name implements [overlay.Overlay].
@@ -26,7 +29,7 @@ func (o Tunnels) Name() string { return "fastdp" }
 func (o Tunnels) Prepare(p overlay.Params) (overlay.Link, error) {
 	outer, udp := translate.Outer{Src: p.Local.Addr(), Dst: p.RemoteAddr.Addr()}, p.RemoteAddr.Port()+1
 	o.Owner.AcquireTunnel(udp)
-	return &tunnelLink{o.Owner, &translate.Tunnel{
+	return &tunnelLink{o.Owner, p.Report, &translate.Tunnel{
 		Owner: &o.Owner.Translator().Tunnels, Remote: p.Remote, ConnUID: p.ConnUID, Outer: outer, UDP: udp,
 		Receive: func([]byte) {}, Wake: func() {},
 	}}, nil
@@ -34,6 +37,7 @@ func (o Tunnels) Prepare(p overlay.Params) (overlay.Link, error) {
 
 type tunnelLink struct {
 	owner  TunnelOwner
+	report func(overlay.Event)
 	tunnel *translate.Tunnel
 }
 
@@ -43,12 +47,16 @@ func (l *tunnelLink) Tunnel() *translate.Tunnel { return l.tunnel }
 
 func (l *tunnelLink) Confirm() {
 	l.owner.Translator().Tunnels.Add(l.tunnel)
+	l.tunnel.Established.Store(true)
+	l.report(overlay.Event{Kind: overlay.Established})
+	l.owner.Keeper().LinkChanged()
 	l.owner.Changed(overlay.Change{})
 }
 
 func (l *tunnelLink) Close() {
 	l.owner.ReleaseTunnel(l.tunnel.UDP)
 	l.owner.Translator().Tunnels.Remove(l.tunnel)
+	l.owner.Keeper().LinkChanged()
 	l.owner.Changed(overlay.Change{})
 }
 
@@ -65,4 +73,22 @@ func (l *tunnelLink) Status() overlay.LinkStatus {
 		Overlay: "fastdp", Remote: netip.AddrPortFrom(l.tunnel.Outer.Dst, l.tunnel.UDP),
 		Sent: l.tunnel.Sent.Load(), Received: l.tunnel.Received.Load(),
 	}
+}
+
+// answering wraps an overlay whose peers do not exist, so that its links are established at once.
+type answering struct{ overlay.Overlay }
+
+func (o answering) Prepare(p overlay.Params) (overlay.Link, error) {
+	l, err := o.Overlay.Prepare(p)
+	return &answeringLink{l, p.Report}, err
+}
+
+type answeringLink struct {
+	overlay.Link
+	report func(overlay.Event)
+}
+
+func (l *answeringLink) Confirm() {
+	l.Link.Confirm()
+	l.report(overlay.Event{Kind: overlay.Established})
 }

@@ -69,7 +69,7 @@ type Datapath interface {
 // devices "a" and "b" to the datapath, and runs the datapath until stop is called.
 func (r *Rig) Start(d Datapath, overlays ...overlay.Overlay) (stop func()) {
 	var err error
-	sleeve := overlaytest.NewNetwork().Overlay(Self, "sleeve")
+	sleeve := answering{overlaytest.NewNetwork().Overlay(Self, "sleeve")}
 	r.Switch, err = overlay.NewSwitch(overlay.SwitchConfig{Self: Self, Forwarder: r.Forwarder, Overlays: append(overlays, sleeve)})
 	r.check(err)
 	r.check(d.AddPort(r.T.Context(), "a"))

@@ -2,7 +2,6 @@ package translate
 
 import (
 	"slices"
-	"time"
 
 	"github.com/overweave/overweave/internal/link/floodsplit"
 	"github.com/overweave/overweave/mesh/peer"
@@ -25,12 +24,6 @@ type Action struct {
 	// which user space sends them. The kernel stores it for Userspace, but not for an Output to the
 	// user port.
 	Hops floodsplit.Hops
-
-	// Lost is set on a held action to the time when the action disappeared from the flow's
-	// translation. It is zero while the translation contains the action.
-	Lost time.Time
-	// Rerouted is since when a held action has had an alternative; zero while it has no alternative.
-	Rerouted time.Time
 }
 
 // ActionKind is the type of an Action.
@@ -85,11 +78,6 @@ func (a Action) Same(b Action) bool {
 	}
 
 	return a.Kind == b.Kind && a.Port == b.Port && a.VNI == b.VNI && a.Outer == b.Outer
-}
-
-// SamePeer reports whether two actions tunnel frames to the same destination peer, by any path.
-func (a Action) SamePeer(b Action) bool {
-	return a.Kind == OutputTunnel && b.Kind == OutputTunnel && a.VNI == b.VNI
 }
 
 // SameActions reports whether two lists are equal according to [Action.Same].

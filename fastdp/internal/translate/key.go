@@ -101,6 +101,9 @@ func (k FlowKey) normalized() FlowKey {
 	return k
 }
 
+// FromTunnel reports whether the flow matches the frames from one tunnel.
+func (k FlowKey) FromTunnel() bool { return k.Kind.matchesTunnel() }
+
 // Overlaps reports whether another flow with the same MAC address could match the same frames. Such
 // flows must not be installed together, because it is undefined which of them the kernel uses.
 func (k FlowKey) Overlaps(other FlowKey) bool {

@@ -1,9 +1,9 @@
 package translate
 
 import (
-	"slices"
 	"time"
 
+	"github.com/overweave/overweave/fastdp/internal/echo"
 	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/overlay"
 )
@@ -51,31 +51,6 @@ func (t *Translator) LearnAdopted(k FlowKey, actions []Action, now time.Time) bo
 	return true
 }
 
-// NameHops returns the actions of a flow with Hop and Dst filled in, which the kernel does not
-// store. Without these names, an adopted action would be held even though its peer receives the
-// frames by another route. That would duplicate floods, and keep sending copies to a relay after a
-// direct path has been found.
-func (t *Translator) NameHops(k FlowKey, actions []Action) []Action {
-	if k.Kind != KindFromPort && k.Kind != KindFlood && k.Kind != KindToPeer || !slices.ContainsFunc(actions, Action.unnamed) {
-		return actions
-	}
-	actions = slices.Clone(actions)
-	for i, a := range actions {
-		name, ok := t.Forwarder.Routes().Named(a.VNI.Dst())
-		if !ok || !a.unnamed() {
-			continue
-		}
-		if k.Floods() {
-			actions[i].Hop, actions[i].Dst = name, name
-		} else if relay := t.tunnelTo(a); relay != nil && relay.Remote != name {
-			actions[i].Hop, actions[i].Dst = relay.Remote, name
-		}
-	}
-	return actions
-}
-
-func (a Action) unnamed() bool { return a.Kind == OutputTunnel && a.Hop == 0 }
-
 // Sparse reports whether the mesh is sparse.
 func (t *Translator) Sparse() bool {
 	r, ok := t.Forwarder.Routes().(optional.SparseRoutes)
@@ -89,10 +64,12 @@ func (t *Translator) Rests() bool {
 	return t.Sparse() || (ok && r.HasLeaves())
 }
 
-// Retains reports whether the kernel's state for a MAC address stays although it is idle. In a sparse mesh
+// Pins reports whether the kernel's state for a MAC address stays although it is idle. In a sparse mesh
 // it lasts as long as the MAC address's FDB entry; see [overlay.Forwarder.Expire]. A reflector is idle for
 // as long as this daemon runs.
-func (t *Translator) Retains(m overlay.MAC) bool { return t.Sparse() && t.isKnown(m) || IsEcho(m) }
+func (t *Translator) Pins(m overlay.MAC) bool {
+	return t.Sparse() && t.isKnown(m) || echo.IsReserved(m)
+}
 
 func (t *Translator) isKnown(m overlay.MAC) bool {
 	_, known := t.Forwarder.Station(m)

@@ -31,7 +31,7 @@ func (t *Translator) toPeer(k FlowKey) Result {
 	}
 	d := t.Forwarder.Outbound(k.MAC)
 	if user := t.Ports.Load().user; d.Drop == overlay.DropRestarting && user != 0 {
-		return Result{Actions: []Action{{Kind: Output, Port: user}}, Waiting: true}
+		return Result{Actions: []Action{{Kind: Output, Port: user}}} // the switch holds the frames
 	}
 	a, ok := t.toNeighbour(d.Hop, d.Source, d.Dst, fallbackPort)
 	if d.Hop == 0 || !ok {

@@ -11,6 +11,7 @@ package translate
 import (
 	"sync/atomic"
 
+	"github.com/overweave/overweave/fastdp/internal/retain"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -23,19 +24,14 @@ type Translator struct {
 	FDB       FDB
 	UpcallPID atomic.Uint32 // socket of userspace actions
 
-	Reflectors Reflectors
-	// Echoed handles a frame with an echo address that has reached user space, and must not retain it.
-	// Adopted is called by AdoptReflectors. Both are set before the back end runs.
-	Echoed  func(frame []byte)
-	Adopted func()
-
-	answers atomic.Pointer[map[overlay.MAC]EchoAnswer] // by echo address
-	traffic traffic
+	// Retained has the tunnels that may outlive their links. Package keeper maintains it.
+	Retained atomic.Pointer[retain.Snapshot]
 }
 
 // New returns a Translator for a forwarder. It has no ports yet.
 func New(f *overlay.Forwarder) *Translator {
-	t := &Translator{Forwarder: f, Echoed: func([]byte) {}, Adopted: func() {}}
+	t := &Translator{Forwarder: f}
+	t.Retained.Store(new(retain.Snapshot))
 	t.Ports.Store(NewPorts(nil))
 	return t
 }
@@ -49,15 +45,11 @@ type Result struct {
 	SlowPath bool
 	// Stale means that the key is obsolete: its frames now classify as a different flow.
 	Stale bool
-	// Unreachable means that the frames currently have no route. An existing flow may be held for a
-	// while.
+	// Unreachable means that the frames currently have no route. An existing flow stays if its tunnels are retained.
 	Unreachable bool
-	// Waiting means that the destination peer is restarting. Actions passes the frames to the switch, which
-	// holds them, but an existing flow into a tunnel is better and may be held instead.
-	Waiting bool
 	// Reversed means that the frames arrive from a direction that contradicts this peer's routes.
 	// When a peer goes down, the remaining peers update their routes at different times, so an
-	// existing flow may be held for a few seconds.
+	// existing flow stays for a few seconds.
 	Reversed bool
 }
 

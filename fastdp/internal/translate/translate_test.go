@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/fastdp/internal/keeper"
 	"github.com/overweave/overweave/fastdp/internal/testbed"
 	. "github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/internal/link/floodsplit"
@@ -61,6 +62,7 @@ func (o owner) Translator() *Translator { return o.table }
 func (owner) AcquireTunnel(uint16)      {}
 func (owner) ReleaseTunnel(uint16)      {}
 func (owner) Changed(overlay.Change)    {}
+func (o owner) Keeper() *keeper.Keeper  { return keeper.New(o.table, nil, keeper.Config{}) }
 
 func connect(t testing.TB, sw *overlay.Switch, remote peer.Name, at netip.Addr, offer string) {
 	t.Helper()

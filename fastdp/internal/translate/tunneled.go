@@ -39,10 +39,13 @@ func (t *Translator) tunnelSource(k FlowKey) Result {
 
 // toFormerID translates an existing flow that accepts frames for a short ID that this peer no longer
 // has, as after a restart with a new ID. The other peers use the former ID until they learn the new
-// one, so the flow is held unless the former ID now belongs to another peer.
+// one, so the flow stays for a moment, or for as long as their tunnel is retained.
 func (t *Translator) toFormerID(k FlowKey) Result {
 	if _, taken := t.Forwarder.Routes().Named(k.VNI.Dst()); taken {
 		return resultStale
+	}
+	if t.TunnelFrom(k) != nil {
+		return Result{Transient: true, Reversed: true}
 	}
 
 	return resultUnreachable
@@ -124,7 +127,7 @@ func (t *Translator) flood(k FlowKey) Result {
 // FloodFromTunnel translates a decision to flood frames that came from another peer. In two cases
 // the frames are delivered locally but not passed on:
 //
-//   - They fail the reverse-path check. Their source may be a leaf, or a held flow may still accept it.
+//   - They fail the reverse-path check. Their source may be a leaf, or a retained flow may still accept it.
 //     Two peers could otherwise flood to each other in a loop.
 //   - They came through the tunnel of a session. Their source then sends a copy to each receiver.
 func (t *Translator) FloodFromTunnel(k FlowKey, d overlay.Decision) Result {

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/overweave/overweave/fastdp/internal/retain"
 	"github.com/overweave/overweave/internal/engine/cowmap"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -22,6 +23,7 @@ type Tunnel struct {
 
 	Established atomic.Bool // the peer has answered through the tunnel
 	Echoes      atomic.Bool // the peer supports echo frames
+	ReceiveOnly atomic.Bool // the switch gives the link no frames
 	Silent      atomic.Bool // the peer's daemon has left several probes in a row unanswered
 	Sent        Counter
 	Received    Counter
@@ -31,6 +33,9 @@ type Tunnel struct {
 	Dropping    atomic.Bool   // the host has dropped packets that may belong to the tunnel; the link clears it
 	Wake        func()
 }
+
+// Endpoints returns the addresses and the port of the tunnel.
+func (t *Tunnel) Endpoints() retain.Endpoints { return t.Outer.Endpoints(t.UDP) }
 
 // Use records that unicast frames have entered the tunnel.
 func (t *Tunnel) Use(frames uint64) {

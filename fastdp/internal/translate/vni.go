@@ -3,6 +3,7 @@ package translate
 import (
 	"net/netip"
 
+	"github.com/overweave/overweave/fastdp/internal/retain"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -28,6 +29,14 @@ func (v VNI) Reversed() VNI { return NewVNI(v.Dst(), v.Src()) }
 
 // Outer holds the outer IP addresses of a tunnelled frame.
 type Outer struct{ Src, Dst netip.Addr }
+
+// OuterOf returns the addresses of the frames that this host sends between two endpoints.
+func OuterOf(e retain.Endpoints) Outer { return Outer{Src: e.Local, Dst: e.Remote} }
+
+// Endpoints is the reverse of [OuterOf].
+func (o Outer) Endpoints(udp uint16) retain.Endpoints {
+	return retain.Endpoints{Local: o.Src, Remote: o.Dst, Port: udp}
+}
 
 // Reversed returns the addresses of frames in the other direction.
 func (o Outer) Reversed() Outer { return Outer{Src: o.Dst, Dst: o.Src} }

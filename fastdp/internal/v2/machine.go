@@ -50,6 +50,9 @@ func fastTimers() liveness.Timers {
 	return t
 }
 
+// TagEchoes is the control message with which a peer announces that it supports echo frames.
+const TagEchoes = 3
+
 var errNoAnswer = errors.New("no answer")
 
 // ErrHeldDown is the reason given for a link that answers probes again, but stays on hold until it
@@ -194,6 +197,12 @@ func (m *Machine) Tick(now time.Time) {
 // shortPass reports whether short probes are answered now.
 func (m *Machine) shortPass(now time.Time) bool {
 	return !m.lastShort.IsZero() && now.Sub(m.lastShort) < min(shortWindow, m.live.Silence(now))
+}
+
+// Silent reports whether the peer's daemon has stopped answering probes of any length. That becomes true
+// early in a burst, so echo frames can tell a frozen daemon from a failed path before the link goes on hold.
+func (m *Machine) Silent(now time.Time) bool {
+	return m.Answered && m.live.Unanswered() >= suspectAfter && !m.shortPass(now)
 }
 
 func (m *Machine) send(now time.Time, length int) {

@@ -26,13 +26,16 @@ type Path[H any] struct {
 type Kind uint8
 
 const (
-	Direct  Kind = iota // UDP between the two hosts, set up by their connection
-	Session             // UDP between the two hosts, found by a session
-	Relay               // through other peers
-	TCP                 // inside the connection between the two hosts
+	Direct   Kind = iota // UDP between the two hosts, set up by their connection
+	Session              // UDP between the two hosts, found by a session
+	Relay                // through other peers
+	TCP                  // inside the connection between the two hosts
+	Retained             // a kernel tunnel that outlives its link; see package retained
 )
 
-func (k Kind) String() string { return [...]string{"direct", "session", "relay", "tcp"}[k] }
+func (k Kind) String() string {
+	return [...]string{"direct", "session", "relay", "tcp", "retained"}[k]
+}
 
 // A State is the liveness of a path.
 type State uint8

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/overweave/overweave/fastdp/internal/translate"
+	"github.com/overweave/overweave/fastdp/internal/retain"
 	"github.com/overweave/overweave/fastdp/node"
 )
 
@@ -19,7 +19,7 @@ func (s *simulation) settle() {
 	// After this time no exception applies any more. A failed tunnel is held beside its replacement for longer.
 	recovery := s.recoveryLimit()
 	if len(s.timeline.of(stalled|pathDown)) > 0 {
-		recovery = max(recovery, translate.SettleTime+s.failoverLimit())
+		recovery = max(recovery, retain.SettleTime+s.failoverLimit())
 	}
 	time.Sleep(recovery - time.Since(s.timeline.lastRepair()))
 	s.await("the cluster returns to its best paths", s.degradedPaths)

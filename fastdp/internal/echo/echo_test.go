@@ -1,4 +1,4 @@
-package v2
+package echo
 
 import (
 	"slices"
@@ -14,8 +14,8 @@ var echoSelf, echoPeer = overlay.MAC{0x0e, 0x6f, 0x77, 0, 0, 1}, overlay.MAC{0x0
 
 func TestEchoFollowsTheKernel(t *testing.T) {
 	now := time.Unix(1, 0)
-	e := NewEcho(echoSelf, echoPeer, now)
-	require.False(t, e.Forwards(), "there is no evidence yet")
+	e := NewTest(echoSelf, echoPeer, now)
+	require.False(t, e.Forwards() || e.Failed(), "there is no evidence yet")
 	for range 50 {
 		now = e.Next()
 		require.True(t, e.Frame(now.Add(time.Millisecond), e.Tick(now)))
@@ -27,6 +27,7 @@ func TestEchoFollowsTheKernel(t *testing.T) {
 		e.Tick(now)
 	}
 	require.Less(t, now.Sub(powerCut), 700*time.Millisecond)
+	require.True(t, e.Failed())
 
 	now = e.Next()
 	require.True(t, e.Frame(now.Add(time.Millisecond), e.Tick(now)))
@@ -35,9 +36,9 @@ func TestEchoFollowsTheKernel(t *testing.T) {
 
 func TestEchoAcceptsOnlyItsOwnFrames(t *testing.T) {
 	now := time.Unix(1, 0)
-	e := NewEcho(echoSelf, echoPeer, now)
+	e := NewTest(echoSelf, echoPeer, now)
 	frame := e.Tick(now)
-	for at := 2 * len(echoSelf); at <= echoSentAt; at++ {
+	for at := 2 * len(echoSelf); at <= sentAt; at++ {
 		changed := slices.Clone(frame)
 		changed[at] ^= 1
 		require.False(t, e.Frame(now, changed), "byte %d", at)
@@ -48,8 +49,8 @@ func TestEchoAcceptsOnlyItsOwnFrames(t *testing.T) {
 
 func FuzzEcho(f *testing.F) {
 	now := time.Unix(1, 0)
-	f.Add(NewEcho(echoSelf, echoPeer, now).Tick(now))
+	f.Add(NewTest(echoSelf, echoPeer, now).Tick(now))
 	f.Fuzz(func(t *testing.T, frame []byte) {
-		require.False(t, NewEcho(echoSelf, echoPeer, now).Frame(now, frame), "the token cannot be guessed")
+		require.False(t, NewTest(echoSelf, echoPeer, now).Frame(now, frame), "the token cannot be guessed")
 	})
 }

@@ -1,0 +1,69 @@
+package keeper_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/fastdp/internal/testbed"
+	"github.com/overweave/overweave/mesh/overlay"
+)
+
+func TestPathReportsRetainedTunnel(t *testing.T) {
+	onBothKernels(t, false, func(t *testing.T, h *host) {
+		after := func(e event) overlay.Path {
+			e(h)
+			h.pause()
+			return h.forwarder.Path(nameB).Retained
+		}
+		forwarding := overlay.Path{Kind: "retained", Works: true}
+
+		require.Zero(t, after(all()), "the link is in use")
+		require.Equal(t, forwarding, after(crash))
+		require.False(t, h.forwarder.Reachable(nameB), "the tunnel carries only the kernel's frames")
+		require.Equal(t, forwarding, after(restart), "the routes have never named the peer")
+		require.Equal(t, overlay.Path{Kind: "retained"}, after(all((*host).cutPower, wait(700*time.Millisecond))))
+		require.Zero(t, after(wait(hold)))
+	})
+}
+
+func TestAddressesLastAsLongAsTheirTunnel(t *testing.T) {
+	onBothKernels(t, false, func(t *testing.T, h *host) {
+		isKnown := func() bool {
+			h.pause()
+			h.forwarder.Expire(time.Now())
+			_, known := h.forwarder.Station(testbed.AtB)
+			return known
+		}
+
+		all((*host).listHost, crash, wait(2*overlay.MACAge))(h)
+		require.True(t, isKnown())
+
+		all((*host).unlistHost, wait(hold))(h)
+		require.False(t, isKnown())
+	})
+}
+
+func TestKeysAreRenewedWithTheirTunnel(t *testing.T) {
+	onBothKernels(t, false, func(t *testing.T, h *host) {
+		all((*host).listHost, wait(hold))(h)
+		require.Zero(t, h.renewals.Load(), "the host has a link")
+
+		all(crash, wait(hold))(h)
+		require.EqualValues(t, hold/sweep, h.renewals.Load())
+	})
+}
+
+// Relays and other overlays need the daemon.
+func TestStoppingBridgeRestoresTunnelOnStandby(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHost(t, newBridge, false)
+		all((*host).tunnelFails, (*host).sleeveWorks, (*host).pause)(h)
+		h.require(elsewhere)
+
+		h.stop()
+		h.require(inTunnel)
+	})
+}

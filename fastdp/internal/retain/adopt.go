@@ -1,0 +1,70 @@
+package retain
+
+import (
+	"time"
+
+	"github.com/overweave/overweave/fastdp/internal/echo"
+	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// Adopt takes over the tunnels of a previous run for the hold time. The list may name a tunnel many times.
+func (s *Set) Adopt(found []Remnant, now time.Time) {
+	adopted := map[Key]*record{}
+	reflects := map[Endpoints]bool{}
+	for _, t := range found {
+		r := adopted[t.Key]
+		if r == nil {
+			r = &record{Tunnel: t.Tunnel, state: replaced, ends: now.Add(s.hold)}
+			adopted[t.Key] = r
+		}
+
+		if t.Sends {
+			r.enter(absent, now)
+		}
+		if t.Echo != (overlay.MAC{}) {
+			r.Tunnel = t.Tunnel
+			reflects[t.Endpoints] = true
+		}
+	}
+
+	for key, r := range adopted {
+		// Echo frames go only to neighbours, so the other peers at the same endpoints are behind a relay.
+		r.relayed = r.isBlind() && reflects[r.Endpoints]
+		if s.records[key] == nil {
+			s.records[key] = r
+		}
+	}
+}
+
+// identify finds the names that adopted records lack.
+func (s *Set) identify(mesh Mesh, links map[Key]Link) {
+	byEcho := map[overlay.MAC]peer.Name{}
+	byEndpoints := map[Endpoints]peer.Name{}
+	for _, l := range links {
+		if l.Via == 0 {
+			byEcho[l.Echo], byEndpoints[l.Endpoints] = l.Peer, l.Peer
+		}
+	}
+
+	for _, r := range s.records {
+		if r.Peer == 0 {
+			r.Peer = findPeer(r, mesh, byEcho)
+		}
+
+		neighbour := byEndpoints[r.Endpoints]
+		if r.isBlind() && !r.hasLink() && r.Peer != 0 && neighbour != 0 && neighbour != r.Peer {
+			r.relayed, r.Via = true, neighbour
+		}
+	}
+}
+
+// findPeer returns the peer of an adopted record, or zero. An echo address is better evidence than a short ID,
+// which may have passed to another peer.
+func findPeer(r *record, mesh Mesh, byEcho map[overlay.MAC]peer.Name) peer.Name {
+	name, _ := mesh.Named(r.To)
+	if r.isBlind() || echo.MAC(name) == r.Echo {
+		return name
+	}
+	return byEcho[r.Echo]
+}

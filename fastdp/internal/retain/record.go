@@ -1,0 +1,162 @@
+package retain
+
+import (
+	"time"
+
+	"github.com/overweave/overweave/fastdp/internal/echo"
+	"github.com/overweave/overweave/internal/link/paths"
+	"github.com/overweave/overweave/internal/link/retained"
+	"github.com/overweave/overweave/mesh/overlay"
+)
+
+const (
+	// SettleTime is how long the routes need to agree after a peer has gone. If a neighbour's daemon has
+	// stopped, every relay reports within this time that it has no route either.
+	SettleTime = 5 * time.Second
+
+	// minLinger tells a link that was retired from the link of a crashed peer. A sparse mesh keeps a retired
+	// link open for two seconds after it has left the routes. After a crash, the routes are ahead by milliseconds.
+	minLinger = time.Second
+)
+
+// A state is a row of the table in the package documentation.
+type state uint8
+
+const (
+	inUse state = iota
+	absent
+	returning
+	settling
+	replaced
+)
+
+// A record is the state of one tunnel.
+type record struct {
+	Tunnel
+	relayed bool // Via may still be unknown
+
+	state state
+	since time.Time // when it entered the state
+	ends  time.Time // when it is deleted; zero while it has a link
+
+	silent  bool       // its link is open, but unanswered
+	retired bool       // the peer is running, and has closed its end
+	test    *echo.Test // nil while nothing depends on echo frames
+}
+
+func (r *record) hasLink() bool { return r.ends.IsZero() }
+
+func (r *record) isBlind() bool { return r.Echo == overlay.MAC{} }
+
+// link records that the mesh provides the tunnel.
+func (r *record) link(l Link) {
+	// A new link can be established before the peer's announcement of echo frames has arrived.
+	if l.Echo == (overlay.MAC{}) && l.Peer == r.Peer && !l.ReceiveOnly {
+		l.Echo = r.Echo
+	}
+
+	r.Tunnel = l.Tunnel
+	r.relayed = l.Via != 0
+	r.silent = l.Silent
+	r.retired = false
+	r.ends = time.Time{}
+}
+
+// unlink records that the mesh has just stopped providing the tunnel.
+func (r *record) unlink(sparse bool, now time.Time, hold time.Duration) {
+	lingered := r.state == settling && now.Sub(r.since) >= minLinger
+
+	r.retired = sparse && lingered
+	r.silent = false
+	r.ends = now.Add(hold)
+}
+
+// follow enters the state that the best path to the peer calls for.
+func (r *record) follow(best Route, now time.Time) {
+	switch {
+	case best.Works && best.Tunnel == r.Key:
+		r.enter(inUse, now)
+	case r.state == replaced:
+	case !best.Works:
+		r.enter(absent, now)
+		r.retired = false
+	case best.Direct && best.Tunnel != Key{}:
+		r.enter(replaced, now)
+	case best.SetsUpTunnel:
+		r.enter(returning, now)
+	default:
+		r.enter(settling, now)
+	}
+}
+
+func (r *record) enter(s state, now time.Time) {
+	if s != r.state {
+		r.state, r.since = s, now
+	}
+}
+
+// wantsEchoes reports whether it matters if the peer's kernel forwards. They start as soon as a link falls
+// silent, so that their verdict is there when the link fails.
+func (r *record) wantsEchoes() bool {
+	if r.isBlind() || r.state == replaced {
+		return false
+	}
+	return r.state != inUse || r.silent
+}
+
+// tick handles the timers other than the end of the record. It returns the echo frame to send now, or nil.
+func (r *record) tick(self overlay.MAC, now time.Time) []byte {
+	if r.state == settling && now.Sub(r.since) >= SettleTime {
+		r.enter(replaced, now)
+	}
+
+	if !r.wantsEchoes() {
+		r.test = nil
+		return nil
+	}
+	if r.test == nil {
+		r.test = echo.NewTest(self, r.Echo, now)
+	}
+	return r.test.Tick(now)
+}
+
+// deadline returns when the record has to be ticked or deleted, or the zero time.
+func (r *record) deadline() time.Time {
+	next := r.ends
+	if r.state == settling {
+		next = earlier(next, r.since.Add(SettleTime))
+	}
+	if r.test != nil {
+		next = earlier(next, r.test.Next())
+	}
+	return next
+}
+
+// earlier returns the earlier of two deadlines. The zero time means never.
+func earlier(a, b time.Time) time.Time {
+	if a.IsZero() || (!b.IsZero() && b.Before(a)) {
+		return b
+	}
+	return a
+}
+
+// liveness returns the value of [retained.Entry.State].
+func (r *record) liveness() paths.State {
+	switch {
+	case r.retired: // its kernel still reflects, but accepts no new sources
+		return paths.Down
+	case r.test != nil && r.test.Forwards():
+		return paths.Up
+	case r.test != nil && r.test.Failed(), r.silent:
+		return paths.Down
+	}
+	return paths.Late
+}
+
+// status returns the part of the record that other packages see.
+func (r *record) status() Status {
+	s := Status{Tunnel: r.Tunnel, Linked: r.hasLink(), Replaced: r.state == replaced}
+	s.Entry = retained.Entry{State: r.liveness(), Blind: r.isBlind(), Relayed: r.relayed, Via: r.Via}
+	s.Entry.Frozen = r.silent && s.Entry.State == paths.Up
+	return s
+}
