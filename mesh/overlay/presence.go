@@ -26,11 +26,3 @@ func (s *Switch) isRemoved(name peer.Name) bool {
 	}
 	return s.presence != nil && s.presence.Of(name).State == presence.Gone
 }
-
-// forgetIfDeparted removes the FDB entries of a peer that has left the mesh, unless it is about to restart. They
-// stay while a session has a direct path to that peer.
-func (f *Forwarder) forgetIfDeparted(name peer.Name) {
-	if _, member := f.Routes().ShortID(name); !member && f.tables.Load().Table(name).Best == nil {
-		f.ForgetPeer(name)
-	}
-}

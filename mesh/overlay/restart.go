@@ -42,7 +42,7 @@ func (f *Forwarder) Expect(peers ...peer.Name) {
 	f.tables.Expect(names, time.Now().Add(RestartTimeout))
 	time.AfterFunc(RestartTimeout, func() {
 		for _, name := range f.tables.EndExpectations(time.Now()) {
-			f.forgetIfDeparted(name)
+			f.forgetIfGone(name)
 		}
 	})
 }
