@@ -14,6 +14,7 @@ type retainedField = retained.Carrier
 type retainedTunnels struct {
 	forwarder *Forwarder
 	source    atomic.Pointer[retained.Source]
+	onChange  atomic.Pointer[func()]
 }
 
 func (r *retainedTunnels) Attach(s retained.Source) { r.source.Store(&s) }
@@ -27,6 +28,14 @@ func (r *retainedTunnels) Entry(name peer.Name) (retained.Entry, bool) {
 }
 
 func (r *retainedTunnels) Release(name peer.Name) { r.forwarder.forgetIfGone(name) }
+
+func (r *retainedTunnels) OnChange(f func()) { r.onChange.Store(&f) }
+
+func (r *retainedTunnels) Changed() {
+	if f := r.onChange.Load(); f != nil {
+		(*f)()
+	}
+}
 
 func (r *retainedTunnels) Route(name peer.Name) retained.Route {
 	return r.forwarder.tables.Load().Route(name)

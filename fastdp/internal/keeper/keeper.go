@@ -170,6 +170,7 @@ func (k *Keeper) publish(after *retain.Snapshot) {
 	if before == after {
 		return
 	}
+	retained.Of(k.translator.Forwarder).Changed()
 
 	for _, t := range before.Tunnels {
 		if _, stays := after.Entry(t.Peer); !stays && !t.Replaced && t.Peer != 0 {
