@@ -33,7 +33,6 @@ func (b *builder) buildEngines() (err error) {
 
 	c := b.engineConfig(b.sockets, b.targets.Current())
 	c.Names = b.dns.TableConfig()
-	c.Forwards = b.plane.Forwards
 	c.Switch.Port = b.host.Port()
 	c.Switch.Forwarder = b.plane.Forwarder
 	c.Switch.Overlays = b.plane.Overlays()

@@ -38,8 +38,6 @@ type Config struct {
 	PreferNear  bool           // clients use the nearest backends, and names list their nearest addresses first
 	Offer       []string       // the names of the overlays to offer; empty means all
 
-	Forwards func(peer.Name) bool // see fastdp.Datapath.Forwards; may be nil
-
 	Switch   overlay.SwitchConfig // its Overlays are preferred to sleeve
 	Mesh     mesh.Config
 	IPAM     ipam.Config       // IPv4 addresses are allocated only if Universe is valid

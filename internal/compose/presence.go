@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/overweave/overweave/internal/link/presence"
+	"github.com/overweave/overweave/internal/link/retained"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -13,10 +14,6 @@ import (
 func (e *Engines) buildPresence(c Config) error {
 	evidence := func(name peer.Name) presence.Evidence {
 		paths := presence.PathsOf(e.Switch)(name)
-		if c.Forwards != nil && c.Forwards(name) {
-			paths.Echo = presence.Up
-		}
-
 		member, isMember := e.Router.Member(name)
 		return presence.Evidence{Paths: paths, Member: isMember, Leaf: member.Leaf}
 	}
@@ -37,6 +34,7 @@ func (e *Engines) memberNames() []peer.Name {
 // trackPresence runs the tracker until ctx is done. Watching the switch is enough, because the mesh gives
 // it new routes whenever a member comes or goes.
 func (e *Engines) trackPresence(ctx context.Context) error {
+	retained.Of(e.Switch.Forwarder()).OnChange(e.Presence.Notify)
 	stop := e.Switch.Forwarder().Watch(func(c overlay.Change) {
 		if c == (overlay.Change{}) { // any other change concerns only one MAC address
 			e.Presence.Notify()

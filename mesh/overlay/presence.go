@@ -1,7 +1,9 @@
 package overlay
 
 import (
+	"github.com/overweave/overweave/internal/link/paths"
 	"github.com/overweave/overweave/internal/link/presence"
+	"github.com/overweave/overweave/internal/link/retained"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -14,9 +16,28 @@ type (
 
 // evidence implements presence.PathReader.
 func (f *Forwarder) evidence(name peer.Name) presence.Paths {
-	e := f.tables.Load().Table(name).Evidence()
+	// The echoes end after a returning daemon's link has begun to work. If they were read last, the peer
+	// could seem to have neither.
+	echo := f.echoVerdict(name)
+
+	e := f.tables.Load().Evidence(name)
+	e.Echo = echo
 	_, e.Evicted = f.Evicted()[name]
 	return e
+}
+
+// echoVerdict returns the verdict on the retained tunnel to a peer.
+func (f *Forwarder) echoVerdict(name peer.Name) presence.Verdict {
+	entry, exists := retained.Of(f).Entry(name)
+	switch {
+	case !exists || entry.Blind || entry.Relayed: // no echo will ever come
+		return presence.NoPath
+	case entry.State == paths.Up:
+		return presence.Up
+	case entry.State == paths.Late:
+		return presence.Pending
+	}
+	return presence.Down
 }
 
 // isRemoved reports whether a peer was removed on purpose, so that no path to it may outlive its membership.

@@ -99,10 +99,6 @@ func (p *Plane) Overlays() []overlay.Overlay {
 	return p.Datapath.Overlays()
 }
 
-// Forwards reports whether the kernel of a peer still forwards although its daemon is unreachable. It
-// takes no lock. See [fastdp.Datapath.Forwards].
-func (p *Plane) Forwards(name peer.Name) bool { return p.Datapath != nil && p.Datapath.Forwards(name) }
-
 // Limit returns how long the tunnels of an absent daemon are kept. See [fastdp.Config.Hold].
 func (p *Plane) Limit() time.Duration { return max(cmp.Or(p.cfg.Datapath.Hold, fastdp.DefaultHold), 0) }
 

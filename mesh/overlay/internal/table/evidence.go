@@ -3,6 +3,7 @@ package table
 import (
 	"github.com/overweave/overweave/internal/link/paths"
 	"github.com/overweave/overweave/internal/link/presence"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 // Detached reports whether the direct path of the session works, and no path over connections does.
@@ -11,11 +12,19 @@ func (t *Table) Detached() bool {
 	return !routed && t.verdictOn(paths.Session) == presence.Up
 }
 
-// Evidence summarizes the table for package presence.
-func (t *Table) Evidence() presence.Paths {
+// Evidence summarizes the table of a peer for package presence.
+func (s *Snapshot) Evidence(dst peer.Name) presence.Paths {
+	t := s.Table(dst)
 	e := presence.Paths{
 		Link:    t.verdictOn(paths.Direct),
 		Session: t.verdictOn(paths.Session),
+	}
+
+	// The table lists a link as untested while the routes avoid it, although the peer's daemon answers there.
+	if c := s.connections[dst]; e.Link == presence.Pending && c != nil && !s.Failed(dst) {
+		if c.Paths[c.Current].State.Works() {
+			e.Link = presence.Up
+		}
 	}
 
 	// While a peer restarts, frames wait instead of trying an untested path.
