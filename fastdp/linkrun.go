@@ -32,6 +32,7 @@ func (l *vxlanLink) tick(now time.Time, buf []link.Effect) ([]link.Effect, time.
 	l.protocol.Tick(now)
 	if l.tester != nil {
 		l.quality.Set(l.tester.Quality())
+		l.tunnel.RTT.Store(int64(s.RTT))
 		l.setSilent(l.tester.Silent(now))
 	}
 	next := l.protocol.Next()

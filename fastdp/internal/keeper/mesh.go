@@ -3,6 +3,7 @@ package keeper
 import (
 	"cmp"
 	"net/netip"
+	"time"
 
 	"github.com/overweave/overweave/fastdp/internal/echo"
 	"github.com/overweave/overweave/fastdp/internal/retain"
@@ -74,7 +75,7 @@ func (m mesh) toNeighbours() (links []retain.Link) {
 			continue
 		}
 
-		l := retain.Link{Silent: t.Silent.Load(), ReceiveOnly: t.ReceiveOnly.Load()}
+		l := retain.Link{RTT: time.Duration(t.RTT.Load()), Silent: t.Silent.Load(), ReceiveOnly: t.ReceiveOnly.Load()}
 		l.Tunnel = retain.Tunnel{Key: retain.Key{Endpoints: t.Endpoints(), To: id}, Peer: t.Remote, From: own}
 		if mac := echo.MAC(t.Remote); owners[mac] == t.Remote && t.Echoes.Load() && !l.ReceiveOnly {
 			l.Echo = mac

@@ -131,6 +131,9 @@ var scenarios = map[string][]step{
 		{wait(2 * hold), elsewhere},
 		{func(h *host) { h.route(nameB, nameB) }, inTunnel},
 	},
+	"the peer has given the path up": {
+		{all((*host).cutPower, (*host).viaRelay), elsewhere},
+	},
 	"the routes avoid a silent link": {
 		{all((*host).cutPower, (*host).fallSilent, (*host).viaRelay), elsewhere},
 	},

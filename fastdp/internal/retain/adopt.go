@@ -15,7 +15,7 @@ func (s *Set) Adopt(found []Remnant, now time.Time) {
 	for _, t := range found {
 		r := adopted[t.Key]
 		if r == nil {
-			r = &record{Tunnel: t.Tunnel, state: replaced, ends: now.Add(s.hold)}
+			r = &record{Tunnel: t.Tunnel, adopted: true, state: replaced, ends: now.Add(s.hold)}
 			adopted[t.Key] = r
 		}
 
@@ -37,27 +37,40 @@ func (s *Set) Adopt(found []Remnant, now time.Time) {
 	}
 }
 
-// identify finds the names that adopted records lack.
-func (s *Set) identify(mesh Mesh, links map[Key]Link) {
+// identifyPeers finds the peers of adopted records.
+func (s *Set) identifyPeers(mesh Mesh, links map[Key]Link) {
 	byEcho := map[overlay.MAC]peer.Name{}
-	byEndpoints := map[Endpoints]peer.Name{}
 	for _, l := range links {
-		if l.Via == 0 {
-			byEcho[l.Echo], byEndpoints[l.Endpoints] = l.Peer, l.Peer
-		}
+		byEcho[l.Echo] = l.Peer
 	}
 
 	for _, r := range s.records {
 		if r.Peer == 0 {
 			r.Peer = findPeer(r, mesh, byEcho)
 		}
+	}
+}
 
-		neighbour := byEndpoints[r.Endpoints]
-		if r.isBlind() && !r.hasLink() && r.Peer != 0 && neighbour != 0 && neighbour != r.Peer {
-			r.relayed, r.Via = true, neighbour
+// identifyRelays finds the adopted records whose endpoints belong to another peer, which is then their relay.
+func (s *Set) identifyRelays() {
+	neighbours := map[Endpoints]peer.Name{}
+	for _, r := range s.records {
+		if r.isDirect() && r.Peer != 0 {
+			neighbours[r.Endpoints] = r.Peer
+		}
+	}
+
+	for _, r := range s.records {
+		relay := neighbours[r.Endpoints]
+		if r.adopted && !r.isDirect() && relay != 0 && relay != r.Peer {
+			r.relayed = true
+			r.Via = relay
 		}
 	}
 }
+
+// isDirect reports whether the record is known to have its peer at the other end.
+func (r *record) isDirect() bool { return !r.isBlind() || (!r.adopted && !r.relayed) }
 
 // findPeer returns the peer of an adopted record, or zero. An echo address is better evidence than a short ID,
 // which may have passed to another peer.

@@ -17,6 +17,9 @@ const (
 	// minLinger tells a link that was retired from the link of a crashed peer. A sparse mesh keeps a retired
 	// link open for two seconds after it has left the routes. After a crash, the routes are ahead by milliseconds.
 	minLinger = time.Second
+
+	// echoMargin allows for the scheduling of this process while it waits for an echo. The peer's daemon plays no part.
+	echoMargin = 5 * time.Millisecond
 )
 
 // A state is a row of the table in the package documentation.
@@ -33,15 +36,19 @@ const (
 // A record is the state of one tunnel.
 type record struct {
 	Tunnel
+	adopted bool // it is from a previous run, and has not had a link since
 	relayed bool // Via may still be unknown
 
 	state state
 	since time.Time // when it entered the state
 	ends  time.Time // when it is deleted; zero while it has a link
 
-	silent  bool       // its link is open, but unanswered
-	retired bool       // the peer is running, and has closed its end
+	rtt     time.Duration // of its link
+	silent  bool          // its link is open, but unanswered
+	retired bool          // the peer is running, and has closed its end
+
 	test    *echo.Test // nil while nothing depends on echo frames
+	overdue bool       // the time of echoDue has passed
 }
 
 func (r *record) hasLink() bool { return r.ends.IsZero() }
@@ -56,7 +63,9 @@ func (r *record) link(l Link) {
 	}
 
 	r.Tunnel = l.Tunnel
+	r.adopted = false
 	r.relayed = l.Via != 0
+	r.rtt = l.RTT
 	r.silent = l.Silent
 	r.retired = false
 	r.ends = time.Time{}
@@ -91,7 +100,8 @@ func (r *record) follow(best Route, now time.Time) {
 
 func (r *record) enter(s state, now time.Time) {
 	if s != r.state {
-		r.state, r.since = s, now
+		r.state = s
+		r.since = now
 	}
 }
 
@@ -110,6 +120,9 @@ func (r *record) tick(self overlay.MAC, now time.Time) []byte {
 		r.enter(replaced, now)
 	}
 
+	due := r.echoDue()
+	r.overdue = !due.IsZero() && !now.Before(due)
+
 	if !r.wantsEchoes() {
 		r.test = nil
 		return nil
@@ -120,11 +133,24 @@ func (r *record) tick(self overlay.MAC, now time.Time) []byte {
 	return r.test.Tick(now)
 }
 
+// echoDue returns when a single missing echo is enough to leave the tunnel, or the zero time. That applies if
+// the routes avoid a link that is still open, because the peer has then probably seen a whole burst of its own
+// probes go unanswered. The echo only rules out a crash of which the routes have learned before the link.
+func (r *record) echoDue() time.Time {
+	if r.state != settling || !r.hasLink() || r.isBlind() {
+		return time.Time{}
+	}
+	return r.since.Add(2*r.rtt + echoMargin)
+}
+
 // deadline returns when the record has to be ticked or deleted, or the zero time.
 func (r *record) deadline() time.Time {
 	next := r.ends
 	if r.state == settling {
 		next = earlier(next, r.since.Add(SettleTime))
+	}
+	if !r.overdue {
+		next = earlier(next, r.echoDue())
 	}
 	if r.test != nil {
 		next = earlier(next, r.test.Next())
@@ -147,7 +173,7 @@ func (r *record) liveness() paths.State {
 		return paths.Down
 	case r.test != nil && r.test.Forwards():
 		return paths.Up
-	case r.test != nil && r.test.Failed(), r.silent:
+	case r.silent, r.overdue, r.test != nil && r.test.Failed():
 		return paths.Down
 	}
 	return paths.Late

@@ -55,7 +55,8 @@ func (s *Set) Observe(mesh Mesh, now time.Time) {
 		}
 	}
 
-	s.identify(mesh, links)
+	s.identifyPeers(mesh, links)
+	s.identifyRelays()
 
 	for _, r := range s.records {
 		if isRenumbered(r.Tunnel, mesh) {

@@ -2,6 +2,7 @@ package retain
 
 import (
 	"net/netip"
+	"time"
 
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -38,6 +39,7 @@ type Tunnel struct {
 // A Link is a tunnel that the mesh provides now: it has an established link to its peer, or is the best path.
 type Link struct {
 	Tunnel
+	RTT         time.Duration
 	Silent      bool // the peer's daemon has stopped answering probes
 	ReceiveOnly bool // this host never sends through the tunnel
 }

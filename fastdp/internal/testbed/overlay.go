@@ -75,12 +75,16 @@ func (l *tunnelLink) Status() overlay.LinkStatus {
 	}
 }
 
-// answering wraps an overlay whose peers do not exist, so that its links are established at once.
+// answering wraps an overlay whose peers do not exist. Its link is established at once if the peer offers no
+// other overlay, and otherwise never.
 type answering struct{ overlay.Overlay }
 
 func (o answering) Prepare(p overlay.Params) (overlay.Link, error) {
 	l, err := o.Overlay.Prepare(p)
-	return &answeringLink{l, p.Report}, err
+	if err != nil || p.Features[overlay.FeatureKey] != o.Name() {
+		return l, err
+	}
+	return &answeringLink{l, p.Report}, nil
 }
 
 type answeringLink struct {

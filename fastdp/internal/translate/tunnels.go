@@ -21,10 +21,11 @@ type Tunnel struct {
 	// Deliver passes frames that user space has decapsulated to the switch, which does not retain them.
 	Deliver func([]overlay.Frame)
 
-	Established atomic.Bool // the peer has answered through the tunnel
-	Echoes      atomic.Bool // the peer supports echo frames
-	ReceiveOnly atomic.Bool // the switch gives the link no frames
-	Silent      atomic.Bool // the peer's daemon has left several probes in a row unanswered
+	Established atomic.Bool  // the peer has answered through the tunnel
+	Echoes      atomic.Bool  // the peer supports echo frames
+	ReceiveOnly atomic.Bool  // the switch gives the link no frames
+	Silent      atomic.Bool  // the peer's daemon has left several probes in a row unanswered
+	RTT         atomic.Int64 // in nanoseconds
 	Sent        Counter
 	Received    Counter
 	Uses        atomic.Uint64 // grows whenever unicast frames are seen to enter the tunnel
