@@ -106,6 +106,9 @@ func (d *Driver) Translator() *translate.Translator { return d.translator }
 // Keeper returns the Keeper of the driver's tunnels, which the caller must run.
 func (d *Driver) Keeper() *keeper.Keeper { return d.keeper }
 
+// Relays implements [keeper.Backend]. The switch handles all relayed frames.
+func (d *Driver) Relays() bool { return false }
+
 // Changed schedules an update of the kernel.
 func (d *Driver) Changed(c overlay.Change) {
 	if c.Station.IsGroup() {

@@ -43,6 +43,11 @@ type plan struct {
 	reportUse bool
 }
 
+func (p *plan) add(mac overlay.MAC, o Offload) {
+	p.remote[mac] = o
+	p.paths[o.Path] = true
+}
+
 // A target is the owner of a remote IP address, to which the kernel can send ARP requests by itself.
 type target struct {
 	mac  overlay.MAC
@@ -107,8 +112,10 @@ func (p *planner) portsDue(now time.Time) bool {
 // frames. The frames may be older than a move, so they never move an address.
 func (p *planner) refresh(mac overlay.MAC, at peer.Name, now time.Time) {
 	f := p.t.Forwarder
+	current, known := f.Station(mac)
 	_, member := f.Routes().ShortID(at)
-	if current, known := f.Station(mac); member && !known || known && current == at {
+
+	if (known && current == at) || (!known && member) {
 		f.LearnRemote(now, mac, at)
 	}
 }
@@ -154,7 +161,7 @@ func (p *planner) choose(mac overlay.MAC, want *plan) {
 	f := p.t.Forwarder
 	t := p.t.Tunnels.Of(f.Link(o.Peer, f.Self(), o.Peer))
 	p.entries[mac] = &entry{Offload: o, chosen: true, active: true, used: t != nil && t.Uses.Load() > 0}
-	want.remote[mac], want.paths[o.Path] = o, true
+	want.add(mac, o)
 }
 
 // retain adds an entry that the Forwarder no longer chooses to a plan, if its frames are to stay in their tunnel.
@@ -181,7 +188,7 @@ func (p *planner) retain(mac overlay.MAC, e *entry, want *plan) {
 	}
 
 	if e.active {
-		want.remote[mac], want.paths[e.Path] = e.Offload, true
+		want.add(mac, e.Offload)
 	}
 }
 
@@ -280,8 +287,8 @@ func (p *planner) direct(mac overlay.MAC) (Offload, bool) {
 }
 
 // final returns the plan to leave in the kernel at exit. Relays and other overlays need the daemon,
-// so final restores the tunnels that are on standby. Evicted peers are left out,
-// because the next run would adopt their tunnels.
+// so final restores the tunnels that are on standby. Evicted peers are left out, because the next run
+// would adopt their tunnels.
 func (p *planner) final() plan {
 	if p.last.remote == nil {
 		return p.last // the kernel still has the state of the previous run
@@ -291,7 +298,7 @@ func (p *planner) final() plan {
 	p.addReflectors(&want)
 	for mac, e := range p.entries {
 		if p.use(mac, e) != retained.Never {
-			want.remote[mac], want.paths[e.Path] = e.Offload, true
+			want.add(mac, e.Offload)
 		}
 	}
 

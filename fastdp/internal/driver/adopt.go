@@ -12,8 +12,8 @@ import (
 )
 
 // adopt takes over the flows of a previous run. They stay unchanged until the mesh has reconnected
-// and they can be revalidated, or until their tunnels are no longer retained. Flows that are not ours, or whose
-// ports are gone, are deleted.
+// and they can be revalidated, or until their tunnels are no longer retained. Flows that are not ours,
+// or whose ports are gone, are deleted.
 func (r *revalidator) adopt(ctx context.Context) error {
 	now := time.Now()
 	var orphans []odp.Flow

@@ -37,7 +37,7 @@ type Config struct {
 	ODP       odp.Config
 	Handlers  int // number of upcall handlers for local ports
 	MaxFlows  int
-	Retention keeper.Config  // its field Relays is ignored
+	Retention keeper.Config
 	Sweep     time.Duration  // interval
 	Idle      time.Duration  // after which an unused flow is removed
 	Files     *fdstore.Store // keeps the upcall sockets between runs; optional
@@ -64,7 +64,6 @@ type Driver struct {
 // New returns a Driver. It starts nothing.
 func New(c Config) *Driver {
 	d := &Driver{state: state{cfg: c, translator: translate.New(c.Forwarder), changes: newChanges(), portsTouched: make(chan struct{}, 1)}}
-	c.Retention.Relays = true
 	d.keeper = keeper.New(d.translator, d, c.Retention)
 	d.ports = newPorts(&d.state)
 	return d
@@ -75,6 +74,9 @@ func (d *Driver) Translator() *translate.Translator { return d.translator }
 
 // Keeper returns the Keeper of the driver's tunnels, which the caller must run.
 func (d *Driver) Keeper() *keeper.Keeper { return d.keeper }
+
+// Relays implements [keeper.Backend].
+func (d *Driver) Relays() bool { return true }
 
 // Run sets up the datapath and runs it until ctx is done. It returns an error only if the initial
 // setup fails; later failures are retried. The datapath stays in the kernel when Run returns. Run

@@ -86,7 +86,7 @@ func newMesh(t *testing.T, r *rand.Rand) map[peer.Name]*host {
 		f := overlay.NewForwarder(n + 1)
 		h := &host{mesh: m, name: n + 1, t: translate.New(f), conns: map[peer.Name]*overlay.Bundle{}}
 		h.t.Ports.Store(translate.NewPorts([]translate.Port{{Number: 1, Role: translate.RoleLocal}, {Number: 2, Role: translate.RoleTunnel, UDP: 6784}}))
-		h.keeper = keeper.New(h.t, h, keeper.Config{Hold: time.Minute, Relays: true})
+		h.keeper = keeper.New(h.t, h, keeper.Config{Hold: time.Minute})
 		go h.keeper.Run(t.Context())
 		var err error
 		switches[h.name], err = overlay.NewSwitch(overlay.SwitchConfig{Self: h.name, Forwarder: f, Overlays: []overlay.Overlay{testbed.Tunnels{Owner: h}}})
@@ -130,6 +130,9 @@ func (h *host) Translator() *translate.Translator { return h.t }
 
 // Keeper implements [testbed.TunnelOwner].
 func (h *host) Keeper() *keeper.Keeper { return h.keeper }
+
+// Relays implements [keeper.Backend].
+func (h *host) Relays() bool { return true }
 
 // Send implements [keeper.Backend].
 func (h *host) Send(*translate.Tunnel, []translate.Packet) error { return nil }

@@ -17,11 +17,17 @@ type Tunnels interface {
 
 // withRetained adds the retained tunnels that a flow has been using to its new translation.
 func (e *Entry) withRetained(k translate.FlowKey, r translate.Result, now time.Time, tunnels Tunnels) translate.Result {
+	// Nearly all flows are unaffected by a change.
+	if len(e.Standby) == 0 && translate.SameActions(e.Actions, r.Actions) {
+		e.Keeps = false
+		return r
+	}
+
 	old := slices.Concat(e.Standby, e.Actions)
 	if now.Before(e.Settles) { // a young relay flow may be part of a routing loop
 		old = slices.DeleteFunc(old, func(a translate.Action) bool { return intoTunnel(a) && !a.IsDirect() })
 	}
-	e.Standby, e.Keeps = nil, false
+	e.Standby = nil
 
 	actions := r.Actions
 	if k.FromTunnel() && r.Unreachable {
@@ -41,10 +47,10 @@ func (e *Entry) withRetained(k translate.FlowKey, r translate.Result, now time.T
 		actions = e.unicastRetained(k, actions, lacking(old, r.Actions), tunnels)
 	}
 
-	if translate.SameActions(actions, r.Actions) {
+	e.Keeps = !translate.SameActions(actions, r.Actions)
+	if !e.Keeps {
 		return r
 	}
-	e.Keeps = true
 	return translate.Result{Actions: actions}
 }
 

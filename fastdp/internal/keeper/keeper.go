@@ -22,8 +22,7 @@ const maxPendingEchoes = 256
 
 // Config configures a Keeper.
 type Config struct {
-	Hold   time.Duration // how long a tunnel outlives its link
-	Relays bool          // the back end sends frames to relays by itself
+	Hold time.Duration // how long a tunnel outlives its link
 
 	// HostExists is as in fastdp.Config, and is called once per Sweep. Renewed is then called for each host
 	// whose hold time has started again. Both are optional.
@@ -34,6 +33,9 @@ type Config struct {
 
 // A Backend executes the choices of the tables of paths in the kernel.
 type Backend interface {
+	// Relays reports whether the kernel sends frames to relays by itself.
+	Relays() bool
+
 	Changed(overlay.Change)
 	Send(*translate.Tunnel, []translate.Packet) error
 }

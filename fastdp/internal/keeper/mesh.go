@@ -21,7 +21,7 @@ type mesh struct {
 }
 
 func (k *Keeper) mesh() mesh {
-	return mesh{Routes: k.translator.Forwarder.Routes(), translator: k.translator, relays: k.cfg.Relays}
+	return mesh{Routes: k.translator.Forwarder.Routes(), translator: k.translator, relays: k.backend.Relays()}
 }
 
 func (m mesh) Sparse() bool { return m.translator.Sparse() }

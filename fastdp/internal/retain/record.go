@@ -18,7 +18,8 @@ const (
 	// link open for two seconds after it has left the routes. After a crash, the routes are ahead by milliseconds.
 	minLinger = time.Second
 
-	// echoMargin allows for the scheduling of this process while it waits for an echo. The peer's daemon plays no part.
+	// echoMargin allows for the scheduling of this process while it waits for an echo. It can be short,
+	// because the peer's daemon plays no part.
 	echoMargin = 5 * time.Millisecond
 )
 
@@ -85,7 +86,7 @@ func (r *record) follow(best Route, now time.Time) {
 	switch {
 	case best.Works && best.Tunnel == r.Key:
 		r.enter(inUse, now)
-	case r.state == replaced:
+	case r.state == replaced: // the frames have been elsewhere for too long to return
 	case !best.Works:
 		r.enter(absent, now)
 		r.retired = false
@@ -105,8 +106,8 @@ func (r *record) enter(s state, now time.Time) {
 	}
 }
 
-// wantsEchoes reports whether it matters if the peer's kernel forwards. They start as soon as a link falls
-// silent, so that their verdict is there when the link fails.
+// wantsEchoes reports whether it matters if the peer's kernel forwards. Echo frames start as soon as a link
+// falls silent, so that their verdict is there when the link fails.
 func (r *record) wantsEchoes() bool {
 	if r.isBlind() || r.state == replaced {
 		return false
@@ -181,8 +182,13 @@ func (r *record) liveness() paths.State {
 
 // status returns the part of the record that other packages see.
 func (r *record) status() Status {
-	s := Status{Tunnel: r.Tunnel, Linked: r.hasLink(), Replaced: r.state == replaced}
-	s.Entry = retained.Entry{State: r.liveness(), Blind: r.isBlind(), Relayed: r.relayed, Via: r.Via}
-	s.Entry.Frozen = r.silent && s.Entry.State == paths.Up
-	return s
+	liveness := r.liveness()
+	entry := retained.Entry{
+		State:   liveness,
+		Blind:   r.isBlind(),
+		Frozen:  r.silent && liveness == paths.Up,
+		Relayed: r.relayed,
+		Via:     r.Via,
+	}
+	return Status{Tunnel: r.Tunnel, Linked: r.hasLink(), Replaced: r.state == replaced, Entry: entry}
 }

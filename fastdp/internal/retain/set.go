@@ -44,13 +44,16 @@ func (s *Set) Observe(mesh Mesh, now time.Time) {
 	}
 
 	for key, r := range s.records {
-		_, linked := links[key]
-		if !linked && r.hasLink() {
+		if _, linked := links[key]; linked {
+			continue
+		}
+
+		if r.hasLink() {
 			r.unlink(mesh.Sparse(), now, s.hold)
 		}
 
 		// The hold time exists to survive crashes and restarts, so a peer that was removed on purpose gets none.
-		if !linked && mesh.Evicted(r.Peer, r.Remote) {
+		if mesh.Evicted(r.Peer, r.Remote) || mesh.Evicted(r.Via, r.Remote) {
 			delete(s.records, key)
 		}
 	}

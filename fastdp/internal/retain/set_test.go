@@ -46,14 +46,14 @@ type world struct {
 	links    []Link
 	route    Route
 	ids      map[peer.Name]peer.ShortID
-	evicted  bool
+	evicted  peer.Name
 	reflects bool // the kernel of B
 	echoes   int  // sent so far
 }
 
-func (w *world) Links() []Link                      { return w.links }
-func (w *world) Sparse() bool                       { return false }
-func (w *world) Evicted(peer.Name, netip.Addr) bool { return w.evicted }
+func (w *world) Links() []Link                             { return w.links }
+func (w *world) Sparse() bool                              { return false }
+func (w *world) Evicted(name peer.Name, _ netip.Addr) bool { return name != 0 && name == w.evicted }
 
 func (w *world) Route(name peer.Name) Route {
 	if name != nameB {
@@ -231,6 +231,15 @@ func TestReflectorSurvivesALateAnnouncement(t *testing.T) {
 	require.Empty(t, w.set.Snapshot().Reflectors)
 }
 
+func TestEvictedRelayEndsThePeersBehindIt(t *testing.T) {
+	w := linked()
+	w.observe(throughTunnel, Link{Tunnel: toB}, Link{Tunnel: Tunnel{Key: Key{toB.Endpoints, 3}, Peer: nameC, Via: nameB}})
+
+	w.evicted = nameB
+	w.observe(Route{})
+	require.Empty(t, w.set.Snapshot().Endpoints)
+}
+
 func TestRenew(t *testing.T) {
 	exists := func(netip.Addr) bool { return true }
 	w := linked()
@@ -297,13 +306,14 @@ func TestRandomHistories(t *testing.T) {
 				links = []Link{{Tunnel: toB, RTT: rtt, Silent: random.IntN(3) == 0}}
 			}
 
-			w.reflects, w.evicted = random.IntN(2) == 0, random.IntN(20) == 0
+			w.reflects = random.IntN(2) == 0
+			w.evicted = peer.Name(random.IntN(20))
 			w.observe(routes[random.IntN(len(routes))], links...)
 			w.wait(time.Duration(random.ExpFloat64() * float64(SettleTime)))
 
 			require.True(t, w.due.IsZero() || w.due.After(w.now), "seed %d", seed)
 			require.Equal(t, links != nil, w.status().Linked, "seed %d", seed)
-			if links == nil && w.evicted {
+			if links == nil && w.evicted == nameB {
 				require.Empty(t, w.set.records, "seed %d", seed)
 			}
 		}
@@ -312,5 +322,20 @@ func TestRandomHistories(t *testing.T) {
 		w.wait(hold)
 		require.Empty(t, w.set.Snapshot().Tunnels, "seed %d", seed)
 		require.Zero(t, w.due, "seed %d", seed)
+	}
+}
+
+// BenchmarkObserve measures a change of the routes that affects one of 1,000 tunnels.
+func BenchmarkObserve(b *testing.B) {
+	w := linked()
+	links := w.links
+	for name := peer.Name(3); name <= 1001; name++ {
+		key := Key{Endpoints: toB.Endpoints, To: peer.ShortID(name)}
+		w.ids[name] = key.To
+		links = append(links, Link{Tunnel: Tunnel{Key: key, Peer: name, Via: nameB}})
+	}
+
+	for i := 0; b.Loop(); i++ {
+		w.observe(throughTunnel, links[:len(links)-i%2]...)
 	}
 }

@@ -2,9 +2,7 @@ package retain
 
 import (
 	"cmp"
-	"maps"
 	"net/netip"
-	"slices"
 
 	"github.com/overweave/overweave/fastdp/internal/echo"
 	"github.com/overweave/overweave/internal/link/retained"
@@ -29,38 +27,72 @@ type Snapshot struct {
 	Endpoints map[Endpoints]bool
 	IDs       map[peer.ShortID]bool
 
-	entries map[peer.Name]retained.Entry
-	unnamed map[overlay.MAC]retained.Entry // by echo address
-	orphans map[netip.Addr][]Key           // the records of each host that has no link
+	// If several records compete for a reflector or an entry, these maps name the most promising record.
+	byEcho map[overlay.MAC]Key
+	byPeer map[peer.Name]Key
+
+	orphans map[netip.Addr][]Key // the records of each host that has no link
 }
 
 func newSnapshot(records map[Key]*record) *Snapshot {
 	s := &Snapshot{
-		Tunnels: map[Key]Status{}, Reflectors: map[overlay.MAC]Tunnel{}, Endpoints: map[Endpoints]bool{}, IDs: map[peer.ShortID]bool{},
-		entries: map[peer.Name]retained.Entry{}, unnamed: map[overlay.MAC]retained.Entry{}, orphans: map[netip.Addr][]Key{},
+		Tunnels:    make(map[Key]Status, len(records)),
+		Reflectors: map[overlay.MAC]Tunnel{},
+		Endpoints:  map[Endpoints]bool{},
+		IDs:        make(map[peer.ShortID]bool, len(records)),
+		byEcho:     map[overlay.MAC]Key{},
+		byPeer:     make(map[peer.Name]Key, len(records)),
+		orphans:    findOrphans(records),
 	}
 
-	// If several records compete for a reflector or an entry, the last record wins.
-	for _, r := range slices.SortedFunc(maps.Values(records), byPromise) {
-		s.add(r.status())
-	}
+	for key, r := range records {
+		s.Tunnels[key] = r.status()
+		s.Endpoints[key.Endpoints] = true
+		s.IDs[key.To] = true
 
-	for _, t := range s.Tunnels {
-		if t.Linked {
-			delete(s.orphans, t.Remote)
+		if !r.isBlind() && r.beats(records[s.byEcho[r.Echo]]) {
+			s.byEcho[r.Echo] = key
+			s.Reflectors[r.Echo] = r.Tunnel
+		}
+		if r.Peer != 0 && r.beats(records[s.byPeer[r.Peer]]) {
+			s.byPeer[r.Peer] = key
 		}
 	}
 	return s
 }
 
-// byPromise sorts the records that are most likely to carry frames last. Its order is total, so that equal
-// records give equal snapshots.
-func byPromise(a, b *record) int {
-	return cmp.Or(
-		cmp.Compare(a.promise(), b.promise()),
-		a.since.Compare(b.since),
-		a.Remote.Compare(b.Remote), a.Local.Compare(b.Local), cmp.Compare(a.Port, b.Port), cmp.Compare(a.To, b.To),
+func findOrphans(records map[Key]*record) map[netip.Addr][]Key {
+	orphans := map[netip.Addr][]Key{}
+	for key, r := range records {
+		if !r.hasLink() {
+			orphans[key.Remote] = append(orphans[key.Remote], key)
+		}
+	}
+
+	for key, r := range records {
+		if r.hasLink() {
+			delete(orphans, key.Remote)
+		}
+	}
+	return orphans
+}
+
+// beats reports whether a record is more likely to carry frames than another record, which may be nil. The order
+// is total, so that equal records give equal snapshots.
+func (r *record) beats(other *record) bool {
+	if other == nil {
+		return true
+	}
+
+	order := cmp.Or(
+		cmp.Compare(r.promise(), other.promise()),
+		r.since.Compare(other.since),
+		r.Remote.Compare(other.Remote),
+		r.Local.Compare(other.Local),
+		cmp.Compare(r.Port, other.Port),
+		cmp.Compare(r.To, other.To),
 	)
+	return order > 0
 }
 
 func (r *record) promise() int {
@@ -77,31 +109,16 @@ func (r *record) promise() int {
 	return 4
 }
 
-func (s *Snapshot) add(t Status) {
-	s.Tunnels[t.Key] = t
-	s.Endpoints[t.Endpoints] = true
-	s.IDs[t.To] = true
-	s.orphans[t.Remote] = append(s.orphans[t.Remote], t.Key)
-
-	if !t.Entry.Blind {
-		s.Reflectors[t.Echo] = t.Tunnel
-	}
-
-	switch {
-	case t.Replaced:
-	case t.Peer != 0:
-		s.entries[t.Peer] = t.Entry
-	case !t.Entry.Blind:
-		s.unnamed[t.Echo] = t.Entry
-	}
-}
-
 // Entry implements [retained.Source]. It also finds an adopted tunnel whose peer has not returned.
 func (s *Snapshot) Entry(name peer.Name) (e retained.Entry, ok bool) {
-	if e, ok := s.entries[name]; ok || len(s.unnamed) == 0 {
-		return e, ok
+	key, ok := s.byPeer[name]
+	if !ok {
+		key, ok = s.byEcho[echo.MAC(name)]
 	}
 
-	e, ok = s.unnamed[echo.MAC(name)]
-	return e, ok
+	t := s.Tunnels[key]
+	if !ok || t.Replaced || (t.Peer != 0 && t.Peer != name) {
+		return retained.Entry{}, false
+	}
+	return t.Entry, true
 }

@@ -103,7 +103,7 @@ func (t *Translator) Ingress(k FlowKey) retain.Key {
 // Evicted reports whether the operator has removed the peer with the given name or address. Either may be zero.
 func (t *Translator) Evicted(name peer.Name, addr netip.Addr) bool {
 	for evicted, at := range t.Forwarder.Evicted() {
-		if evicted == name || at.IsValid() && at == addr {
+		if evicted == name || (at.IsValid() && at == addr) {
 			return true
 		}
 	}
