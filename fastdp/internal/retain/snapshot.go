@@ -31,6 +31,7 @@ type Snapshot struct {
 	byEcho map[overlay.MAC]Key
 	byPeer map[peer.Name]Key
 
+	unnamed bool                 // the peer of some record is unknown
 	orphans map[netip.Addr][]Key // the records of each host that has no link
 }
 
@@ -49,6 +50,7 @@ func newSnapshot(records map[Key]*record) *Snapshot {
 		s.Tunnels[key] = r.status()
 		s.Endpoints[key.Endpoints] = true
 		s.IDs[key.To] = true
+		s.unnamed = s.unnamed || r.Peer == 0
 
 		if !r.isBlind() && r.beats(records[s.byEcho[r.Echo]]) {
 			s.byEcho[r.Echo] = key
@@ -112,7 +114,7 @@ func (r *record) promise() int {
 // Entry implements [retained.Source]. It also finds an adopted tunnel whose peer has not returned.
 func (s *Snapshot) Entry(name peer.Name) (e retained.Entry, ok bool) {
 	key, ok := s.byPeer[name]
-	if !ok {
+	if !ok && s.unnamed {
 		key, ok = s.byEcho[echo.MAC(name)]
 	}
 
