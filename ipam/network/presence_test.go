@@ -90,12 +90,18 @@ func TestDetachedGatewayKeepsItsRoute(t *testing.T) {
 	})
 }
 
-// The standby has lost all connections, and later its direct path. The gateway may still serve everybody else.
+// The standby has lost its hub, and later its direct path. The gateway may still serve everybody else. The
+// hub has no Registry, so that the cluster looks like a pair, which would need no witness.
 func TestStandbyWithoutConnectionTakesNothingOver(t *testing.T) {
-	simulateGateways(t, func(t *testing.T, c *cluster, active, standby, client *host) {
+	simulate(t, "10.32.0.0/12", 3, 1, func(t *testing.T, c *cluster) {
+		standby, active, hub := c.hosts[0], c.hosts[1], c.hosts[2]
 		set := c.track(standby)
+		active.offer(t, "")
+		time.Sleep(time.Second)
+		standby.offer(t, "")
+		requireVia(t, time.Second, active.via(), active, standby)
 
-		c.bus.Partition([]peer.Name{standby.name}, []peer.Name{active.name, client.name})
+		c.bus.Partition([]peer.Name{standby.name}, []peer.Name{active.name, hub.name})
 		set(active, presence.Detached)
 		keepVia(t, time.Minute, active.via(), standby)
 
@@ -106,6 +112,6 @@ func TestStandbyWithoutConnectionTakesNothingOver(t *testing.T) {
 		c.bus.Heal()
 		set(active, presence.Present)
 		c.relayed.Clear()
-		requireVia(t, time.Minute, active.via(), active, standby, client)
+		requireVia(t, time.Minute, active.via(), active, standby)
 	})
 }

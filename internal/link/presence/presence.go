@@ -62,5 +62,5 @@ type Presence struct {
 	Leaf bool
 }
 
-// unknown is the presence of a peer about which there is no evidence.
+// unknown is the presence of a peer without any evidence.
 var unknown = Presence{State: Suspect}

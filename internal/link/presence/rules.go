@@ -2,7 +2,7 @@ package presence
 
 import "time"
 
-// Evidence is what this host knows about a peer at one moment.
+// Evidence holds the observations of a peer at one moment.
 type Evidence struct {
 	Paths
 	Member bool // the peer is in the mesh, which keeps a silent peer for a minute
@@ -23,13 +23,13 @@ type Paths struct {
 type Verdict uint8
 
 const (
-	NoPath  Verdict = iota // there is no such path, or it must not be used now
+	NoPath  Verdict = iota // the path does not exist, or must not be used now
 	Pending                // the first probe has not been answered yet
 	Up
 	Down
 )
 
-// A record is what the rules remember about a peer.
+// A record holds the state that the rules keep for a peer.
 type record struct {
 	Presence
 	member bool
@@ -68,7 +68,7 @@ func (r record) judge(e Evidence) State {
 		return Present
 	}
 
-	// A relay needs a moment to notice that the peer's daemon has ended. An echo is first-hand evidence,
+	// A relay needs a moment to notice that the peer's daemon has stopped. An echo is first-hand evidence,
 	// and is requested only while the daemon does not answer.
 	if e.Echo == Up && e.Session != Up {
 		return Forwarding

@@ -157,3 +157,14 @@ func TestDetachedLeafIsDialled(t *testing.T) {
 		require.Equal(t, presence.Present, a.Presence.Of(b.name).State)
 	})
 }
+
+// The session's idle time ends after the hub has failed, but before the connections to the hub time out.
+func TestIdlePathOutlivesHub(t *testing.T) {
+	simulatePair(t, layout{size: 3}, func(t *testing.T, p pair) {
+		time.Sleep(100 * time.Second)
+		p.silence(p.hosts[2])
+
+		time.Sleep(2 * time.Minute)
+		p.requireB(presence.Detached, true)
+	})
+}
