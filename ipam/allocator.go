@@ -82,7 +82,7 @@ func New(c Config) (*Allocator, error) {
 		sendWake:   make(chan struct{}, 1),
 		next:       newBatch(),
 		support:    newPatchSupport(c.Bus),
-		presence:   presence.TrackerOf(&c),
+		presence:   presence.TrackerOf(&c.presenceField),
 	}
 	a.inspectorField = newInspector(a)
 	if a.core, err = newCore(c, membership{c.Bus}); err != nil {

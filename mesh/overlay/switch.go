@@ -126,7 +126,7 @@ func NewSwitch(c SwitchConfig) (*Switch, error) {
 		s.log = slog.New(slog.DiscardHandler)
 	}
 	s.pathsField = s.forwarder.evidence
-	s.presence = presence.TrackerOf(&c)
+	s.presence = presence.TrackerOf(&c.presenceField)
 	s.limit.read(s.port)
 	s.requeuer, _ = c.Port.(optional.RequeuingPort)
 	s.scratch.New = func() any { return new(batch) }
