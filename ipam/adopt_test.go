@@ -123,7 +123,7 @@ func TestCollectionNeedsEachRing(t *testing.T) {
 			return false
 		}
 	}
-	done := c.takeover.collectRings([]peer.Name{p(2), p(3)}, testTime)
+	done := c.takeover.collectRings([]peer.Name{p(2), p(3)}, testTime).done
 	hear := func(from, copyOf peer.Name) {
 		require.NoError(t, c.receive(from, wire.State{Ring: c.ring, CopyOf: copyOf}, testTime))
 	}
@@ -134,12 +134,14 @@ func TestCollectionNeedsEachRing(t *testing.T) {
 	require.True(t, over(done))
 
 	log := listen(c)
-	done = c.takeover.collectRings([]peer.Name{p(2), p(3), p(4)}, testTime)
+	second := c.takeover.collectRings([]peer.Name{p(2), p(3), p(4)}, testTime)
+	done = second.done
 	c.takeover.noAnswer(p(4), testTime)
 	hear(p(2), p(2))
 	require.False(t, over(done))
 	c.tick(testTime.Add(collectFor))
 	require.True(t, over(done))
+	c.takeover.warnOfMissingRings(named(second.silent))
 	require.Contains(t, log.String(), "some peers did not send their ring")
 	for i, silent := range map[int]bool{2: false, 3: true, 4: true} {
 		require.Equal(t, silent, strings.Contains(log.String(), p(i).String()), "%d", i)

@@ -2,9 +2,12 @@ package ipam
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
+	"time"
 
+	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -47,12 +50,38 @@ func (a *Allocator) Release(ctx context.Context) error {
 // If the peer is one of [Status.Voters], a majority of the voters ends its vote a few seconds later. Without a
 // majority, it keeps its vote until all other unreachable peers have been taken over too.
 //
-// TakeOver fails with [ErrReachable] if the peer is still in the mesh. It returns 0 for the local
-// peer and for a peer that owns no ranges. The caller must ensure that only one peer in the cluster
-// takes over a given peer.
+// A peer stays in the mesh for a moment after its process has died. TakeOver therefore waits up to
+// five more seconds for a member that does not respond. It fails with [ErrReachable] if the peer
+// responds, or is still in the mesh after that wait. The error says which is the case: a mesh.Router
+// keeps a peer that has frozen or lost power for about a minute.
+//
+// TakeOver returns 0 for the local peer and for a peer that owns no ranges. The caller must ensure
+// that only one peer in the cluster takes over a given peer.
 func (a *Allocator) TakeOver(ctx context.Context, gone peer.Name) (uint64, error) {
-	others := slices.DeleteFunc(membership{a.bus}.Names(), func(p peer.Name) bool { return p == a.core.self || p == gone })
-	return a.takeOver(ctx, gone.String(), others, func() (uint64, error) { return a.core.takeover.take(gone, others, a.now()) })
+	silent, err := a.collectRings(ctx)
+	if err != nil {
+		return 0, fmt.Errorf("ipam: take over %s: %w", gone, err)
+	}
+
+	responded := !slices.Contains(silent, gone)
+	if !responded {
+		if err := a.awaitDeparture(ctx, gone); err != nil {
+			return 0, fmt.Errorf("ipam: take over %s: %w", gone, err)
+		}
+	}
+
+	n, err := a.takeOver(ctx, gone.String(), func(reachable []peer.Name) (uint64, error) {
+		a.core.takeover.warnOfMissingRings(slices.DeleteFunc(silent, func(p peer.Name) bool { return p == gone }))
+		return a.core.takeover.take(gone, reachable, a.now())
+	})
+	switch {
+	case !errors.Is(err, ErrReachable):
+		return n, err
+	case responded:
+		return 0, fmt.Errorf("%w and has just responded; stop it first", err)
+	default:
+		return 0, fmt.Errorf("%w or has only just failed: it does not respond, but its connections have not timed out; try again in a minute", err)
+	}
 }
 
 // TakeOverUnreachable is like [Allocator.TakeOver] for all peers that are unreachable. It overrides a lost
@@ -60,36 +89,83 @@ func (a *Allocator) TakeOver(ctx context.Context, gone peer.Name) (uint64, error
 // [Status.MajorityLost]. Do not call it during a partition, because the hosts on the other side would
 // go on using their addresses.
 func (a *Allocator) TakeOverUnreachable(ctx context.Context) (uint64, error) {
-	others := slices.DeleteFunc(membership{a.bus}.Names(), func(p peer.Name) bool { return p == a.core.self })
-	return a.takeOver(ctx, "unreachable peers", others, func() (uint64, error) { return a.core.takeover.takeUnreachable(others, a.now()) })
+	const what = "unreachable peers"
+
+	silent, err := a.collectRings(ctx)
+	if err == nil {
+		err = a.awaitDeparture(ctx, silent...)
+	}
+	if err != nil {
+		return 0, fmt.Errorf("ipam: take over %s: %w", what, err)
+	}
+
+	return a.takeOver(ctx, what, func(reachable []peer.Name) (uint64, error) {
+		a.core.takeover.warnOfMissingRings(slices.DeleteFunc(silent, func(p peer.Name) bool { return !a.core.known(p) }))
+		return a.core.takeover.takeUnreachable(reachable, a.now())
+	})
 }
 
-// takeOver collects the rings of other peers, calls take with the lock held, and waits until the result is
-// stored. what describes the dead peers in errors.
-func (a *Allocator) takeOver(ctx context.Context, what string, others []peer.Name, take func() (uint64, error)) (uint64, error) {
+// otherMembers returns the members of the mesh, without the local peer.
+func (a *Allocator) otherMembers() []peer.Name {
+	return slices.DeleteFunc(membership{a.bus}.Names(), func(p peer.Name) bool { return p == a.core.self })
+}
+
+// collectRings fetches the rings of the other members, and returns the members that did not respond.
+func (a *Allocator) collectRings(ctx context.Context) (silent []peer.Name, err error) {
+	others := a.otherMembers()
+
 	a.mu.Lock()
 	if a.ended {
 		a.mu.Unlock()
-		return 0, fmt.Errorf("ipam: take over %s: %w", what, ErrClosed)
+		return nil, ErrClosed
 	}
-	done := a.core.takeover.collectRings(others, a.now())
+	c := a.core.takeover.collectRings(others, a.now())
 	a.unlock()
+
 	select {
-	case <-done:
+	case <-c.done:
+		return named(c.silent), nil
 	case <-ctx.Done():
-		return 0, fmt.Errorf("ipam: take over %s: %w", what, ctx.Err())
+		return nil, ctx.Err()
 	}
+}
+
+const (
+	// departureTimeout is how long a takeover waits for a silent peer to leave the mesh. A mesh.Router
+	// removes a peer about a second after the peer's last connection was closed.
+	departureTimeout = 5 * time.Second
+	departurePoll    = 100 * time.Millisecond
+)
+
+// awaitDeparture waits until the given peers have left the mesh, or until departureTimeout has passed.
+// It fails only if ctx is done.
+func (a *Allocator) awaitDeparture(ctx context.Context, peers ...peer.Name) error {
+	deadline := time.Now().Add(departureTimeout)
+	for slices.ContainsFunc(peers, membership{a.bus}.Reachable) && time.Now().Before(deadline) {
+		if err := backoff.Sleep(ctx, departurePoll); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// takeOver calls take with the other members and with the lock held, and waits until the result is
+// stored. what describes the dead peers in errors.
+func (a *Allocator) takeOver(ctx context.Context, what string, take func(reachable []peer.Name) (uint64, error)) (uint64, error) {
+	reachable := a.otherMembers()
+
 	a.mu.Lock()
 	if a.ended {
 		a.mu.Unlock()
 		return 0, fmt.Errorf("ipam: take over %s: %w", what, ErrClosed)
 	}
-	n, err := take()
+	n, err := take(reachable)
 	b := a.pending()
 	a.unlock()
 	if err != nil {
 		return 0, err
 	}
+
 	if err := a.committed(ctx, b); err != nil {
 		return 0, fmt.Errorf("ipam: take over %s: %w", what, err)
 	}

@@ -42,7 +42,7 @@ func TestStuckLinkDelaysNoCollection(t *testing.T) {
 			all = append(all, i+1)
 		}
 		begun := time.Now()
-		done := c.takeover.collectRings(all, begun)
+		done := c.takeover.collectRings(all, begun).done
 		a.send(t.Context(), c.takeOut())
 		require.Less(t, time.Since(begun), collectFor)
 		require.Len(t, s.tried, maxQueries)

@@ -24,7 +24,7 @@ type collection struct {
 	missing map[peer.Name]struct{} // peers that have not responded yet
 	silent  map[peer.Name]struct{} // peers that will not respond
 	until   time.Time
-	done    chan struct{} // closed when no peer is missing, or when until has passed
+	done    chan struct{} // closed when no peer is missing, or when until has passed; nothing changes afterwards
 }
 
 // endCollection wakes the calls that are waiting for rings.
@@ -36,9 +36,9 @@ func (tk *takeover) endCollection() {
 }
 
 // collectRings asks other peers for their rings, or joins the collection that is in progress.
-func (tk *takeover) collectRings(others []peer.Name, now time.Time) <-chan struct{} {
+func (tk *takeover) collectRings(others []peer.Name, now time.Time) *collection {
 	if tk.collection != nil {
-		return tk.collection.done
+		return tk.collection
 	}
 	s := &collection{
 		missing: make(map[peer.Name]struct{}), silent: make(map[peer.Name]struct{}),
@@ -50,7 +50,7 @@ func (tk *takeover) collectRings(others []peer.Name, now time.Time) <-chan struc
 	tk.collection = s
 	tk.out.queryAll(others)
 	tk.checkCollection(now)
-	return s.done
+	return s
 }
 
 // collected records that p has sent its ring.
@@ -78,11 +78,15 @@ func (tk *takeover) checkCollection(now time.Time) {
 		return
 	}
 	maps.Copy(s.silent, s.missing)
-	if len(s.silent) > 0 {
-		tk.log.Warn("some peers did not send their ring before the takeover; ranges that the dead peer granted to them may be lost",
-			"peers", tk.names(named(s.silent)))
-	}
 	tk.endCollection()
+}
+
+// warnOfMissingRings logs the surviving peers that did not respond during a collection.
+func (tk *takeover) warnOfMissingRings(silent []peer.Name) {
+	if len(silent) > 0 {
+		tk.log.Warn("some peers did not send their ring before the takeover; ranges that the dead peer granted to them may be lost",
+			"peers", tk.names(silent))
+	}
 }
 
 // takeUnreachable calls take for each unreachable owner, voter and claimant.

@@ -1,6 +1,7 @@
 package ipam_test
 
 import (
+	"context"
 	"fmt"
 	"net/netip"
 	"testing"
@@ -37,6 +38,49 @@ func TestTakeOver(t *testing.T) {
 		w.requireOneRing()
 		require.EqualValues(t, 192-32, a.Status().Peers[0].IPs, "host2 has taken spare addresses in the /26")
 		require.Len(t, b.Status().Peers, 2)
+	})
+}
+
+// A dead peer stays a member for a moment. A takeover that is started at once must wait for that.
+func TestTakeOverJustAfterCrash(t *testing.T) {
+	for kind, takeOver := range map[string]func(*world, *node) (uint64, error){
+		"by name":     func(w *world, n *node) (uint64, error) { return n.TakeOver(w.within(time.Minute), name(3)) },
+		"unreachable": func(w *world, n *node) (uint64, error) { return n.TakeOverUnreachable(w.within(time.Minute)) },
+	} {
+		t.Run(kind, func(t *testing.T) {
+			inWorld(t, "10.32.0.0/24", gossiptest.Config{Gone: 6 * time.Second}, func(t *testing.T, w *world) {
+				survivor := w.start(1, seed(1, 2, 3))
+				w.start(2, seed(1, 2, 3))
+				w.start(3, seed(1, 2, 3))
+				w.pass(time.Second)
+
+				w.kill(name(3))
+				n, err := takeOver(w, survivor)
+				require.NoError(t, err)
+				require.NotZero(t, n)
+				require.Len(t, survivor.Status().Peers, 2)
+			})
+		})
+	}
+}
+
+func TestTakeOverOfMemberNamesTheCause(t *testing.T) {
+	inWorld(t, "10.32.0.0/24", gossiptest.Config{Gone: time.Minute}, func(t *testing.T, w *world) {
+		survivor := w.start(1, seed(1, 2))
+		w.start(2, seed(1, 2))
+		w.pass(time.Second)
+
+		_, err := survivor.TakeOver(w.within(time.Second), name(2))
+		require.ErrorIs(t, err, ipam.ErrReachable, "a peer that responds is refused without a wait")
+		require.ErrorContains(t, err, "(host2): peer is alive and has just responded")
+
+		w.kill(name(2))
+		_, err = survivor.TakeOver(w.within(4500*time.Millisecond), name(2))
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		_, err = survivor.TakeOver(w.within(10*time.Second), name(2))
+		require.ErrorIs(t, err, ipam.ErrReachable)
+		require.ErrorContains(t, err, "it does not respond, but its connections have not timed out")
+		require.Len(t, survivor.Status().Peers, 2)
 	})
 }
 

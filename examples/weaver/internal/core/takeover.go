@@ -62,7 +62,7 @@ func (s *Services) checkTakeOver() error {
 }
 
 func takeOverWaitsFor() string {
-	return "the other peers to report which ranges the dead peer had given them"
+	return "the dead peer to leave the mesh, and the other peers to report which ranges it had given them"
 }
 
 // findOwners returns the peer with a name or a nickname. It also accepts the form "name(nickname)", in which the

@@ -58,10 +58,9 @@ func TestRemoveUnreachablePeers(t *testing.T) {
 	require.Equal(t, "0 IPs taken over from unreachable peers\n", stdout, stderr)
 
 	require.NoError(t, b.Kill())
-	waitFor(t, func() bool {
-		weaver(t, a, "rmpeer", "--unreachable")
-		return owned(t, a, a) == 1<<20
-	})
+	_, stderr, code = weaver(t, a, "rmpeer", "--unreachable")
+	require.Zero(t, code, stderr)
+	require.EqualValues(t, 1<<20, owned(t, a, a))
 }
 
 // TestRemovePeer takes over the address space of a removed host, which must be refused for a running one.
@@ -78,10 +77,8 @@ func TestRemovePeer(t *testing.T) {
 	waitFor(t, func() bool { return owned(t, a, b) > 0 })
 
 	require.NoError(t, b.Kill())
-	waitFor(t, func() bool {
-		stdout, _, code := weaver(t, a, "rmpeer", "host2")
-		return code == 0 && stdout != ""
-	})
+	_, stderr, code = weaver(t, a, "rmpeer", "host2")
+	require.Zero(t, code, stderr)
 	require.Zero(t, owned(t, a, b))
 	require.EqualValues(t, 1<<20, owned(t, a, a), "all of it")
 }
