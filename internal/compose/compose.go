@@ -7,7 +7,9 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net/netip"
 	"slices"
+	"sync/atomic"
 
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/internal/compose/distance"
@@ -66,6 +68,8 @@ type Engines struct {
 	groups        membershipState
 	groupsChanged chan struct{}        // wakes followGroups
 	routes        sleeve.RoutedUplinks // nil if the host routes nothing into the overlay
+
+	backends atomic.Pointer[map[netip.Addr]peer.Name] // see Backends
 }
 
 // Build creates the engines without starting them.
@@ -154,9 +158,9 @@ func (e *Engines) buildAllocators(c Config) (err error) {
 func (e *Engines) buildRegistries(c Config) (err error) {
 	if c.PreferNear {
 		e.Distances = distance.New(c.Self, e.Switch.Forwarder(), c.Mesh.Leaf)
-		c.Networks.OnBackends = e.Distances.SetBackends
 		c.Names.Distance = e.Distances.Distance
 	}
+	c.Networks.OnBackends = e.setBackends
 
 	suspect := func(p peer.Name) bool { return !e.Switch.Forwarder().Reachable(p) }
 	if e.IPAM != nil {
