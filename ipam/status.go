@@ -108,6 +108,10 @@ type PeerSpace struct {
 	Reachable bool   // the peer is the local peer or is in the mesh
 	IPs       uint64 // total size of its ranges
 	Free      uint64 // free addresses, as last reported by the peer
+
+	// Leaf reports that the peer has announced itself as a leaf. The allocator remembers that while the peer
+	// is unreachable, unless Config.ReclaimAfter is zero.
+	Leaf bool `json:"leaf,omitempty"`
 }
 
 // Dispute is a local range that another peer also claims.
@@ -246,7 +250,7 @@ func (st *state) peerSpace() []PeerSpace {
 		if !seen {
 			i = len(out)
 			index[p.Peer] = i
-			out = append(out, PeerSpace{Peer: p.Peer, Nickname: st.nicknames[p.Peer], Reachable: st.known(p.Peer)})
+			out = append(out, PeerSpace{Peer: p.Peer, Nickname: st.nicknames[p.Peer], Reachable: st.known(p.Peer), Leaf: st.roster.IsLeaf(p.Peer)})
 		}
 		out[i].IPs = sumUp(out[i].IPs, p.Size().Uint64())
 	}

@@ -42,6 +42,10 @@ type Status struct {
 	Missing        []string       `json:",omitempty"` // workloads whose namespace exists but has lost its interface
 	Conflicts      []Conflict     `json:",omitempty"`
 
+	// Presence lists the other members of the mesh, the hosts outside it that still answer, and the hosts
+	// that still own anything. It is sorted by peer name, and is never nil.
+	Presence []PeerPresence
+
 	Routes         []network.Route `json:",omitempty"` // of all networks and gateways
 	RouteConflicts []string        `json:",omitempty"` // routes that workloads do not use because of their own or the host's subnets
 
@@ -88,6 +92,7 @@ func (n *Node) Status() Status {
 		st.Conflicts = append(st.Conflicts, Conflict(c))
 	}
 	st.Routes = e.Networks.Routes()
+	st.Presence = n.presence(&st)
 	routeConflicts := n.routeConflicts(&st)
 	for _, c := range routeConflicts {
 		st.RouteConflicts = append(st.RouteConflicts, c.Workload+": "+c.Text)

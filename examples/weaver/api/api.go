@@ -254,6 +254,7 @@ type Report struct {
 	Flows *FlowStatus `json:",omitempty"` // nil if flow records are off
 
 	Workloads *node.WorkloadStatus `json:",omitempty"` // nil only if the daemon is too old to count them
+	Presence  []node.PeerPresence  // of the other hosts; nil only if the daemon is too old to report it
 }
 
 // ClusterStatus describes the Kubernetes add-on on this node.

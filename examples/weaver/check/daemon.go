@@ -9,18 +9,25 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/diagnosis"
+	"github.com/overweave/overweave/examples/weaver/internal/paths"
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/examples/weaver/status"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/diagnose"
+	"github.com/overweave/overweave/mesh"
 )
 
 // maxSkew is the largest harmless difference of clocks. DNS names are removed by time.
 const maxSkew = 10 * time.Second
 
-// queryReport returns the daemon's report, without the firewall problems that have been solved since.
+// queryReport returns the daemon's report, without the firewall problems that have been solved since, and
+// without the connections of the leaves that were switched off.
 func queryReport(ctx context.Context, c *Config) (api.Report, error) {
 	r, err := c.Client.Report(ctx)
+
+	// Such a connection takes a minute to time out, and would look like a closed port until then.
+	peers := paths.ByPeer(r)
+	r.Router.Connections = slices.DeleteFunc(r.Router.Connections, func(c mesh.ConnStatus) bool { return peers[c.Name].Excused() })
 
 	var solved []string
 	for _, p := range problems.Of(r) {
@@ -111,6 +118,13 @@ func checkNeighbours(ctx context.Context, c *Config, r api.Report) (list []Resul
 	} else if err != nil {
 		return []Result{{Check: "neighbours", State: Warning, Text: err.Error()}}
 	}
+
+	for _, p := range paths.Of(r) {
+		if p.Excused() {
+			neighbours = slices.DeleteFunc(neighbours, func(n diagnosis.Neighbour) bool { return n.Silent != "" && n.Host == p.Host() })
+		}
+	}
+
 	// The daemon compares the MTU too, but not with peers of release 0.5.
 	knowsMTU := slices.ContainsFunc(r.Problems, func(p problem.Problem) bool { return p.Code == problem.SettingMismatch && p.Subject == "MTU" })
 	for _, n := range neighbours {

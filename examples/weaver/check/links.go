@@ -11,6 +11,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/diagnosis"
 	"github.com/overweave/overweave/examples/weaver/internal/paths"
 	"github.com/overweave/overweave/examples/weaver/status"
+	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -145,22 +146,40 @@ func checkLinks(_ context.Context, c *Config, o observation) (list []Result) {
 	case up == all:
 		list = append(list, Result{Check: "links", State: OK, Text: fmt.Sprintf("%d of %d up", up, all)})
 	}
-	indirect := len(r.Router.Peers) - 1 - len(r.Router.Connections)
+	indirect := 0
 	for _, p := range paths.Of(r) {
 		list = append(list, checkCost(p)...)
-		if p.OnDemand && !p.Connected && p.Kind == paths.Unreachable {
-			indirect--
-			remedy := "check that the host is running"
-			if p.Reason == paths.OnlyLeaves {
-				remedy = "start a host without --leaf"
-			}
-			list = append(list, Result{Check: "links", State: Warning, Text: fmt.Sprintf("%s is unreachable: %s; %s", p.Host(), p.Reason, remedy)})
+		switch {
+		case p.Connected:
+		case p.Present():
+			indirect++
+		default:
+			list = append(list, checkAbsent(p))
 		}
 	}
 	if indirect > 0 {
 		list = append(list, note("links", fmt.Sprintf("peers without a direct connection, reached via other peers: %d", indirect)))
 	}
 	return list
+}
+
+// checkAbsent reports a host that is neither present nor connected.
+func checkAbsent(p paths.Path) Result {
+	text := p.Host() + " is " + p.Presence()
+
+	switch {
+	case p.Reason == paths.OnlyLeaves:
+		text += ": " + p.Reason + "; start a host without --leaf"
+	case p.Excused():
+		return note("links", text)
+	case p.State == diagnose.Detached:
+		text += ": frames reach it, but no connection does; check the hosts that it connects to"
+	case p.State == diagnose.Forwarding:
+		text += ": " + p.Reason + "; start its daemon"
+	default:
+		text += ": " + p.Reason + "; check that the host is running"
+	}
+	return Result{Check: "links", State: Warning, Text: text}
 }
 
 // lossWarning is the loss of a direct path that deserves a warning. It is more than one lost probe on an

@@ -3,11 +3,12 @@ groups:
   - name: overweave
     rules:
       - alert: OverweaveHostUnreachable
-        expr: weave_ipam_unreachable_count > 0
+        # The second part is for daemons of release 0.8 and older.
+        expr: weaver_hosts_missing > 0 or (weave_ipam_unreachable_count > 0 unless weaver_hosts_missing)
         for: 10m
         annotations:
-          summary: "{{ $labels.instance }} does not reach {{ $value }} hosts"
-          description: "`weaver status ipam` names them. After `--ipalloc-reclaim-after`, a day by default, their addresses go to other hosts."
+          summary: "{{ $labels.instance }} misses {{ $value }} hosts"
+          description: "`weaver status` names them. After `--ipalloc-reclaim-after`, a day by default, their addresses go to other hosts."
       - alert: OverweaveLinkDown
         expr: sum by (instance) (weave_connections{state=~"failed|retrying|pending"}) > 0
         for: 5m

@@ -109,6 +109,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	}
 	collectNAT(out, r)
 	collectPaths(out, r)
+	collectPresence(out, r)
 	counter(out, descTerminations, float64(r.Router.Terminations))
 	counter(out, descRepairs, float64(r.Bridge.Repairs))
 	gauge(out, descFaults, float64(len(r.Bridge.Faults)))

@@ -23,6 +23,10 @@ func pathsText(r api.Report) string {
 			details = strings.TrimSuffix(exposure(r, p)+"; "+p.Reason, "; ")
 		}
 
+		if !p.Present() {
+			details = p.Presence() + "; " + details
+		}
+
 		cost := p.Cost()
 		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\n", OneLine(p.Label()), OneLine(p.String()),
 			cmp.Or(cost.RTTText(), "-"), cmp.Or(cost.LossText(), "-"), pathEncryption(r, p), OneLine(details))
@@ -41,7 +45,7 @@ func exposure(r api.Report, p paths.Path) string {
 
 func pathEncryption(r api.Report, p paths.Path) string {
 	switch {
-	case p.Kind == paths.Unreachable || p.Kind == paths.Pending || p.Kind == paths.Idle:
+	case p.Kind == paths.Unreachable, p.Kind == paths.Pending, p.Kind == paths.Idle, p.Kind == paths.Retained:
 		return "-"
 	case p.EndToEnd, p.Kind != paths.Relayed && p.Link.Encrypted:
 		return "end to end"

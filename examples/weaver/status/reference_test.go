@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
@@ -37,6 +38,8 @@ func TestReference(t *testing.T) {
 	fill(reflect.ValueOf(&r).Elem())
 	r.Router.Name++ // fill gives all peers the same name, and there is no path to this host itself
 	r.Switch.Paths[0].Best.RTT = 1
+	r.Presence[0].State = "present"
+	r.Presence[0].Since = time.Now()
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collector{func() api.Report { return r }})
 	families, err := registry.Gather()

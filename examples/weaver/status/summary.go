@@ -95,7 +95,8 @@ func routerSummary(r api.Report) string {
 		field("Targets", len(r.Targets)) +
 		field("Connections", countStates(states)) +
 		field("Peers", countPeers(m)) +
-		field("TrustedSubnets", listOrNone(m.TrustedSubnets))
+		field("TrustedSubnets", listOrNone(m.TrustedSubnets)) +
+		absentSummary(r)
 }
 
 func bridgeSummary(r api.Report) string {

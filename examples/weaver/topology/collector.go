@@ -5,11 +5,13 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"reflect"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/rpc"
+	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -32,12 +34,18 @@ const (
 type Update struct {
 	Hosts []json.RawMessage `json:"hosts,omitempty"` // each a [Host]
 	Gone  []peer.Name       `json:"gone,omitempty"`
+
+	// Presence is nil unless it has changed, and otherwise replaces the previous list. It includes the hosts
+	// that have left the mesh, but still own anything.
+	Presence []node.PeerPresence `json:"presence,omitzero"`
 }
 
 // AppendJSON appends the JSON encoding of u to b. It is faster than [json.Marshal] because it does
 // not validate the host descriptions again.
 func (u Update) AppendJSON(b []byte) ([]byte, error) {
-	gone, err := json.Marshal(u.Gone)
+	gone, errGone := json.Marshal(u.Gone)
+	presence, errPresence := json.Marshal(u.Presence)
+
 	b = append(b, `{"hosts":[`...)
 	for i, h := range u.Hosts {
 		if i > 0 {
@@ -46,12 +54,20 @@ func (u Update) AppendJSON(b []byte) ([]byte, error) {
 		b = append(b, h...)
 	}
 	b = append(b, `],"gone":`...)
-	return append(append(b, gone...), '}'), err
+	b = append(b, gone...)
+	if u.Presence != nil {
+		b = append(b, `,"presence":`...)
+		b = append(b, presence...)
+	}
+	return append(b, '}'), errors.Join(errGone, errPresence)
 }
 
 // Collector polls all hosts for their descriptions while at least one call to [Collector.Watch] is
 // active.
 type Collector struct {
+	// Presence, if not nil, provides [Update.Presence]. Set it before the first call to Watch.
+	Presence func() []node.PeerPresence
+
 	bus    gossip.Bus
 	rpc    *rpc.Service
 	router func() []mesh.PeerStatus
@@ -61,6 +77,9 @@ type Collector struct {
 	stop     context.CancelFunc // of polling; nil without watchers
 	version  uint64             // increased by each change
 	hosts    map[peer.Name]*host
+
+	presence        []node.PeerPresence
+	presenceVersion uint64 // of the last change
 }
 
 // host is what is known of a host.
@@ -84,7 +103,7 @@ func (c *Collector) Watch(ctx context.Context, f func(Update) error) error {
 	defer c.end()
 	for seen := uint64(0); ; {
 		var u Update
-		if u, seen = c.since(seen); len(u.Hosts)+len(u.Gone) > 0 {
+		if u, seen = c.since(seen); len(u.Hosts)+len(u.Gone) > 0 || u.Presence != nil {
 			if err := f(u); err != nil {
 				return err
 			}
@@ -101,6 +120,9 @@ func (c *Collector) begin(ctx context.Context) {
 	if c.watchers++; c.watchers == 1 {
 		ctx, c.stop = context.WithCancel(context.WithoutCancel(ctx))
 		go c.poll(ctx)
+		if c.Presence != nil {
+			go c.pollPresence(ctx)
+		}
 	}
 }
 
@@ -110,6 +132,7 @@ func (c *Collector) end() {
 	if c.watchers--; c.watchers == 0 {
 		c.stop()
 		clear(c.hosts) // the next watcher begins anew
+		c.presence = nil
 	}
 }
 
@@ -126,7 +149,27 @@ func (c *Collector) since(version uint64) (u Update, now uint64) {
 			u.Hosts = append(u.Hosts, h.description)
 		}
 	}
+	if c.presenceVersion > version {
+		u.Presence = c.presence
+	}
 	return u, c.version
+}
+
+// pollPresence reads the presence of the other hosts until ctx is canceled.
+func (c *Collector) pollPresence(ctx context.Context) {
+	for ctx.Err() == nil {
+		list := c.Presence()
+
+		c.mu.Lock()
+		if ctx.Err() == nil && !reflect.DeepEqual(list, c.presence) {
+			c.version++
+			c.presence = list
+			c.presenceVersion = c.version
+		}
+		c.mu.Unlock()
+
+		_ = backoff.Sleep(ctx, MinInterval) // the loop notices the end of ctx
+	}
 }
 
 // poll asks some of the hosts after each pause until ctx is canceled, so that every host is asked

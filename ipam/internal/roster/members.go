@@ -64,6 +64,9 @@ func (m Member) merge(other Member) Member {
 // Role returns the role of a peer.
 func (e *Elector) Role(p peer.Name) Role { return e.state.Members[p].Role }
 
+// IsLeaf reports whether a peer has announced that it is a leaf.
+func (e *Elector) IsLeaf(p peer.Name) bool { return e.state.Members[p].Leaf }
+
 // KnowsCouncil reports whether a peer has announced that it follows the rules of the council.
 func (e *Elector) KnowsCouncil(p peer.Name) bool { return e.state.Members[p].Council }
 

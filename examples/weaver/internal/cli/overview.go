@@ -14,34 +14,18 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/examples/weaver/status"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/mesh/peer"
 )
-
-// A peerRow is one line of the peer table.
-type peerRow struct {
-	name, address, path, overlay string
-	leaf                         bool
-	cost                         paths.Cost
-	colour                       colour // of the path; red means that the peer cannot be reached
-}
 
 // overview formats the status for a person at a terminal: one line of health, the problems if there
 // are any, and a table of peers.
 func overview(r api.Report, p painter) string {
 	r = escape.Strings(r)
 	list := problems.Abridge(problems.Of(r))
-	rows := peerRows(r)
-	reachable, unreachable := 0, 0
-	for _, row := range rows {
-		if row.colour == red {
-			unreachable++
-		} else if row.path != pathConnecting {
-			reachable++
-		}
-	}
-	failedOver := slices.ContainsFunc(r.Router.Connections, func(c mesh.ConnStatus) bool { return c.State == "relayed" || c.State == "tcp" })
-	degraded := unreachable > 0 || failedOver
+	peers := paths.Of(r)
+
+	degraded := slices.ContainsFunc(peers, paths.Path.Degrades)
 	health := p.paint(green, "Healthy")
 	switch {
 	case slices.ContainsFunc(list, func(p problem.Problem) bool { return !p.Warning }):
@@ -49,29 +33,58 @@ func overview(r api.Report, p painter) string {
 	case degraded:
 		health = p.paint(yellow, "Degraded")
 	}
-	peers, encryption := "no peers", "unencrypted"
-	if len(rows) > 0 {
-		peers = fmt.Sprintf("%d of %s reachable", reachable, count(len(rows), "peer"))
-	}
+
+	encryption := "unencrypted"
 	if r.Router.Encryption {
 		encryption = "encrypted"
 	}
-
-	self := paths.Path{Peer: r.Router.Name, Nickname: r.Router.Nickname, Leaf: paths.IsLeaf(r)}
+	self := displayName(r.Router.Name, r.Router.Nickname)
+	if paths.IsLeaf(r) {
+		self += " (leaf)"
+	}
 
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s: %s, %s, %s, %s\n", health, self.Label(), peers, count(len(r.Attachments), "container"), encryption)
+	fmt.Fprintf(&b, "%s: %s, %s, %s, %s\n", health, self, countReachable(peers), count(len(r.Attachments), "container"), encryption)
 	b.WriteString(problemLines(list, false, p.paint(red, "!")) + problemLines(list, true, p.paint(yellow, "!")))
-	if len(rows) > 0 {
-		b.WriteString("\n" + peerTable(rows, p))
+	if len(peers) > 0 {
+		b.WriteString("\n" + peerTable(r, peers, p))
 	}
-	if why := detours(r); why != "" {
+	if why := explanations(peers); why != "" {
 		b.WriteString("\n" + why)
 	}
 	if degraded {
 		b.WriteString("\nRun \"weaver check\" to test the links, or \"weaver status --details\" for the full status.\n")
 	}
 	return b.String()
+}
+
+// countReachable sums up the peers, such as "2 of 3 peers reachable, 1 away".
+func countReachable(peers []paths.Path) string {
+	var reachable, total, away int
+	for _, p := range peers {
+		switch p.State {
+		case diagnose.Gone:
+			continue
+		case diagnose.Away:
+			away++
+			continue
+		}
+
+		total++
+		if p.Kind != paths.Unreachable && p.Kind != paths.Retained && p.Kind != paths.Pending {
+			reachable++
+		}
+	}
+
+	switch {
+	case total == 0 && away == 0:
+		return "no peers"
+	case total == 0:
+		return count(away, "peer") + " away"
+	case away == 0:
+		return fmt.Sprintf("%d of %s reachable", reachable, count(total, "peer"))
+	}
+	return fmt.Sprintf("%d of %s reachable, %d away", reachable, count(total, "peer"), away)
 }
 
 // problemLines formats either the warnings or the other problems, each with its code and its remedy.
@@ -84,126 +97,107 @@ func problemLines(list []problem.Problem, warnings bool, mark string) (text stri
 	return text
 }
 
-// detours returns a line for each peer whose traffic takes TCP, has found no direct path, or has left it for a better relay.
-func detours(r api.Report) (text string) {
-	for _, p := range paths.Of(r) {
-		if p.Kind == paths.TCP || p.Costlier() || (p.Kind == paths.Relayed && p.Session) {
+// explanations returns a line for each leaf whose absence matters, and for each peer whose traffic takes TCP,
+// has found no direct path, or has left it for a better relay.
+func explanations(peers []paths.Path) (text string) {
+	for _, p := range peers {
+		switch {
+		case p.Leaf && p.Missing():
+			text += fmt.Sprintf("%s: %s, and a route or a service depends on it\n", p.Host(), p.State)
+		case p.Kind == paths.TCP, p.Kind == paths.Relayed && (p.Session || p.Costlier()):
 			text += fmt.Sprintf("%s: %s (%s)\n", p.Host(), p, p.Reason)
 		}
 	}
 	return text
 }
 
-const (
-	pathConnecting  = "connecting"
-	pathUnreachable = "unreachable"
-)
+// peerTable formats a row for each peer.
+func peerTable(r api.Report, peers []paths.Path, painter painter) string {
+	addresses := underlayAddresses(r)
+	shared := sharedNicknames(r)
+	roundTrips := map[peer.Name]time.Duration{}
+	for _, c := range r.Router.Connections {
+		roundTrips[c.Name] = c.RTT
+	}
 
-// peerRows returns a row for every other member of the cluster, and for every host that has dropped
-// out of it but still owns addresses.
-func peerRows(r api.Report) (rows []peerRow) {
-	names := map[peer.Name]string{}
-	addresses := map[peer.Name]string{} // as seen by any peer
+	var rows [][]cell
+	for _, p := range peers {
+		name := p.Host()
+		if shared[p.Nickname] {
+			name += " (" + p.Peer.String() + ")"
+		}
+		if p.Leaf {
+			name += " (leaf)"
+		}
+
+		var overlay string
+		cost := p.Cost()
+		if p.Kind == paths.Direct || p.Kind == paths.TCP {
+			overlay = p.Link.Overlay
+			cost.RTT = cmp.Or(cost.RTT, roundTrips[p.Peer]) // for a link that does not measure itself
+		}
+
+		rows = append(rows, []cell{
+			{text: name}, {text: addresses[p.Peer]}, pathCell(p), {text: overlay},
+			{text: cost.RTTText()}, {text: cost.LossText()}, presenceCell(p),
+		})
+	}
+	return table([]string{"NAME", "ADDRESS", "PATH", "OVERLAY", "RTT", "LOSS", "PRESENCE"}, rows, painter)
+}
+
+func pathCell(p paths.Path) cell {
+	switch {
+	case p.Kind == paths.Unreachable && !p.Expected:
+		return cell{}
+	case p.Kind == paths.Unreachable:
+		return cell{p.Kind, red}
+	case p.Kind == paths.Pending:
+		return cell{"connecting", yellow}
+	case p.Kind == paths.Direct, p.Kind == paths.Idle:
+		return cell{p.Kind, green}
+	}
+	return cell{p.String(), yellow}
+}
+
+func presenceCell(p paths.Path) cell {
+	switch {
+	case !p.Missing():
+		return cell{text: p.Presence()}
+	case p.Kind == paths.Unreachable:
+		return cell{p.Presence(), red}
+	}
+	return cell{p.Presence(), yellow}
+}
+
+// underlayAddresses returns the address of each peer, as this host or else any other peer sees it.
+func underlayAddresses(r api.Report) map[peer.Name]string {
+	addresses := map[peer.Name]string{}
 	for _, p := range r.Router.Peers {
-		names[p.Name] = displayName(p.Name, p.Nickname)
 		for _, c := range p.Connections {
 			if addr, err := netip.ParseAddrPort(c.Address); err == nil {
 				addresses[c.Name] = addr.Addr().String()
 			}
 		}
 	}
-	byPeer := map[peer.Name]peerRow{}
-	if r.IPAM != nil {
-		for _, p := range r.IPAM.Peers {
-			byPeer[p.Peer] = peerRow{name: displayName(p.Peer, p.Nickname), path: pathUnreachable, colour: red}
+	for _, s := range r.Switch.Sessions {
+		if s.Direct {
+			addresses[s.Peer] = s.Link.Remote.Addr().String()
 		}
-	}
-	for p, name := range names {
-		byPeer[p] = peerRow{name: name, address: addresses[p], path: pathUnreachable, colour: red}
 	}
 	for _, c := range r.Router.Connections {
-		byPeer[c.Name] = connectionRow(c)
+		addresses[c.Name] = c.Address.Addr().String()
 	}
-	for _, p := range paths.Of(r) {
-		row := byPeer[p.Peer]
-		switch {
-		case p.Kind == paths.Relayed:
-			row = peerRow{name: row.name, address: row.address, path: p.String(), colour: yellow}
-		case p.Kind == paths.Idle:
-			row = peerRow{name: row.name, address: row.address, path: p.Kind, colour: green}
-		case p.Kind == paths.Direct && !p.Connected:
-			row = connectionRow(mesh.ConnStatus{Name: p.Peer, Nickname: p.Nickname, Address: p.Link.Remote, State: "established", Link: p.Link})
-		}
-
-		row.leaf = p.Leaf
-		row.cost = cmp.Or(p.Cost(), row.cost)
-		byPeer[p.Peer] = row
-	}
-	delete(byPeer, r.Router.Name)
-
-	shared := sharedNicknames(r)
-	for name, row := range byPeer {
-		if shared[row.name] {
-			row.name += " (" + name.String() + ")"
-		}
-		if row.leaf {
-			row.name += " (leaf)"
-		}
-		rows = append(rows, row)
-	}
-	slices.SortFunc(rows, func(a, b peerRow) int { return cmp.Or(cmp.Compare(a.name, b.name), cmp.Compare(a.address, b.address)) })
-	return rows
-}
-
-// linkSetupTime is how long a new connection may go without a working link before the peer counts
-// as unreachable.
-const linkSetupTime = 10 * time.Second
-
-func connectionRow(c mesh.ConnStatus) peerRow {
-	row := peerRow{name: displayName(c.Name, c.Nickname), address: c.Address.Addr().String()}
-	switch {
-	case c.Via != 0:
-		row.path, row.colour = status.Detour(c), yellow
-	case c.State == "established", c.State == "tcp":
-		row.path, row.overlay, row.colour = "direct", c.Link.Overlay, green
-		if c.State == "tcp" {
-			row.path, row.colour = status.Detour(c), yellow
-		}
-		row.cost.RTT = c.RTT // for a link that does not measure itself
-	case c.State == "pending" && time.Since(c.Since) < linkSetupTime:
-		row.path, row.colour = pathConnecting, yellow
-	default:
-		row.path, row.colour = pathUnreachable, red
-	}
-	return row
-}
-
-func peerTable(rows []peerRow, p painter) string {
-	var cells [][]cell
-	for _, r := range rows {
-		cells = append(cells, []cell{{text: r.name}, {text: r.address}, {r.path, r.colour}, {text: r.overlay}, {text: r.cost.RTTText()}, {text: r.cost.LossText()}})
-	}
-	return table([]string{"NAME", "ADDRESS", "PATH", "OVERLAY", "RTT", "LOSS"}, cells, p)
+	return addresses
 }
 
 // sharedNicknames returns the nicknames that several peers have, such as the former and the present
 // peer of a rebuilt host.
 func sharedNicknames(r api.Report) map[string]bool {
-	nicknames := map[peer.Name]string{r.Router.Name: r.Router.Nickname}
-	if r.IPAM != nil {
-		for _, p := range r.IPAM.Peers {
-			nicknames[p.Peer] = p.Nickname
-		}
-	}
-	for _, p := range r.Router.Peers {
-		nicknames[p.Name] = cmp.Or(p.Nickname, nicknames[p.Name])
-	}
-
-	seen := map[string]bool{}
+	seen := map[string]bool{r.Router.Nickname: true}
 	shared := map[string]bool{}
-	for _, nickname := range nicknames {
-		shared[nickname] = seen[nickname]
-		seen[nickname] = true
+	for _, p := range paths.Of(r) {
+		shared[p.Nickname] = seen[p.Nickname] && p.Nickname != ""
+		seen[p.Nickname] = true
 	}
 	return shared
 }

@@ -29,9 +29,9 @@ func TestOverview(t *testing.T) {
 	r.Router.UnicastRoutes = []mesh.UnicastRoute{{Dest: 2, Via: 2}, {Dest: 3, Via: 2}}
 	require.Equal(t, `Healthy: host1, 2 of 2 peers reachable, 1 container, encrypted
 
-NAME          ADDRESS    PATH               OVERLAY  RTT      LOSS
-host2         192.0.2.2  direct             fastdp2  0.25 ms  0 %
-host3\x1b[2J  192.0.2.3  relayed via host2  -        -        -
+NAME          ADDRESS    PATH               OVERLAY  RTT      LOSS  PRESENCE
+host2         192.0.2.2  direct             fastdp2  0.25 ms  0 %   present
+host3\x1b[2J  192.0.2.3  relayed via host2  -        -        -     present
 `, overview(r, false))
 
 	r.Router.Connections = append(r.Router.Connections, mesh.ConnStatus{

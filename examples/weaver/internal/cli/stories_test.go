@@ -19,7 +19,6 @@ import (
 func TestOrdinaryDayLaptopIsOff(t *testing.T) {
 	labtest.Heavy(t)
 	day := ordinary.Begin(t, ordinary.Laptops, "one is off, in weaver status")
-	day.KnownFailure(`a leaf that is switched off makes the servers "Degraded"`, ordinary.Problems)
 
 	synctest.Test(t, func(t *testing.T) {
 		hosts := nodetest.NewNetwork(t, time.Millisecond)

@@ -29,7 +29,7 @@ func (s *Services) Overview() api.Report {
 		Version: c.Version, Router: st.Mesh, Switch: st.Switch, NAT: st.NAT, PortMapping: st.PortMapping,
 		Bridge: bridgeStatus(st, !c.NoMasquerade), Datapath: st.Datapath, Shortcut: st.Shortcut, Encryption: st.Encryption,
 		IPAM: st.IPAM, IPv6: st.IPAM6, IPv6Off: st.IPv6Off, Attachments: s.Attachments.List(), Targets: st.Peers, Gaps: slices.Clone(c.Gaps),
-		Workloads: &st.Workloads,
+		Workloads: &st.Workloads, Presence: st.Presence,
 	}
 	r.Problems, r.Conflicts = append([]problem.Problem{}, st.ProblemDetails...), problems.Conflicts(st.ProblemDetails) // never nil
 	if s.Networks != nil {

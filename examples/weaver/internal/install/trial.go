@@ -136,7 +136,11 @@ func (t Trial) lost(r api.Report) (hosts []string) {
 	return hosts
 }
 
-func carriesFrames(p paths.Path) bool { return p.Kind != paths.Pending && p.Kind != paths.Unreachable }
+// carriesFrames reports whether the running daemon has a working path. A retained tunnel may be the
+// work of the previous daemon.
+func carriesFrames(p paths.Path) bool {
+	return p.Kind != paths.Pending && p.Kind != paths.Unreachable && p.Kind != paths.Retained
+}
 
 // isWaiting reports whether the first attempt to dial a peer, or to open a path to it, has no result yet.
 func isWaiting(r api.Report) bool {

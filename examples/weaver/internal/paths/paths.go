@@ -1,5 +1,5 @@
 // Package paths tells how frames reach each other peer, and why, by combining the connections, routes and
-// sessions in a report.
+// sessions in a report. It does not judge whether a peer is still there: the node reports that.
 package paths
 
 import (
@@ -7,12 +7,14 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// The kinds of paths. Apart from Direct and Idle, they are also states of a mesh.ConnStatus.
+// The kinds of paths. Apart from Direct, Idle and Retained, they are also states of a mesh.ConnStatus.
 const (
 	Direct      = "direct"
 	Idle        = "idle" // the mesh is sparse or one end is a leaf, and the first frame will open a path
@@ -20,6 +22,7 @@ const (
 	TCP         = "tcp"
 	Pending     = "pending"
 	Unreachable = "unreachable"
+	Retained    = "retained" // the peer's daemon is away, and both kernels keep their tunnel
 )
 
 // OnlyLeaves is the reason why a host that has no other neighbours reaches no further peers.
@@ -27,14 +30,13 @@ const OnlyLeaves = "this host is connected only to leaves, which do not relay"
 
 // A Path describes how frames reach one peer. Its texts come from other hosts, and are not escaped.
 type Path struct {
-	Peer     peer.Name
-	Nickname string
-	Leaf     bool // the peer is a leaf
-	Kind     string
-	Relay    peer.Name // the first relay, if Kind is Relayed or Idle
-	Via      string    // its nickname or name
-	ViaTCP   bool      // frames reach that relay over TCP
-	Reason   string    // why Kind is not Direct
+	node.PeerPresence
+
+	Kind   string
+	Relay  peer.Name // the first relay, if Kind is Relayed or Idle
+	Via    string    // its nickname or name
+	ViaTCP bool      // frames reach that relay over TCP
+	Reason string    // why Kind is not Direct
 
 	Connected bool               // there is a connection to the peer
 	Session   bool               // there is a session with the peer
@@ -46,6 +48,8 @@ type Path struct {
 	Choice overlay.PathStatus
 	// OnDemand is true if it is normal to have no connection to the peer.
 	OnDemand bool
+
+	failedOver bool // the direct path of the connection has failed, and frames take a relay or TCP
 }
 
 // Host returns the peer's nickname or, if it has none, its name.
@@ -72,7 +76,7 @@ func (p Path) String() string {
 	return "relayed via " + p.Via
 }
 
-// Of returns the path to each other peer, sorted by host.
+// Of returns the path to each other host, sorted by host. That includes the absent hosts that still own anything.
 func Of(r api.Report) (list []Path) {
 	nicknames, hops := map[peer.Name]string{}, map[peer.Name]peer.Name{}
 	conns, sessions := map[peer.Name]*mesh.ConnStatus{}, map[peer.Name]*overlay.SessionStatus{}
@@ -94,27 +98,34 @@ func Of(r api.Report) (list []Path) {
 	for _, p := range r.Switch.Paths {
 		choices[p.Peer] = p
 	}
-	delete(nicknames, r.Router.Name)
 
 	relays := func(c mesh.ConnStatus) bool { return !leaves[c.Name] }
 	onlyLeaves := len(conns) > 0 && !slices.ContainsFunc(r.Router.Connections, relays)
 
-	for name, nickname := range nicknames {
+	for _, host := range presenceOf(r) {
+		name := host.Peer
 		p, via := describe(conns[name], sessions[name], hops[name])
-		p.Peer = name
-		p.Nickname = nickname
-		p.Leaf = leaves[name]
+		p.PeerPresence = host
 		p.Choice = choices[name]
 		p.OnDemand = r.Router.Sparse || p.Leaf || leaves[r.Router.Name]
+		p.failedOver = failedOver(conns[name])
 
-		switch {
-		case p.Costlier():
-			p.Kind, p.Reason = Relayed, p.comparison()
-		case onlyLeaves && !p.Connected && p.Kind != Direct:
-			p.Kind, p.Reason = Unreachable, OnlyLeaves
-		case p.OnDemand && !p.Connected && p.Choice.Reason == reasonNothingWorks:
-			// Idle paths and routes do not notice that a peer has failed.
-			p.Kind, p.Reason = Unreachable, "the peer does not respond"
+		switch p.State {
+		case diagnose.Present, diagnose.Detached:
+			if p.Costlier() {
+				p.Kind, p.Reason = Relayed, p.comparison()
+			}
+		case diagnose.Forwarding:
+			p.Kind, p.Reason = Retained, "the daemon does not respond, but the kernel still forwards"
+		default:
+			// A route or a session may outlast its peer.
+			if p.Kind != Unreachable {
+				p.Kind, p.Reason = Unreachable, "the peer does not respond"
+			}
+		}
+
+		if _, member := nicknames[name]; member && onlyLeaves && !p.Connected && p.Kind == Unreachable {
+			p.Reason = OnlyLeaves
 		}
 
 		if p.Kind == Relayed {

@@ -1,5 +1,5 @@
 // Draws hosts, containers and links on a canvas. All that it shows is also in the lists, for screen readers.
-import { hosts, links, matches, matchesContainer, nameOf } from "./state.js";
+import { absenceOf, hosts, isExcused, links, matches, matchesContainer, nameOf } from "./state.js";
 
 const canvas = document.getElementById("canvas");
 const context = canvas.getContext("2d");
@@ -38,6 +38,7 @@ const order = ["none", "kernel", "user", "old", "bad"]; // the worst is drawn la
 // classOf returns the class of a link in a mode: the worse one of both ends.
 export function classOf(link, mode) {
   let worst = "none";
+  if (isExcused(link.a) || isExcused(link.b)) return worst;
   for (const [peer, end] of link.ends) {
     const known = !hosts.get(peer)?.silent;
     const is = known && !end.works ? "bad" : modes[mode].of(end);
@@ -141,20 +142,22 @@ function drawContainers(points) {
 }
 
 function drawHosts(points, selected, found) {
-  const groups = { text: new Path2D(), bad: new Path2D(), old: new Path2D() }, radius = hosts.size > fewHosts ? 5 : 10;
+  const groups = { text: new Path2D(), bad: new Path2D(), old: new Path2D(), faint: new Path2D() }, radius = hosts.size > fewHosts ? 5 : 10;
   context.font = "12px system-ui, sans-serif";
   context.textAlign = "center";
   for (const [peer, [x, y]] of points) {
     const host = hosts.get(peer);
-    const path = groups[host.gone ? "bad" : host.troubled ? "old" : "text"];
+    const absence = absenceOf(host);
+    const colour = isExcused(peer) ? "faint" : absence ? "bad" : "text";
+    const path = groups[!absence && host.troubled ? "old" : colour];
     path.moveTo(x + radius, y);
     path.arc(x, y, radius, 0, 2 * Math.PI);
     if (peer !== selected && hosts.size > fewHosts && !(found.has(peer) && found.size <= fewHosts)) continue;
-    context.fillStyle = colours[host.gone ? "bad" : "text"];
-    context.fillText(nameOf(peer) + (host.gone ? " (gone)" : host.leaf ? " (leaf)" : ""), x, y + radius + 26);
+    context.fillStyle = colours[colour];
+    context.fillText(nameOf(peer) + (absence ? ` (${absence})` : host.leaf ? " (leaf)" : ""), x, y + radius + 26);
   }
   for (const [name, path] of Object.entries(groups)) {
-    context.fillStyle = colours[name === "bad" ? "panel" : name];
+    context.fillStyle = colours[name === "bad" || name === "faint" ? "panel" : name];
     context.fill(path);
     context.strokeStyle = colours[name];
     context.lineWidth = 2;

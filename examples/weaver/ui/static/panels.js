@@ -1,6 +1,6 @@
 // The summary, and the list and details beside the graph of hosts.
 import { count, element, replace, row, table } from "./dom.js";
-import { hosts, labelOf, matches, matchesContainer, nameOf, problems, rate } from "./state.js";
+import { absenceOf, hosts, isExcused, labelOf, matches, matchesContainer, nameOf, presenceOf, problems, rate } from "./state.js";
 
 const maxEntries = 200;
 
@@ -26,20 +26,21 @@ export function showList(search, selected, select) {
   const text = search.trim().toLowerCase();
   const found = entries(text);
   const rows = found.slice(0, maxEntries);
-  const key = JSON.stringify([selected, found.length, rows.map(({ host, container }) => [host.peer, host.nickname, !!host.gone, host.troubled, container?.id, container ? 0 : host.containers?.length])]);
+  const key = JSON.stringify([selected, found.length, rows.map(({ host, container }) => [host.peer, host.nickname, absenceOf(host), isExcused(host.peer), host.troubled, container?.id, container ? 0 : host.containers?.length])]);
   if (key === shown) return;
   shown = key;
   replace(byId("list"), ...rows.map(({ host, container }) => {
     const current = selected === host.peer && !container;
-    const state = host.gone ? "gone" : host.troubled ? "!" : "";
+    const absence = absenceOf(host);
+    const state = absence || (host.troubled ? "!" : "");
     const button = element("button", { type: "button", title: container ? container.id : host.peer, onclick: () => select(host.peer) },
-      element("span", { className: host.gone ? "gone" : "" }, container ? labelOf(container) : nameOf(host.peer)),
-      element("span", { className: container ? "note" : "bad" }, container ? `on ${nameOf(host.peer)}` : state),
+      element("span", { className: absence === "gone" ? "gone" : "" }, container ? labelOf(container) : nameOf(host.peer)),
+      element("span", { className: container || isExcused(host.peer) ? "note" : "bad" }, container ? `on ${nameOf(host.peer)}` : state),
       container ? undefined : element("span", { className: "note", title: "containers" }, String(host.containers?.length || 0)));
     button.dataset.key = host.peer + (container?.id || "");
     button.className = container ? "container" : "host";
     if (current) button.setAttribute("aria-current", "true");
-    if (host.troubled && !container) button.setAttribute("aria-label", `${nameOf(host.peer)}, ${host.containers?.length || 0} containers, has problems`);
+    if (host.troubled && !absence && !container) button.setAttribute("aria-label", `${nameOf(host.peer)}, ${host.containers?.length || 0} containers, has problems`);
     return element("li", {}, button);
   }));
   byId("more").hidden = found.length <= maxEntries;
@@ -49,12 +50,16 @@ export function showList(search, selected, select) {
 // showSummary describes the cluster. connected is undefined until the first connection succeeds or fails.
 export function showSummary(connected) {
   if (connected === undefined) return;
-  const present = [...hosts.values()].filter((h) => !h.gone);
+  const present = [...hosts.values()].filter((h) => !absenceOf(h));
   const containers = present.reduce((n, h) => n + (h.containers?.length || 0), 0);
   const troubled = present.filter((h) => h.troubled).length;
   const range = present.find((h) => h.range)?.range;
   const used = present.reduce((n, h) => n + (h.range?.used || 0), 0);
-  const text = [count(present.length, "host"), count(containers, "container"), range && `${used} of ${range.size} addresses in ${range.all} in use`,
+  const absent = new Map(); // the number of hosts by state
+  for (const state of [...hosts.values()].map(absenceOf).sort()) {
+    if (state && state !== "gone") absent.set(state, (absent.get(state) || 0) + 1);
+  }
+  const text = [count(present.length, "host"), ...[...absent].map(([state, n]) => `${n} ${state}`), count(containers, "container"), range && `${used} of ${range.size} addresses in ${range.all} in use`,
     troubled && `${count(troubled, "host")} with problems`, !connected && "CONNECTION LOST, reconnecting"].filter(Boolean).join(", ");
   if (byId("summary").textContent !== text) byId("summary").textContent = text;
 }
@@ -78,13 +83,19 @@ function describeLink(link) {
   return [link.overlay, link.encrypted ? "encrypted" : "unencrypted", ...cost, link.why].filter(Boolean).join(", ");
 }
 
+// describePresence says since when a host has been in its state, and what an absent host still owns.
+function describePresence(host) {
+  const { state, since, owns } = presenceOf(host);
+  return [since ? `${state} since ${new Date(since).toLocaleString()}` : state, absenceOf(host) && owns && `owns ${owns.join(", ")}`];
+}
+
 export function showDetails(peer) {
   const host = hosts.get(peer);
   if (!host) {
     byId("details").replaceChildren(element("p", { className: "note" }, "Select a host in the list or the graph."));
     return;
   }
-  const facts = [host.gone ? `left at ${new Date(host.gone).toLocaleTimeString()}` : host.version && `weaver ${host.version}`, host.leaf && "leaf", host.mode && `mode ${host.mode}`,
+  const facts = [...describePresence(host), !host.gone && host.version && `weaver ${host.version}`, host.leaf && "leaf", host.mode && `mode ${host.mode}`,
     host.mtu && `MTU ${host.mtu}`, host.addresses?.join(" "), host.range && `${(100 * host.range.owned / host.range.size).toFixed(1)} % of the address range`];
   const wrong = problems(host);
   replace(byId("details"),
