@@ -24,6 +24,7 @@ const (
 type formerPeers struct {
 	Targets   []string // the list at that time; with another list, the host may belong to another cluster
 	Addresses []string
+	Leaves    []string `json:",omitempty"` // the Addresses that belong to leaves
 }
 
 // HasFormerPeers reports whether a previous run has stored the addresses of connected peers.
@@ -49,7 +50,7 @@ func (l *List) KeepFormerPeers(ctx context.Context, log *slog.Logger) error {
 	if l.Router.WaitPeers(alone, 1) != nil && ctx.Err() == nil && len(last.Addresses) > 0 && slices.Equal(last.Targets, targets) {
 		log.Info("no configured peer responds, trying former neighbours", "peers", last.Addresses)
 		l.mu.Lock()
-		l.former = last.Addresses
+		l.former = last
 		l.mu.Unlock()
 
 		if err := l.Router.Connect(false, last.Addresses...); err != nil {
@@ -88,9 +89,22 @@ func (l *List) WorthReporting(all []mesh.TargetStatus) []mesh.TargetStatus {
 	if len(l.Now) == 0 {
 		return all
 	}
+	return l.withoutSilent(all, l.former.Addresses)
+}
 
+// WithoutSilentLeaves returns the router's targets without the former neighbours that are leaves and do
+// not answer. A leaf that is switched off is not a failed connection.
+func (l *List) WithoutSilentLeaves(all []mesh.TargetStatus) []mesh.TargetStatus {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.withoutSilent(all, l.former.Leaves)
+}
+
+// withoutSilent omits the targets at the given addresses, unless they have answered or are configured.
+// The caller holds mu.
+func (l *List) withoutSilent(all []mesh.TargetStatus, addresses []string) []mesh.TargetStatus {
 	return slices.DeleteFunc(slices.Clone(all), func(t mesh.TargetStatus) bool {
-		if t.Refused || !slices.Contains(l.former, t.Address) {
+		if t.Refused || t.State == "connected" || !slices.Contains(addresses, t.Address) {
 			return false
 		}
 
@@ -102,7 +116,7 @@ func (l *List) WorthReporting(all []mesh.TargetStatus) []mesh.TargetStatus {
 // connectedPeers returns the addresses of connected peers. It prefers the addresses in last, to save writes.
 func (l *List) connectedPeers(last []string) formerPeers {
 	p := formerPeers{Targets: l.Current()}
-	var others []string
+	var others, leaves []string
 	for _, c := range l.Router.Status().Connections {
 		addr := c.Address
 		if !c.Outbound { // the source port of an inbound connection is random
@@ -110,6 +124,9 @@ func (l *List) connectedPeers(last []string) formerPeers {
 		}
 		if l.isForgotten(addr) {
 			continue
+		}
+		if member, _ := l.Router.Member(c.Name); member.Leaf {
+			leaves = append(leaves, addr.String())
 		}
 		if text := addr.String(); slices.Contains(last, text) {
 			p.Addresses = append(p.Addresses, text)
@@ -119,6 +136,12 @@ func (l *List) connectedPeers(last []string) formerPeers {
 	}
 	slices.Sort(p.Addresses)
 	p.Addresses = append(p.Addresses, others[:min(len(others), max(0, maxFormerPeers-len(p.Addresses)))]...)
+
+	for _, addr := range p.Addresses {
+		if slices.Contains(leaves, addr) {
+			p.Leaves = append(p.Leaves, addr)
+		}
+	}
 	return p
 }
 

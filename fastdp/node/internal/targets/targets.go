@@ -21,7 +21,7 @@ type List struct {
 	mu sync.Mutex // not held while the disk is written, because the status and the DNS server read the list
 	targetsRecord
 	forgotten map[string]bool // targets removed by Forget
-	former    []string        // the stored addresses that KeepFormerPeers has dialled
+	former    formerPeers     // the stored peers that KeepFormerPeers has dialled
 }
 
 // Open returns the list of the previous run, including its changes, if the configured peers and the launch ID are
