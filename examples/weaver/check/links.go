@@ -165,7 +165,7 @@ func checkLinks(_ context.Context, c *Config, o observation) (list []Result) {
 
 // checkAbsent reports a host that is neither present nor connected.
 func checkAbsent(p paths.Path) Result {
-	text := p.Host() + " is " + p.Presence()
+	text := p.Host() + " is " + p.State
 
 	switch {
 	case p.Reason == paths.OnlyLeaves:

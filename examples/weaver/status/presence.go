@@ -45,7 +45,7 @@ func collectPresence(out chan<- prometheus.Metric, r api.Report) {
 func absentSummary(r api.Report) (lines string) {
 	for _, p := range paths.Of(r) {
 		if !p.Present() {
-			lines += field("Absent", named(p.Peer, p.Nickname)+" is "+p.Presence())
+			lines += field("Absent", named(p.Peer, p.Nickname)+", "+p.Presence())
 		}
 	}
 	return lines

@@ -3,17 +3,52 @@ package cli
 import (
 	"net/netip"
 	"regexp"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 
+func TestHealthFollowsPresence(t *testing.T) {
+	for _, c := range []struct {
+		name       string
+		peer       node.PeerPresence
+		connection string // its state, if there is a connection
+		want       string
+	}{
+		{"a server is down", node.PeerPresence{State: "unreachable", Expected: true}, "", "Degraded: host1, 0 of 1 peer reachable"},
+		{"a daemon is stopped", node.PeerPresence{State: "forwarding", Expected: true}, "", "Degraded: host1, 0 of 1 peer reachable"},
+		{"a relay has not noticed", node.PeerPresence{State: "unreachable", Expected: true}, "relayed", "Degraded: host1, 0 of 1 peer reachable"},
+		{"a server lacks UDP", node.PeerPresence{State: "present", Expected: true}, "tcp", "Degraded: host1, 1 of 1 peer reachable"},
+		{"a revoked host", node.PeerPresence{State: "gone"}, "", "Healthy: host1, no peers"},
+		{"a laptop lacks UDP", node.PeerPresence{State: "present", Leaf: true}, "tcp", "Healthy: host1, 1 of 1 peer reachable"},
+		{"a laptop has lost power", node.PeerPresence{State: "away", Leaf: true}, "unreachable", "Healthy: host1, 1 peer away"},
+		{"a leaf's route is down", node.PeerPresence{State: "away", Leaf: true, Expected: true}, "", "Degraded: host1, 1 peer away"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			c.peer.Peer = 2
+			c.peer.Nickname = "host2"
+			c.peer.Since = time.Now().Add(-3 * time.Hour)
+			r := api.Report{Router: mesh.Status{Name: 1, Nickname: "host1"}, Presence: []node.PeerPresence{c.peer}}
+			if c.connection != "" {
+				r.Router.Connections = []mesh.ConnStatus{{Name: 2, State: c.connection}}
+			}
+
+			text := overview(r, false)
+			require.Regexp(t, "^"+c.want+`, (?s:.*)\nhost2 .* `+c.peer.State+" for 3 h\n", text)
+			require.Equal(t, c.peer.Leaf && c.peer.Expected, strings.Contains(text, "a route or a service depends on it"))
+		})
+	}
+}
+
+// The reports in this test have no list of presences, like the reports of release 0.8.
 func TestOverview(t *testing.T) {
 	r := api.Report{Router: mesh.Status{Name: 1, Nickname: "host1", Peers: []mesh.PeerStatus{{Name: 1}}}}
 	require.Equal(t, "Healthy: host1, no peers, 0 containers, unencrypted\n", overview(r, false))

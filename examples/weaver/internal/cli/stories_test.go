@@ -26,6 +26,7 @@ func TestOrdinaryDayLaptopIsOff(t *testing.T) {
 			c.Range = daemontest.Range
 			c.DBPrefix = t.TempDir() + "/"
 			c.Expose = true
+			c.Nickname = name
 			c, err := c.WithDefaults()
 			require.NoError(t, err)
 
@@ -45,6 +46,7 @@ func TestOrdinaryDayLaptopIsOff(t *testing.T) {
 			time.Sleep(time.Minute)
 			day.Problems("the server", alarms(server))
 		}
+		require.Regexp(t, `^Healthy: server, 1 peer away, (?s:.*)\nlaptop \(leaf\) .* away for 1[45] min\n`, overview(server.Report(), false))
 	})
 }
 

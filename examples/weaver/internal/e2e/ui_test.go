@@ -17,7 +17,9 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/demo"
+	"github.com/overweave/overweave/examples/weaver/topology"
 	"github.com/overweave/overweave/examples/weaver/ui"
+	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/lab/browser"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/internal/lab/toolbox"
@@ -104,12 +106,53 @@ func TestPage(t *testing.T) {
 
 	require.NoError(t, chromedp.Do(page, chromedp.KeyEvent("\x1b")))
 	require.NoError(t, cluster.Hosts[1].Kill())
-	requireText(t, page, "#summary", "1 host, 1 container")
-	requireText(t, page, "#list", "gone")
+	requireText(t, page, "#summary", "1 host, 1 unreachable, 1 container")
 	requireText(t, page, "#events", "Host host2 left the cluster")
+
+	// A page that has never seen the host shows it too, because the host still owns addresses.
+	require.NoError(t, chromedp.Do(page, chromedp.Reload()))
+	requireText(t, page, "#list", "unreachable")
+	require.NoError(t, chromedp.Do(page, chromedp.Click(`#list .host[data-key="0a:00:00:00:00:02"]`)))
+	requireText(t, page, "#details", "unreachable since")
+	requireText(t, page, "#details", "owns addresses")
+
 	require.NoError(t, cluster.Hosts[1].Launch(ctx))
 	requireText(t, page, "#summary", "2 hosts, 3 containers")
 	requireText(t, page, "#events", "host2 joined the cluster")
+}
+
+// sourceWithPresence adds a list of presences to a source.
+type sourceWithPresence struct {
+	inventedCluster
+	presence []node.PeerPresence
+}
+
+func (s sourceWithPresence) Topology(ctx context.Context, f func(topology.Update) error) error {
+	return s.inventedCluster.Topology(ctx, func(u topology.Update) error {
+		u.Presence = s.presence
+		return f(u)
+	})
+}
+
+// A leaf stays connected for a minute after it has lost power. That is not a problem of its hub.
+func TestPageWithLeafAway(t *testing.T) {
+	labtest.Heavy(t)
+	t.Parallel()
+	labtest.Require(t)
+
+	const evil = `<img src=x onerror="document.title='owned'">`
+	page := openBrowserFor(t, sourceWithPresence{
+		inventedCluster{hosts: []topology.Host{
+			{Peer: 1, Nickname: "hub", Links: []topology.Link{{Peer: 2, Reason: "no answer"}}},
+			{Peer: 2, Nickname: "laptop", Silent: "does not respond"},
+		}},
+		[]node.PeerPresence{{Peer: 2, Leaf: true, State: "away"}, {Peer: 3, Nickname: evil, Leaf: true, State: "away"}},
+	}, 1400, 900)
+
+	requireText(t, page, "#summary", "1 host, 2 away, 0 containers")
+	requireText(t, page, "#list", evil)
+	require.NotContains(t, evaluate[string](t, page, `document.querySelector("#summary").innerText`), "problems")
+	require.Equal(t, "Overweave", evaluate[string](t, page, "document.title"))
 }
 
 var screenshots = flag.String("screenshots", "", "folder to write the screenshot of the documentation to")
