@@ -323,10 +323,11 @@ func (f *Forwarder) Expire(now time.Time) {
 
 // ForgetPeer removes the FDB entries of a peer that has left. If the peer returns, it receives all
 // multicast groups until it announces its memberships again. Its FDB entries stay for as long as
-// it is expected to return (see [Forwarder.Expect]), or a kernel datapath retains a tunnel to it.
+// it is expected to return (see [Forwarder.Expect]), a kernel datapath retains a tunnel to it, or a
+// session has a direct path to it.
 func (f *Forwarder) ForgetPeer(name peer.Name) {
 	f.snooper.ForgetPeer(name)
-	if !f.tables.Load().Expects(name) && !f.hasRetained(name) {
+	if tables := f.tables.Load(); !tables.Expects(name) && !f.hasRetained(name) && !tables.Table(name).Detached() {
 		f.fdb.ForgetPeer(name)
 	}
 	f.neighbours.ForgetPeer(name)

@@ -3,13 +3,28 @@ package table
 import (
 	"github.com/overweave/overweave/internal/link/paths"
 	"github.com/overweave/overweave/internal/link/presence"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
-// Evidence summarizes the table for package presence.
-func (t *Table) Evidence() presence.Paths {
+// Detached reports whether the direct path of the session works, and no path over connections does.
+func (t *Table) Detached() bool {
+	routed := t.Routed != nil && t.Routed.State.Works()
+	return !routed && t.verdictOn(paths.Session) == presence.Up
+}
+
+// Evidence summarizes the table of a peer for package presence.
+func (s *Snapshot) Evidence(dst peer.Name) presence.Paths {
+	t := s.Table(dst)
 	e := presence.Paths{
 		Link:    t.verdictOn(paths.Direct),
 		Session: t.verdictOn(paths.Session),
+	}
+
+	// The table lists a link as untested while the routes avoid it, although the peer's daemon answers there.
+	if c := s.connections[dst]; e.Link == presence.Pending && c != nil && !s.Failed(dst) {
+		if c.Paths[c.Current].State.Works() {
+			e.Link = presence.Up
+		}
 	}
 
 	// While a peer restarts, frames wait instead of trying an untested path.
