@@ -175,7 +175,7 @@ func checkAbsent(p paths.Path) Result {
 	case p.State == diagnose.Detached:
 		text += ": frames reach it, but no connection does; check the hosts that it connects to"
 	case p.State == diagnose.Forwarding:
-		text += ": " + p.Reason + "; start its daemon"
+		text += ": its kernel still forwards frames, but its daemon does not respond; start the daemon"
 	default:
 		text += ": " + p.Reason + "; check that the host is running"
 	}

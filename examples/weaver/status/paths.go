@@ -8,6 +8,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/paths"
+	"github.com/overweave/overweave/mesh/overlay"
 )
 
 // pathsText returns a table that says how frames reach each peer, how good that path is, and why it was chosen.
@@ -23,6 +24,9 @@ func pathsText(r api.Report) string {
 			details = strings.TrimSuffix(exposure(r, p)+"; "+p.Reason, "; ")
 		}
 
+		if retained := p.Choice.Retained; retained.Kind != "" && !p.Choice.Best.Works {
+			details += "; " + retainedText(retained)
+		}
 		if !p.Present() {
 			details = p.Presence() + "; " + details
 		}
@@ -33,6 +37,14 @@ func pathsText(r api.Report) string {
 	}
 	_ = table.Flush() // a Builder does not fail
 	return b.String()
+}
+
+// retainedText describes a tunnel that the kernel keeps although its link is gone.
+func retainedText(p overlay.Path) string {
+	if p.Works {
+		return "the retained tunnel returns echoes"
+	}
+	return "a tunnel is retained, but returns no echoes"
 }
 
 // exposure describes a relayed path that is not encrypted from end to end.

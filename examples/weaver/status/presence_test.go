@@ -10,11 +10,16 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/overlay"
 )
 
 func TestPresenceInMetricsAndTexts(t *testing.T) {
 	r := api.Report{
 		Router: mesh.Status{Name: 1, Connections: []mesh.ConnStatus{{Name: 2, State: "established"}}},
+		Switch: overlay.SwitchStatus{Paths: []overlay.PathStatus{
+			{Peer: 4, Retained: overlay.Path{Kind: "retained", Works: true}},
+			{Peer: 5, Retained: overlay.Path{Kind: "retained"}},
+		}},
 		Presence: []node.PeerPresence{
 			{Peer: 2, Nickname: "neighbour", State: "present", Expected: true},
 			{Peer: 3, Nickname: "distant", State: "present", Expected: true},
@@ -40,5 +45,6 @@ func TestPresenceInMetricsAndTexts(t *testing.T) {
 	require.NotContains(t, metrics, `seconds{host="laptop"`, "the date is unknown")
 
 	require.Contains(t, Summary(r), "Absent: 00:00:00:00:00:05(laptop), away\n")
-	require.Regexp(t, `\nstopped +retained .* forwarding for \d+ days; `, pathsText(r))
+	require.Regexp(t, `\nstopped +retained .* forwarding for \d+ days; .*; the retained tunnel returns echoes\n`, pathsText(r))
+	require.Regexp(t, `\nlaptop \(leaf\) +unreachable .* away; .*; a tunnel is retained, but returns no echoes\n`, pathsText(r))
 }

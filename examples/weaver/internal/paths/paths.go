@@ -116,7 +116,7 @@ func Of(r api.Report) (list []Path) {
 				p.Kind, p.Reason = Relayed, p.comparison()
 			}
 		case diagnose.Forwarding:
-			p.Kind, p.Reason = Retained, "the daemon does not respond, but the kernel still forwards"
+			p.Kind, p.Reason = Retained, "its daemon does not respond"
 		default:
 			// A route or a session may outlast its peer.
 			if p.Kind != Unreachable {
