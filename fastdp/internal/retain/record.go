@@ -17,6 +17,10 @@ const (
 	// minLinger tells a link that was retired from the link of a crashed peer. A sparse mesh keeps a retired
 	// link open for two seconds after it has left the routes. After a crash, the routes are ahead by milliseconds.
 	minLinger = time.Second
+
+	// echoMargin allows for the scheduling of this process while it waits for an echo. It can be short,
+	// because the peer's daemon plays no part.
+	echoMargin = 5 * time.Millisecond
 )
 
 // A state is a row of the table in the package documentation.
@@ -33,15 +37,19 @@ const (
 // A record is the state of one tunnel.
 type record struct {
 	Tunnel
+	adopted bool // it is from a previous run, and has not had a link since
 	relayed bool // Via may still be unknown
 
 	state state
 	since time.Time // when it entered the state
 	ends  time.Time // when it is deleted; zero while it has a link
 
-	silent  bool       // its link is open, but unanswered
-	retired bool       // the peer is running, and has closed its end
+	rtt     time.Duration // of its link
+	silent  bool          // its link is open, but unanswered
+	retired bool          // the peer is running, and has closed its end
+
 	test    *echo.Test // nil while nothing depends on echo frames
+	overdue bool       // the time of echoDue has passed
 }
 
 func (r *record) hasLink() bool { return r.ends.IsZero() }
@@ -56,7 +64,9 @@ func (r *record) link(l Link) {
 	}
 
 	r.Tunnel = l.Tunnel
+	r.adopted = false
 	r.relayed = l.Via != 0
+	r.rtt = l.RTT
 	r.silent = l.Silent
 	r.retired = false
 	r.ends = time.Time{}
@@ -76,7 +86,7 @@ func (r *record) follow(best Route, now time.Time) {
 	switch {
 	case best.Works && best.Tunnel == r.Key:
 		r.enter(inUse, now)
-	case r.state == replaced:
+	case r.state == replaced: // the frames have been elsewhere for too long to return
 	case !best.Works:
 		r.enter(absent, now)
 		r.retired = false
@@ -91,12 +101,13 @@ func (r *record) follow(best Route, now time.Time) {
 
 func (r *record) enter(s state, now time.Time) {
 	if s != r.state {
-		r.state, r.since = s, now
+		r.state = s
+		r.since = now
 	}
 }
 
-// wantsEchoes reports whether it matters if the peer's kernel forwards. They start as soon as a link falls
-// silent, so that their verdict is there when the link fails.
+// wantsEchoes reports whether it matters if the peer's kernel forwards. Echo frames start as soon as a link
+// falls silent, so that their verdict is there when the link fails.
 func (r *record) wantsEchoes() bool {
 	if r.isBlind() || r.state == replaced {
 		return false
@@ -110,6 +121,9 @@ func (r *record) tick(self overlay.MAC, now time.Time) []byte {
 		r.enter(replaced, now)
 	}
 
+	due := r.echoDue()
+	r.overdue = !due.IsZero() && !now.Before(due)
+
 	if !r.wantsEchoes() {
 		r.test = nil
 		return nil
@@ -120,11 +134,24 @@ func (r *record) tick(self overlay.MAC, now time.Time) []byte {
 	return r.test.Tick(now)
 }
 
+// echoDue returns when a single missing echo is enough to leave the tunnel, or the zero time. That applies if
+// the routes avoid a link that is still open, because the peer has then probably seen a whole burst of its own
+// probes go unanswered. The echo only rules out a crash of which the routes have learned before the link.
+func (r *record) echoDue() time.Time {
+	if r.state != settling || !r.hasLink() || r.isBlind() {
+		return time.Time{}
+	}
+	return r.since.Add(2*r.rtt + echoMargin)
+}
+
 // deadline returns when the record has to be ticked or deleted, or the zero time.
 func (r *record) deadline() time.Time {
 	next := r.ends
 	if r.state == settling {
 		next = earlier(next, r.since.Add(SettleTime))
+	}
+	if !r.overdue {
+		next = earlier(next, r.echoDue())
 	}
 	if r.test != nil {
 		next = earlier(next, r.test.Next())
@@ -147,7 +174,7 @@ func (r *record) liveness() paths.State {
 		return paths.Down
 	case r.test != nil && r.test.Forwards():
 		return paths.Up
-	case r.test != nil && r.test.Failed(), r.silent:
+	case r.silent, r.overdue, r.test != nil && r.test.Failed():
 		return paths.Down
 	}
 	return paths.Late
@@ -155,8 +182,13 @@ func (r *record) liveness() paths.State {
 
 // status returns the part of the record that other packages see.
 func (r *record) status() Status {
-	s := Status{Tunnel: r.Tunnel, Linked: r.hasLink(), Replaced: r.state == replaced}
-	s.Entry = retained.Entry{State: r.liveness(), Blind: r.isBlind(), Relayed: r.relayed, Via: r.Via}
-	s.Entry.Frozen = r.silent && s.Entry.State == paths.Up
-	return s
+	liveness := r.liveness()
+	entry := retained.Entry{
+		State:   liveness,
+		Blind:   r.isBlind(),
+		Frozen:  r.silent && liveness == paths.Up,
+		Relayed: r.relayed,
+		Via:     r.Via,
+	}
+	return Status{Tunnel: r.Tunnel, Linked: r.hasLink(), Replaced: r.state == replaced, Entry: entry}
 }
