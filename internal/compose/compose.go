@@ -7,7 +7,9 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net/netip"
 	"slices"
+	"sync/atomic"
 
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/internal/compose/distance"
@@ -64,6 +66,8 @@ type Engines struct {
 	groups        membershipState
 	groupsChanged chan struct{}        // wakes followGroups
 	routes        sleeve.RoutedUplinks // nil if the host routes nothing into the overlay
+
+	backends atomic.Pointer[map[netip.Addr]peer.Name] // see Backends
 }
 
 // Build creates the engines without starting them.
@@ -153,9 +157,9 @@ func (e *Engines) buildAllocators(c Config) (err error) {
 func (e *Engines) buildRegistries(c Config) (err error) {
 	if c.PreferNear {
 		e.Distances = distance.New(c.Self, e.Switch.Forwarder(), c.Mesh.Leaf)
-		c.Networks.OnBackends = e.Distances.SetBackends
 		c.Names.Distance = e.Distances.Distance
 	}
+	c.Networks.OnBackends = e.setBackends
 
 	if e.IPAM != nil {
 		n := c.Networks

@@ -8,6 +8,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/paths"
+	"github.com/overweave/overweave/mesh/overlay"
 )
 
 // pathsText returns a table that says how frames reach each peer, how good that path is, and why it was chosen.
@@ -23,12 +24,27 @@ func pathsText(r api.Report) string {
 			details = strings.TrimSuffix(exposure(r, p)+"; "+p.Reason, "; ")
 		}
 
+		if retained := p.Choice.Retained; retained.Kind != "" && !p.Choice.Best.Works {
+			details += "; " + retainedText(retained)
+		}
+		if !p.Present() {
+			details = p.Presence() + "; " + details
+		}
+
 		cost := p.Cost()
 		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\n", OneLine(p.Label()), OneLine(p.String()),
 			cmp.Or(cost.RTTText(), "-"), cmp.Or(cost.LossText(), "-"), pathEncryption(r, p), OneLine(details))
 	}
 	_ = table.Flush() // a Builder does not fail
 	return b.String()
+}
+
+// retainedText describes a tunnel that the kernel keeps although its link is gone.
+func retainedText(p overlay.Path) string {
+	if p.Works {
+		return "the retained tunnel returns echoes"
+	}
+	return "a tunnel is retained, but returns no echoes"
 }
 
 // exposure describes a relayed path that is not encrypted from end to end.
@@ -41,7 +57,7 @@ func exposure(r api.Report, p paths.Path) string {
 
 func pathEncryption(r api.Report, p paths.Path) string {
 	switch {
-	case p.Kind == paths.Unreachable || p.Kind == paths.Pending || p.Kind == paths.Idle:
+	case p.Kind == paths.Unreachable, p.Kind == paths.Pending, p.Kind == paths.Idle, p.Kind == paths.Retained:
 		return "-"
 	case p.EndToEnd, p.Kind != paths.Relayed && p.Link.Encrypted:
 		return "end to end"

@@ -19,7 +19,6 @@ import (
 func TestOrdinaryDayLaptopIsOff(t *testing.T) {
 	labtest.Heavy(t)
 	day := ordinary.Begin(t, ordinary.Laptops, "one is off, in weaver status")
-	day.KnownFailure(`a leaf that is switched off makes the servers "Degraded"`, ordinary.Problems)
 
 	synctest.Test(t, func(t *testing.T) {
 		hosts := nodetest.NewNetwork(t, time.Millisecond)
@@ -27,6 +26,7 @@ func TestOrdinaryDayLaptopIsOff(t *testing.T) {
 			c.Range = daemontest.Range
 			c.DBPrefix = t.TempDir() + "/"
 			c.Expose = true
+			c.Nickname = name
 			c, err := c.WithDefaults()
 			require.NoError(t, err)
 
@@ -46,6 +46,7 @@ func TestOrdinaryDayLaptopIsOff(t *testing.T) {
 			time.Sleep(time.Minute)
 			day.Problems("the server", alarms(server))
 		}
+		require.Regexp(t, `^Healthy: server, 1 peer away, (?s:.*)\nlaptop \(leaf\) .* away for 1[45] min\n`, overview(server.Report(), false))
 	})
 }
 
