@@ -46,6 +46,16 @@ func TestAddressesLastAsLongAsTheirTunnel(t *testing.T) {
 	})
 }
 
+// Frames to a forgotten address would be flooded, while the broadcast tree is still incomplete.
+func TestAdoptedAddressSurvivesANewShortID(t *testing.T) {
+	onBothKernels(t, false, func(t *testing.T, h *host) {
+		all(restart, renumber(self), (*host).connectRelay, (*host).viaRelay, (*host).pause)(h)
+
+		at, _ := h.forwarder.Station(testbed.AtB)
+		require.Equal(t, nameB, at)
+	})
+}
+
 func TestKeysAreRenewedWithTheirTunnel(t *testing.T) {
 	onBothKernels(t, false, func(t *testing.T, h *host) {
 		all((*host).listHost, wait(hold))(h)

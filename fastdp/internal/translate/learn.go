@@ -43,7 +43,7 @@ func (t *Translator) LearnAdopted(k FlowKey, actions []Action, now time.Time) bo
 			return true // the flow names no peer, so the address has to be learned from a frame
 		}
 		dst, ok := routes.Named(actions[0].VNI.Dst())
-		if ok && actions[0].VNI.Src() == own && !t.isKnown(k.MAC) {
+		if ok && !t.isKnown(k.MAC) { // also if this host has a new short ID
 			t.Forwarder.LearnRemote(now, k.MAC, dst)
 		}
 		return ok || t.isKnown(k.MAC) // the peer may have another short ID now
