@@ -196,7 +196,13 @@ func (p *planner) use(mac overlay.MAC, e *entry) retained.Use {
 	if p.reserved[mac] {
 		return retained.Never
 	}
-	return p.t.UseOwn(e.Path, e.VNI, mac)
+
+	// Unlike a flow, the nftables table of a running daemon accepts only the current short ID of each peer.
+	use := p.t.UseOwn(e.Path, e.VNI, mac)
+	if use != retained.Only && p.t.IsFormerID(e.VNI.Src()) {
+		return retained.Never
+	}
+	return use
 }
 
 // addReflectors adds the entries of the reflectors to a plan, and accepts their paths.

@@ -66,6 +66,14 @@ func TestKeysAreRenewedWithTheirTunnel(t *testing.T) {
 	})
 }
 
+func TestBridgeLeavesTunnelWithFormerShortID(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHost(t, newBridge, false)
+		all(restart, renumber(self), (*host).connectRelay, (*host).viaRelay, (*host).pause)(h)
+		h.require(elsewhere)
+	})
+}
+
 // Relays and other overlays need the daemon.
 func TestStoppingBridgeRestoresTunnelOnStandby(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -176,7 +176,8 @@ var scenarios = map[string][]step{
 	},
 	"adoption with a new short ID": {
 		{all(restart, renumber(self)), inTunnel},
-		{all((*host).connect, (*host).sleeveWorks), elsewhere},
+		{all((*host).connect, (*host).tunnelFails, (*host).sleeveWorks), elsewhere},
+		{crash, elsewhere},
 	},
 
 	"eviction while connected":       {{(*host).evict, inTunnel}, {all((*host).disconnect, (*host).viaRelay), closed}},

@@ -36,12 +36,18 @@ func (t *Translator) UseOwn(at retain.Endpoints, vni VNI, dst overlay.MAC) retai
 		return retained.Never
 	}
 
-	// Only a peer without a daemon still accepts the frames of a former short ID.
+	// The peer forgets this host's former short ID, so frames that have left the tunnel must not return with it.
 	use := t.Choose(s)
-	if own, known := t.OwnID(); use != retained.Only && (!known || own != vni.Src()) {
+	if use == retained.Standby && t.IsFormerID(vni.Src()) {
 		return retained.Never
 	}
 	return use
+}
+
+// IsFormerID reports whether a short ID that this host has been using is no longer its own.
+func (t *Translator) IsFormerID(id peer.ShortID) bool {
+	own, known := t.OwnID()
+	return !known || own != id
 }
 
 // hasMoved reports whether a MAC address is known at another peer than that of a tunnel. After a restart, a link
