@@ -197,9 +197,9 @@ func (p *planner) use(mac overlay.MAC, e *entry) retained.Use {
 		return retained.Never
 	}
 
-	// Unlike a flow, the nftables table of a running daemon accepts only the current short ID of each peer.
+	// Unlike a flow, the nftables table of a running daemon accepts only the current short IDs.
 	use := p.t.UseOwn(e.Path, e.VNI, mac)
-	if use != retained.Only && p.t.IsFormerID(e.VNI.Src()) {
+	if use != retained.Only && p.t.IsOutdated(e.VNI, e.Peer) {
 		return retained.Never
 	}
 	return use

@@ -1,6 +1,7 @@
 package keeper_test
 
 import (
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -66,12 +67,23 @@ func TestKeysAreRenewedWithTheirTunnel(t *testing.T) {
 	})
 }
 
-func TestBridgeLeavesTunnelWithFormerShortID(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		h := newHost(t, newBridge, false)
-		all(restart, renumber(self), (*host).connectRelay, (*host).viaRelay, (*host).pause)(h)
-		h.require(elsewhere)
-	})
+// A relay drops the frames until it has heard of a new short ID. Only Open vSwitch still accepts the former ID.
+func TestFormerShortIDBesideARelay(t *testing.T) {
+	for name, change := range map[string]event{
+		"this host": all(restart, renumber(self), (*host).connectRelay),
+		"the peer":  all(crash, renumber(nameB)),
+	} {
+		t.Run(name, func(t *testing.T) {
+			onBothKernels(t, false, func(t *testing.T, h *host) {
+				all(change, (*host).viaRelay, (*host).pause)(h)
+				_, accepts := h.kernel.(*openVSwitch)
+				require.Equal(t, accepts, slices.Contains(h.send(), toB))
+
+				settle(h)
+				h.require(elsewhere)
+			})
+		})
+	}
 }
 
 // Relays and other overlays need the daemon.

@@ -83,8 +83,8 @@ var scenarios = map[string][]step{
 	},
 	"back with a new short ID": {
 		{crash, inTunnel},
-		{all(renumber(nameB), (*host).connect), elsewhere},
-		{all((*host).establish, (*host).pause, crash), elsewhere},
+		{all(renumber(nameB), (*host).connect, (*host).establish), elsewhere},
+		{crash, elsewhere},
 	},
 	"its short ID passes to another peer": {
 		{crash, inTunnel},

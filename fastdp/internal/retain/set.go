@@ -62,7 +62,7 @@ func (s *Set) Observe(mesh Mesh, now time.Time) {
 	s.identifyRelays()
 
 	for _, r := range s.records {
-		if isRenumbered(r.Tunnel, mesh) {
+		if isMisdirected(r.Tunnel, mesh) {
 			r.enter(replaced, now)
 		} else {
 			r.follow(mesh.Route(r.Peer), now)
@@ -85,14 +85,11 @@ func merge(list []Link) map[Key]Link {
 	return links
 }
 
-// isRenumbered reports whether the short ID in a tunnel's frames no longer stands for its peer.
-func isRenumbered(t Tunnel, mesh Mesh) bool {
-	if id, known := mesh.ShortID(t.Peer); known {
-		return id != t.To
-	}
-
-	_, taken := mesh.Named(t.To)
-	return taken
+// isMisdirected reports whether the short ID in a tunnel's frames has passed to another peer. It is not enough
+// that the tunnel's peer has a new ID: that peer may still accept the former ID, which relays need time to replace.
+func isMisdirected(t Tunnel, mesh Mesh) bool {
+	owner, taken := mesh.Named(t.To)
+	return taken && owner != t.Peer
 }
 
 // Heard records that the kernel has received frames through a tunnel from an address.

@@ -45,7 +45,7 @@ type world struct {
 
 	links    []Link
 	route    Route
-	ids      map[peer.Name]peer.ShortID
+	names    map[peer.ShortID]peer.Name
 	evicted  peer.Name
 	reflects bool // the kernel of B
 	echoes   int  // sent so far
@@ -62,28 +62,19 @@ func (w *world) Route(name peer.Name) Route {
 	return w.route
 }
 
-func (w *world) ShortID(name peer.Name) (peer.ShortID, bool) {
-	id, ok := w.ids[name]
-	return id, ok
-}
-
 func (w *world) Named(id peer.ShortID) (peer.Name, bool) {
-	for name, has := range w.ids {
-		if has == id {
-			return name, true
-		}
-	}
-	return 0, false
+	name, ok := w.names[id]
+	return name, ok
 }
 
 func newWorld() *world {
-	return &world{set: NewSet(self, hold), now: time.Unix(1, 0), ids: map[peer.Name]peer.ShortID{}, reflects: true}
+	return &world{set: NewSet(self, hold), now: time.Unix(1, 0), names: map[peer.ShortID]peer.Name{}, reflects: true}
 }
 
 // linked returns a world in which the tunnel to B is in use.
 func linked() *world {
 	w := newWorld()
-	w.ids[nameB] = toB.To
+	w.names[toB.To] = nameB
 	w.observe(throughTunnel, Link{Tunnel: toB, RTT: rtt})
 	return w
 }
@@ -276,7 +267,8 @@ func TestAdoption(t *testing.T) {
 	require.True(t, w.set.Snapshot().Tunnels[behindB].Entry.Relayed)
 	require.True(t, w.set.Snapshot().Tunnels[onlyReceived].Replaced)
 
-	w.ids[nameB], w.ids[nameC] = toB.To, behindB.To
+	w.names[toB.To] = nameB
+	w.names[behindB.To] = nameC
 	w.observe(throughTunnel, Link{Tunnel: toB})
 	entry, _ = w.set.Snapshot().Entry(nameC)
 	require.Equal(t, retained.Entry{State: paths.Late, Blind: true, Relayed: true, Via: nameB}, entry)
@@ -288,7 +280,7 @@ func TestAdoptedShortIDHasAnotherOwner(t *testing.T) {
 
 	w := newWorld()
 	w.set.Adopt([]Remnant{{Tunnel: reflector, Sends: true}}, w.now)
-	w.ids[nameC] = toB.To
+	w.names[toB.To] = nameC
 	w.observe(Route{})
 
 	require.True(t, w.status().Replaced)
@@ -331,7 +323,7 @@ func BenchmarkObserve(b *testing.B) {
 	links := w.links
 	for name := peer.Name(3); name <= 1001; name++ {
 		key := Key{Endpoints: toB.Endpoints, To: peer.ShortID(name)}
-		w.ids[name] = key.To
+		w.names[key.To] = name
 		links = append(links, Link{Tunnel: Tunnel{Key: key, Peer: name, Via: nameB}})
 	}
 

@@ -63,8 +63,6 @@ type Mesh interface {
 	Links() []Link
 	Route(peer.Name) Route
 	Sparse() bool
-
-	ShortID(peer.Name) (peer.ShortID, bool)
 	Named(peer.ShortID) (peer.Name, bool)
 
 	// Evicted reports whether the operator has removed the peer with the given name or address.

@@ -36,18 +36,28 @@ func (t *Translator) UseOwn(at retain.Endpoints, vni VNI, dst overlay.MAC) retai
 		return retained.Never
 	}
 
-	// The peer forgets this host's former short ID, so frames that have left the tunnel must not return with it.
+	// Weave Net restarts with a new short ID, and drops the frames for its former ID at once.
+	if s.Entry.Blind && t.isRenumbered(s.Peer, vni.Dst()) {
+		return retained.Never
+	}
+
+	// Other daemons accept a former short ID only briefly, so frames must not return to the tunnel with it.
 	use := t.Choose(s)
-	if use == retained.Standby && t.IsFormerID(vni.Src()) {
+	if use == retained.Standby && t.IsOutdated(vni, s.Peer) {
 		return retained.Never
 	}
 	return use
 }
 
-// IsFormerID reports whether a short ID that this host has been using is no longer its own.
-func (t *Translator) IsFormerID(id peer.ShortID) bool {
+// IsOutdated reports whether this host or a peer has another short ID than the VNI of their frames says.
+func (t *Translator) IsOutdated(vni VNI, dst peer.Name) bool {
 	own, known := t.OwnID()
-	return !known || own != id
+	return !known || own != vni.Src() || t.isRenumbered(dst, vni.Dst())
+}
+
+func (t *Translator) isRenumbered(name peer.Name, former peer.ShortID) bool {
+	id, known := t.Forwarder.Routes().ShortID(name)
+	return known && id != former
 }
 
 // hasMoved reports whether a MAC address is known at another peer than that of a tunnel. After a restart, a link
@@ -61,8 +71,7 @@ func (t *Translator) hasMoved(mac overlay.MAC, tunnel retain.Tunnel) bool {
 		return at != tunnel.Peer
 	}
 
-	id, known := t.Forwarder.Routes().ShortID(at)
-	return known && id != tunnel.To
+	return t.isRenumbered(at, tunnel.To)
 }
 
 // Use returns the use of the tunnel into which a flow has been sending.
