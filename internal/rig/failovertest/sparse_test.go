@@ -47,6 +47,7 @@ func TestSparsePaths(t *testing.T) {
 		b.stop()
 		time.Sleep(30 * time.Second)
 		require.False(t, a.sw.Forwarder().Reachable(b.name))
+		require.True(t, a.sw.Forwarder().Path(b.name).Retained.Works)
 		require.Zero(t, c.talk(a, b, time.Second), "the kernels have kept flows and keys")
 		b.start()
 		require.Zero(t, c.talk(a, b, 20*time.Second))

@@ -18,6 +18,7 @@ import (
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/ipsec"
 	"github.com/overweave/overweave/fastdp/ipsec/ipsectest"
+	"github.com/overweave/overweave/internal/rig/odptap"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/meshtest"
@@ -62,19 +63,18 @@ type sparseHost struct {
 	name peer.Name
 	addr netip.Addr
 
-	kernel  *odptest.Kernel // nil in user space
-	tunnels *odptest.Network
-	xfrm    *ipsectest.Kernel
+	kernel *odptest.Kernel // nil in user space
+	xfrm   *ipsectest.Kernel
 
 	port   *overlaytest.Port
 	sw     *overlay.Switch
 	router *mesh.Router
 	stop   func()
-	tapped int // frames that the datapath has executed to the user port, and that the switch has been given
 
 	datagrams atomic.Int64 // sent by sleeve
+	executed  atomic.Int64 // tunnel packets that the datapath has sent from user space
 	mu        sync.Mutex
-	received  [][]byte // by the container, apart from the frames that came through an upcall
+	received  [][]byte // by the container
 }
 
 // simulateSparse runs a test in a cluster of 12 hosts with about three connections each, for each overlay.
@@ -97,18 +97,9 @@ func (spec sparseSpec) newCluster(t *testing.T, size int) *sparseCluster {
 	for n := 1; n <= size; n++ {
 		h := &sparseHost{c: c, name: peer.Name(0x020000000000 + n), addr: uplink(0, n)}
 		if c.kernels && (n%2 == 1 || !c.mixed) {
-			h.kernel, h.tunnels, h.xfrm = odptest.New(), odptest.NewNetwork(), ipsectest.NewKernel()
+			h.bootKernel()
 		}
 		c.hosts = append(c.hosts, h)
-	}
-	// Each kernel has its own view of the underlay, so that single paths can be cut. It sends into the
-	// network to which it was attached last.
-	for _, to := range c.hosts {
-		for _, from := range append(slices.Clone(c.hosts), to) {
-			if from.kernel != nil && to.kernel != nil {
-				from.tunnels.Attach(to.kernel, to.addr)
-			}
-		}
 	}
 	for _, h := range c.hosts {
 		h.start()
@@ -222,11 +213,8 @@ func (c *sparseCluster) isCut(from, to netip.Addr) bool {
 
 // cut drops all datagrams and tunnel packets between two hosts.
 func (c *sparseCluster) cut(a, b *sparseHost) {
-	for from, to := range map[*sparseHost]*sparseHost{a: b, b: a} {
-		if c.cuts.Store([2]netip.Addr{from.addr, to.addr}, true); from.kernel != nil {
-			from.tunnels.Attach(odptest.New(), to.addr)
-		}
-	}
+	c.cuts.Store([2]netip.Addr{a.addr, b.addr}, true)
+	c.cuts.Store([2]netip.Addr{b.addr, a.addr}, true)
 }
 
 // strangers returns the hosts to which a host has no connection.
@@ -245,10 +233,7 @@ func (h *sparseHost) path(to *sparseHost) string {
 
 // packets returns the number of probes and other packets that the host's overlays have sent from user space.
 func (h *sparseHost) packets() int {
-	if h.kernel != nil {
-		return int(h.datagrams.Load()) + len(h.kernel.Executed())
-	}
-	return int(h.datagrams.Load())
+	return int(h.datagrams.Load() + h.executed.Load())
 }
 
 func (h *sparseHost) mac() []byte { return h.name.AppendBytes(nil) }
@@ -266,33 +251,51 @@ func (h *sparseHost) send(frame []byte) {
 		return
 	}
 
-	missed := h.inject(containerPort, frame)
+	h.inject(containerPort, frame)
 	synctest.Wait()
-
-	// The simulated kernel only records what the datapath does with an upcall.
-	if missed && h.c.tap {
-		executed := h.kernel.Delivered(userPort)
-		require.NoError(h.c.t, h.port.Inject(executed[h.tapped:]...))
-		h.tapped = len(executed)
-		synctest.Wait()
-	}
 }
 
-// inject applies the kernel's flows to a frame, and carries the results to the other kernels if ESP allows it.
-// It reports whether the frame has missed the flow table.
-func (h *sparseHost) inject(port string, frame []byte, metadata ...odp.Key) (missed bool) {
+// bootKernel gives the host a kernel. The packets that a daemon executes leave it like the frames of a flow.
+func (h *sparseHost) bootKernel() {
+	h.kernel, h.xfrm = odptest.New(), ipsectest.NewKernel()
+
+	executed := make(chan odptest.Output, 1024) // the tap must not call a kernel
+	odptap.Use(h.kernel, func(port string, frame []byte, tunnel *odp.Tunnel) {
+		if tunnel != nil {
+			h.executed.Add(1)
+		}
+		executed <- odptest.Output{Port: port, Frame: frame, Tunnel: tunnel}
+	})
+
+	go func() {
+		for {
+			select {
+			case out := <-executed:
+				h.output(out)
+			case <-h.c.t.Context().Done():
+				return
+			}
+		}
+	}()
+}
+
+// inject applies the kernel's flows to a frame.
+func (h *sparseHost) inject(port string, frame []byte, metadata ...odp.Key) {
 	result, err := h.kernel.Inject(port, frame, metadata...)
 	require.NoError(h.c.t, err)
 	for _, out := range result.Outputs {
-		if out.Port == containerPort {
-			h.receive(out.Frame)
-		}
-		if out.Port == userPort {
-			require.NoError(h.c.t, h.port.Inject(out.Frame))
-		}
-		if out.Tunnel == nil || h.c.isCut(h.addr, out.Tunnel.Dst) {
-			continue
-		}
+		h.output(out)
+	}
+}
+
+// output passes a frame to the container or the switch, or to another kernel if ESP allows it.
+func (h *sparseHost) output(out odptest.Output) {
+	switch {
+	case out.Port == containerPort:
+		h.receive(out.Frame)
+	case out.Port == userPort:
+		require.NoError(h.c.t, h.port.Inject(out.Frame))
+	case out.Tunnel != nil && !h.c.isCut(h.addr, out.Tunnel.Dst):
 		to, outer := h.c.hosts[hostOf(out.Tunnel.Dst)-1], *out.Tunnel
 		outer.Flags = odp.TunnelKey
 		packet := ipsectest.Packet{Src: outer.Src, Dst: outer.Dst, Port: fastdp.DefaultPort}
@@ -300,7 +303,6 @@ func (h *sparseHost) inject(port string, frame []byte, metadata ...odp.Key) (mis
 			to.inject(tunnelPort, out.Frame, outer)
 		}
 	}
-	return result.Missed
 }
 
 func (h *sparseHost) receive(frame []byte) {
@@ -313,11 +315,7 @@ func (h *sparseHost) receive(frame []byte) {
 func (h *sparseHost) frames() [][]byte {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-
-	if h.kernel == nil {
-		return slices.Clone(h.received)
-	}
-	return append(h.kernel.Delivered(containerPort), h.received...)
+	return slices.Clone(h.received)
 }
 
 // groupMAC is the multicast group that join subscribes to.
