@@ -29,8 +29,8 @@
 //   - Flows, ports and tunnels stay in the kernel when the program exits, and keep forwarding. The
 //     next run adopts them.
 //   - The kernel of a restarting peer keeps forwarding too, so flows to an unreachable peer are
-//     kept for [Config.Hold]. For the same reason, a flow that moves from a direct tunnel to a
-//     relay also keeps the tunnel for at least 5 s.
+//     kept for [Config.Hold]. For the same reason, frames stay in a direct tunnel for up to 5 s
+//     after its connection has closed, although a relay has a route.
 //   - A busy "fastdp2" link detects a failed path in less than a second if the peer supports fast
 //     failover, and in 2.5 s otherwise.
 //   - A change replaces only the affected flows. The flow table is never flushed.
