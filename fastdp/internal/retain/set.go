@@ -52,7 +52,7 @@ func (s *Set) Observe(mesh Mesh, now time.Time) {
 			r.unlink(mesh.Sparse(), now, s.hold)
 		}
 
-		// The hold time exists to survive crashes and restarts, so a peer that was removed on purpose gets none.
+		// The hold time exists to survive crashes and restarts, so a peer that was removed on purpose does not get it.
 		if mesh.Evicted(r.Peer, r.Remote) || mesh.Evicted(r.Via, r.Remote) {
 			delete(s.records, key)
 		}

@@ -14,7 +14,7 @@ type Endpoints struct {
 	Port          uint16
 }
 
-// A Key identifies a record by what the kernel stores, because the peer of an adopted tunnel is unknown at first.
+// A Key identifies a record by the fields that the kernel stores, because the peer of an adopted tunnel is unknown at first.
 // A tunnel to a relay has a record for each peer behind it.
 type Key struct {
 	Endpoints
