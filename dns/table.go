@@ -162,7 +162,9 @@ func New(c Config) (*Table, error) {
 	if c.OnName != nil {
 		t.recs.changed = c.OnName
 	}
-	t.recs.presence = presence.SourceOf(&c.presenceField, presence.Callbacks{Self: t.self, Suspect: c.Suspect, Forwards: c.Forwards})
+	t.recs.presence = presence.SourceOf(&c.presenceField, presence.Callbacks{
+		Self: t.self, IsMember: t.isMember, Suspect: c.Suspect, Forwards: c.Forwards,
+	})
 	t.recs.distance = c.Distance
 	t.staleField = t.isStale
 	if c.Memory.File != "" {

@@ -77,6 +77,7 @@ func newLink(d *Datapath, name string, p overlay.Params, outer translate.Outer, 
 	l.Init()
 	l.tunnel = &translate.Tunnel{Owner: &d.translator.Tunnels, Remote: p.Remote, ConnUID: p.ConnUID, Outer: outer, UDP: udp, Receive: l.receive, Deliver: l.deliver}
 	l.tunnel.Wake = l.Wake
+	l.tunnel.MayEcho = name == nameV2
 	_, l.sentBefore, l.receivedBefore = d.shortcutStatus(p.Remote)
 	if name == nameV2 {
 		l.tester = v2.New(p.ConnUID, d.cfg.MTU, p.FastFailover)

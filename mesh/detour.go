@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/mesh/internal/detector"
-	"github.com/overweave/overweave/mesh/internal/dial"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -55,55 +54,4 @@ func (r *routing) reroute(n *neighbour) {
 	n.listedSilent = n.silent()
 	r.tree.SetStalled(n.tree, n.listedSilent)
 	r.neighboursChanged()
-}
-
-// maxDirectDials limits the connections that a leaf or a peer of a sparse mesh opens in dialDirectPaths. Such
-// a peer may have hundreds of sessions, and a few neighbours are enough to carry its gossip.
-const maxDirectDials = 4
-
-// dialDirectPaths connects to the peers that messages no longer reach, although a session has a direct
-// path to them. Two hosts on one LAN that knew each other only through a relay thus become neighbours
-// when that relay fails. Across NAT the attempt fails, and only the session remains.
-func (r *routing) dialDirectPaths() {
-	if r.cfg.Switch == nil || r.dial == nil {
-		return
-	}
-
-	for _, s := range r.cfg.Switch.Sessions() {
-		if !s.Direct || r.connected(s.Peer) || r.dialing[s.Peer] || !r.needsDirectDial(s.Peer) {
-			continue
-		}
-
-		target := dial.Replacement(s.Link.Remote)
-		target.Direct = true // the peer may have been removed from the topology by the time it answers
-		r.dialing[s.Peer] = true
-		r.workers.Go(func() {
-			r.dial(target)
-			r.loop.Do(func() { delete(r.dialing, s.Peer) })
-		})
-	}
-}
-
-// needsDirectDial reports whether messages to a peer that is not a neighbour need a new connection.
-func (r *routing) needsDirectDial(name peer.Name) bool {
-	g := r.topo.Graph()
-	if !r.planner.Sparse() && !r.cfg.Leaf && !g.IsLeaf(name) {
-		hop := r.view.Load().nextHop(name)
-		return hop == nil || !r.connected(hop.name()) || hop.silent()
-	}
-
-	// A leaf has a standby connection, and a sparse mesh replaces a lost neighbour by itself. They keep
-	// their connections few, and dial only if no route remains.
-	if len(r.dialing) >= maxDirectDials {
-		return false
-	}
-	if !g.Reaches(name) {
-		return true
-	}
-	for _, n := range r.neighbours {
-		if !n.unresponsive() {
-			return false
-		}
-	}
-	return true
 }

@@ -30,19 +30,20 @@ type routing struct {
 	restarts *restarts
 	uplink   uplink
 
-	dial    func(dial.Target)  // runs a connection; nil before Run
-	dialing map[peer.Name]bool // the peers that dialDirectPaths is connecting to
+	dial        func(dial.Target) // runs a connection; nil before Run
+	directDials map[peer.Name]*directDial
 
-	advertising, collecting, refreshing, repeating loop.Task
+	advertising, collecting, refreshing, repeating, redialling loop.Task
 }
 
 func newRouting(c *core, channels *channelSet) *routing {
-	r := &routing{core: c, channels: channels, dialing: map[peer.Name]bool{}}
+	r := &routing{core: c, channels: channels}
 	r.members = newMembership(c, channels, r.announceNow, r.refresh, r.setStalled)
 	r.restarts = newRestarts(c, func() { r.updateDataPlane(false) })
 	r.advertising.Run, r.collecting.Run = r.advertise, r.collect
 	r.uplink.offering.Run = r.offerOnUplinks
 	r.uplink.checking.Run = r.checkUplink
+	r.redialling.Run = r.dialDirectPaths
 	r.refreshing.Run = func(time.Time) { r.refresh() }
 	r.repeating.Run = func(time.Time) {
 		for _, c := range channels.all() {
@@ -92,7 +93,7 @@ func (r *routing) advertise(now time.Time) {
 	}
 	r.topo.SetOwn(func(own *topology.Entry) { own.Conns, own.Details = topology.ConnList(list), r.members.details() })
 	r.tree.Announce(now, r.cfg.Name)
-	defer r.dialDirectPaths()
+	r.redialling.Schedule(now)
 	if r.topo.Size() < topology.LargeMesh && r.simulatedDelay(wire.TopologyChannel) == 0 {
 		r.refresh()
 		return
@@ -146,6 +147,7 @@ func (r *routing) refresh() {
 	r.chooseUplink(start)
 	if r.topo.Graph() != prev {
 		r.planner.Replan()
+		r.redialling.Schedule(start)
 		for _, c := range r.channels.all() {
 			c.supplyMissed(prev)
 		}

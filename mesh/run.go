@@ -170,7 +170,7 @@ func (r *Router) tasks() []*loop.Task {
 	return slices.Concat(
 		[]*loop.Task{r.routing.members.task(), &r.routing.advertising, &r.routing.collecting, &r.routing.refreshing, &r.routing.repeating, antiEntropy},
 		r.tree.Tasks(),
-		[]*loop.Task{&r.routing.uplink.checking, &r.routing.uplink.offering},
+		[]*loop.Task{&r.routing.redialling, &r.routing.uplink.checking, &r.routing.uplink.offering},
 		[]*loop.Task{&r.routing.restarts.task, &r.keys.enforcer, &r.connector.shedder.task, &r.planner.Task},
 	)
 }

@@ -149,7 +149,9 @@ func New(c Config) (*Registry, error) {
 		return nil, fmt.Errorf("network: invalid Config.Archive: %w", err)
 	}
 	cluster := &cluster{bus: c.Bus, synced: make(chan struct{})}
-	cluster.presence = presence.SourceOf(&c.presenceField, presence.Callbacks{Self: cluster.self(), Suspect: c.Suspect, Forwards: c.Forwards})
+	cluster.presence = presence.SourceOf(&c.presenceField, presence.Callbacks{
+		Self: cluster.self(), IsMember: cluster.isMember, Suspect: c.Suspect, Forwards: c.Forwards,
+	})
 	if cluster.records, err = gossip.NewMap(gossip.MapConfig{Bus: c.Bus, Channel: mapChannel}); err != nil {
 		return nil, fmt.Errorf("network: %w", err)
 	}

@@ -121,8 +121,8 @@ func (w *watch) hasFailed(ctx context.Context) bool {
 	w.needsWitness = w.needsWitness || len(witnesses) > 0
 
 	// A detached gateway was reached through a third peer. This peer may be the one that has lost the mesh.
-	before := w.cluster.presence.Of(w.gateway).State
-	w.needsWitness = w.needsWitness || before == presence.Detached
+	before := w.cluster.presence.Of(w.gateway)
+	w.needsWitness = w.needsWitness || before.State == presence.Detached
 
 	instance, _ := w.cluster.bus.Member(w.gateway)
 	alive, connected := w.confirm(ctx, w.gateway, witnesses)
@@ -139,7 +139,7 @@ func (w *watch) hasFailed(ctx context.Context) bool {
 		// The gateway returned during the calls, but was too busy to respond.
 		w.direct = true
 		w.lastSeen = time.Now()
-	case before.AnswersOutsideMesh() || w.cluster.presence.Of(w.gateway).State.AnswersOutsideMesh():
+	case before.OutlivesDaemon() || w.cluster.presence.Of(w.gateway).OutlivesDaemon():
 	case w.gateways.roster.get(w.gateway).returning:
 	case w.needsWitness && !connected:
 		// When the network is back, the gateway may be the last to respond.

@@ -166,7 +166,7 @@ func (r *revalidator) sweepTable(number uint64, now time.Time) {
 	var idle, again, missing []translate.FlowKey
 	r.flows.Each(func(k translate.FlowKey, e *flowtable.Entry) {
 		switch {
-		case now.Sub(e.Used) >= r.cfg.Idle && !e.Keeps && !r.translator.Pins(k.MAC):
+		case now.Sub(e.Used) >= r.cfg.Idle && !e.Keeps && !e.Adopted && !r.translator.Pins(k.MAC):
 			idle = append(idle, k)
 		case e.Seen < number-1: // missing twice, since a dump may skip a flow that is being changed
 			missing = append(missing, k)

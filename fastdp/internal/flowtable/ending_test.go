@@ -181,6 +181,7 @@ func (h *host) route() {
 	}
 	h.t.Forwarder.SetRoutes(r)
 	h.revalidate()
+	time.Sleep(time.Millisecond) // for the keeper
 	synctest.Wait()
 }
 

@@ -94,7 +94,15 @@ func renumber(name peer.Name) event {
 
 func (h *host) evict() { h.forwarder.SetEvicted(map[peer.Name]netip.Addr{nameB: testbed.AddrB}) }
 
+// evictByName is the eviction of a peer that has not been a neighbour in this run.
+func (h *host) evictByName() { h.forwarder.SetEvicted(map[peer.Name]netip.Addr{nameB: {}}) }
+
 // The daemons and their hosts.
+
+func (h *host) downgrade() {
+	h.blind = true
+	h.reflects.Store(false)
+}
 
 func (h *host) announceStop() { h.forwarder.Expect(nameB) }
 func (h *host) cutPower()     { h.reflects.Store(false) }

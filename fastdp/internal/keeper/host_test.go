@@ -80,6 +80,7 @@ func newHost(t *testing.T, newKernel func(*host) kernel, blind bool) *host {
 	h.forwarder.LearnRemote(time.Now(), testbed.AtB, nameB)
 	h.pause()
 	h.send()
+	h.broadcast()
 	h.receive(testbed.Here1, testbed.AtB)
 	return h
 }
@@ -168,6 +169,11 @@ func (h *host) send() []exit {
 	return h.trace(func() { h.kernel.fromContainer(testbed.Frame(testbed.AtB, testbed.Here1)) })
 }
 
+// broadcast floods a frame from a container.
+func (h *host) broadcast() []exit {
+	return h.trace(func() { h.kernel.fromContainer(testbed.Frame(testbed.All, testbed.Here1)) })
+}
+
 // receive receives a frame from B.
 func (h *host) receive(dst, src overlay.MAC) []exit {
 	return h.trace(func() { h.kernel.fromTunnel(toB.vni.Reversed(), testbed.Frame(dst, src)) })
@@ -223,6 +229,7 @@ func (o tunnels) Prepare(p overlay.Params) (overlay.Link, error) {
 		Owner: &owner.Translator().Tunnels, Remote: p.Remote, ConnUID: p.ConnUID, UDP: port,
 		Outer: translate.Outer{Src: p.Local.Addr(), Dst: p.RemoteAddr.Addr()}, Wake: func() {}, Deliver: func([]overlay.Frame) {},
 	}
+	t.MayEcho = !o.host.blind
 	t.Echoes.Store(!o.host.blind)
 
 	o.host.prepared.tunnel, o.host.prepared.kernel = t, p.Report

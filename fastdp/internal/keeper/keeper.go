@@ -12,13 +12,20 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/echo"
 	"github.com/overweave/overweave/fastdp/internal/retain"
 	"github.com/overweave/overweave/fastdp/internal/translate"
+	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/internal/link/retained"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 
-// maxPendingEchoes limits the received echo frames that wait to be handled. Further frames are dropped.
-const maxPendingEchoes = 256
+const (
+	// maxPendingEchoes limits the received echo frames that wait to be handled. Further frames are dropped.
+	maxPendingEchoes = 1024
+
+	// pausePerRecord paces the updates, each of which looks at all records for a few microseconds. When
+	// hundreds of tunnels are tested at once, one update then handles many echoes.
+	pausePerRecord = 20 * time.Microsecond
+)
 
 // Config configures a Keeper.
 type Config struct {
@@ -124,6 +131,9 @@ func (k *Keeper) Run(ctx context.Context) {
 		if !next.IsZero() {
 			due = time.After(time.Until(next))
 		}
+
+		records := len(k.translator.Retained.Load().Tunnels)
+		_ = backoff.Sleep(ctx, time.Duration(records)*pausePerRecord) // the select notices the end of ctx
 	}
 }
 
@@ -154,6 +164,7 @@ func (k *Keeper) update(event func(now time.Time)) (next time.Time) {
 	k.mu.Lock()
 	now := time.Now()
 	event(now)
+	k.takeEchoes(now)
 	echoes, next := k.set.Tick(now)
 	k.publish(k.set.Snapshot())
 	k.mu.Unlock()
@@ -164,6 +175,17 @@ func (k *Keeper) update(event func(now time.Time)) (next time.Time) {
 		_ = k.backend.Send(tunnel, []translate.Packet{packet}) // the echo then counts as lost
 	}
 	return next
+}
+
+// takeEchoes passes all waiting echo frames to the set, so that they do not count as lost. The caller holds mu.
+func (k *Keeper) takeEchoes(now time.Time) {
+	for range len(k.received) {
+		select {
+		case frame := <-k.received:
+			k.set.Echoed(frame[:], now)
+		default: // Run has taken it
+		}
+	}
 }
 
 // publish replaces the snapshot that the back end and the tables of paths read.

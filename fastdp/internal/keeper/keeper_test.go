@@ -1,6 +1,7 @@
 package keeper_test
 
 import (
+	"net/netip"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -9,7 +10,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/fastdp/internal/testbed"
+	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 func TestPathReportsRetainedTunnel(t *testing.T) {
@@ -81,6 +84,37 @@ func TestFormerShortIDBesideARelay(t *testing.T) {
 
 				settle(h)
 				h.require(elsewhere)
+			})
+		})
+	}
+}
+
+// The frames of D pass this host in the kernel, whichever way this host's own frames take to D.
+func TestRelayedFramesOutliveTheirSource(t *testing.T) {
+	const nameD, nameE = testbed.NameD, testbed.NameD + 1
+
+	for name, hop := range map[string]peer.Name{"in the kernel": nameB, "in user space": nameC} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				h := newHost(t, newOpenVSwitch, false)
+				toE := exit{remote: netip.MustParseAddr("10.0.0.5"), vni: translate.NewVNI(testbed.ID(nameD), testbed.ID(nameE))}
+				relay := func() []exit {
+					h.pause()
+					return h.trace(func() { h.kernel.fromTunnel(toE.vni, testbed.Frame(testbed.Novel, testbed.AtD)) })
+				}
+
+				h.newConnection(nameE, toE.remote, "fastdp2").kernel(overlay.Event{Kind: overlay.Established})
+				h.route(nameE, nameE)
+				h.route(nameD, hop)
+				require.Equal(t, []exit{toE}, relay())
+
+				delete(h.routes.Hops, nameD)
+				delete(h.routes.IDs, nameD)
+				h.publishRoutes()
+				require.Equal(t, []exit{toE}, relay())
+
+				time.Sleep(hold)
+				require.Empty(t, relay())
 			})
 		})
 	}

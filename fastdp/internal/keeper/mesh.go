@@ -26,7 +26,7 @@ func (k *Keeper) mesh() mesh {
 
 func (m mesh) Sparse() bool { return m.translator.Sparse() }
 
-func (m mesh) Evicted(name peer.Name, addr netip.Addr) bool { return m.translator.Evicted(name, addr) }
+func (m mesh) Evicted() map[peer.Name]netip.Addr { return m.translator.Forwarder.Evicted() }
 
 func (m mesh) Route(name peer.Name) retain.Route {
 	route, _ := m.routeVia(name)
@@ -54,7 +54,13 @@ func (m mesh) Links() []retain.Link {
 
 	for _, name := range m.Peers() {
 		route, via := m.routeVia(name)
-		if via != 0 && route.Tunnel != (retain.Key{}) {
+		id, known := m.ShortID(name)
+
+		switch {
+		case !known:
+		case route.Tunnel == retain.Key{}: // the kernel may still accept or relay the peer's frames
+			links = append(links, retain.Link{Tunnel: retain.Tunnel{Key: retain.Key{To: id}, Peer: name}, ReceiveOnly: true})
+		case via != 0:
 			links = append(links, retain.Link{Tunnel: retain.Tunnel{Key: route.Tunnel, Peer: name, Via: via}})
 		}
 	}
@@ -77,7 +83,10 @@ func (m mesh) toNeighbours() (links []retain.Link) {
 
 		l := retain.Link{RTT: time.Duration(t.RTT.Load()), Silent: t.Silent.Load(), ReceiveOnly: t.ReceiveOnly.Load()}
 		l.Tunnel = retain.Tunnel{Key: retain.Key{Endpoints: t.Endpoints(), To: id}, Peer: t.Remote, From: own}
-		if mac := echo.MAC(t.Remote); owners[mac] == t.Remote && t.Echoes.Load() && !l.ReceiveOnly {
+
+		mac := echo.MAC(t.Remote)
+		l.MayEcho = t.MayEcho && !l.ReceiveOnly && owners[mac] == t.Remote
+		if l.MayEcho && t.Echoes.Load() {
 			l.Echo = mac
 		}
 		links = append(links, l)

@@ -76,6 +76,10 @@ var scenarios = map[string][]step{
 		{all(connectAt(testbed.AddrB, "sleeve2"), (*host).sleeveWorks), elsewhere},
 		{wait(hold), closed},
 	},
+	"back without echo frames": {
+		{all(crash, (*host).downgrade, (*host).connect, (*host).establish), inTunnel},
+		{all((*host).disconnect, (*host).viaRelay, verdict), copied},
+	},
 	"back at another address": {
 		{crash, inTunnel},
 		{all(connectAt(testbed.AddrB.Next(), "fastdp2 sleeve2"), (*host).establish), elsewhere},
@@ -96,6 +100,12 @@ var scenarios = map[string][]step{
 		{(*host).tunnelFails, inTunnel},
 		{all((*host).sleeveFails, (*host).viaRelay), inTunnel},
 		{all(crash, wait(30*time.Second)), inTunnel},
+	},
+	"freeze, of which the relay learns late": {
+		{all((*host).fallSilent, (*host).tunnelFails, (*host).sleeveFails, (*host).viaRelay), inTunnel},
+		{settle, elsewhere},
+		{func(h *host) { h.route(nameB, nameB) }, inTunnel},
+		{crash, inTunnel},
 	},
 	"freeze, and then the path fails": {
 		{all((*host).fallSilent, (*host).tunnelFails, (*host).viaRelay), inTunnel},
@@ -184,10 +194,15 @@ var scenarios = map[string][]step{
 	"eviction during the hold time":  {{crash, inTunnel}, {(*host).evict, closed}},
 	"eviction just before a restart": {{all((*host).evict, restart), closed}},
 	"eviction after a restart":       {{restart, inTunnel}, {(*host).evict, closed}},
+	"eviction without an address":    {{restart, inTunnel}, {(*host).evictByName, closed}},
 
 	"a listed host has no daemon": {
 		{all((*host).listHost, crash, wait(20*time.Minute)), inTunnel},
 		{all((*host).unlistHost, wait(hold)), closed},
+	},
+	"a listed host has no daemon, and this daemon restarts": {
+		{all((*host).listHost, crash), inTunnel},
+		{all(restart, wait(20*time.Minute)), inTunnel},
 	},
 	"a listed host loses power": {
 		{all((*host).listHost, crash, wait(2*hold), (*host).cutPower), inTunnel},
@@ -243,24 +258,32 @@ func onBothKernels(t *testing.T, blind bool, test func(*testing.T, *host)) {
 func (h *host) require(want fate, when ...any) {
 	h.t.Helper()
 	sent := h.send()
+	reachable := h.forwarder.Reachable(nameB)
 	if want == elsewhere {
 		require.NotContains(h.t, sent, toB, when...)
+		if reachable {
+			require.Len(h.t, sent, 1, when...)
+		}
 		return
 	}
 
 	received := h.receive(testbed.Here1, testbed.AtB)
 	reflected := h.receive(echo.MAC(nameB), echo.MAC(nameB))
 	if want == closed {
-		require.NotContains(h.t, sent, toB, when...)
+		require.NotContains(h.t, slices.Concat(sent, h.broadcast()), toB, when...)
 		require.Empty(h.t, slices.Concat(received, reflected), when...)
 		return
 	}
 
 	copies := []exit{toB}
-	if _, canCopy := h.kernel.(*openVSwitch); canCopy && want == copied {
+	_, hasFlows := h.kernel.(*openVSwitch)
+	if hasFlows && want == copied {
 		copies = append(copies, exit{})
 	}
 	require.ElementsMatch(h.t, copies, sent, when...)
 	require.Equal(h.t, []exit{{local: true}}, received, when...)
+	if hasFlows && !reachable {
+		require.Contains(h.t, h.broadcast(), toB, when...)
+	}
 	require.Equal(h.t, !h.blind, slices.Contains(reflected, toB), when...)
 }

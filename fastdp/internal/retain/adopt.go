@@ -39,15 +39,27 @@ func (s *Set) Adopt(found []Remnant, now time.Time) {
 
 // identifyPeers finds the peers of adopted records.
 func (s *Set) identifyPeers(mesh Mesh, links map[Key]Link) {
+	var unnamed []*record
+	for _, r := range s.records {
+		if r.Peer == 0 {
+			unnamed = append(unnamed, r)
+		}
+	}
+	if len(unnamed) == 0 {
+		return
+	}
+
+	// A peer may be revoked before the routes of this run have ever named it.
 	byEcho := map[overlay.MAC]peer.Name{}
+	for name := range mesh.Evicted() {
+		byEcho[echo.MAC(name)] = name
+	}
 	for _, l := range links {
 		byEcho[l.Echo] = l.Peer
 	}
 
-	for _, r := range s.records {
-		if r.Peer == 0 {
-			r.Peer = findPeer(r, mesh, byEcho)
-		}
+	for _, r := range unnamed {
+		r.Peer = findPeer(r, mesh, byEcho)
 	}
 }
 

@@ -12,7 +12,7 @@
 //	absent     none that works
 //	returning  another, while a tunnel is set up
 //	settling   another                            after [SettleTime], in replaced
-//	replaced   another, for good                  if the tunnel is chosen again
+//	replaced   another, for good                  if the tunnel is chosen again, or its daemon may be frozen
 //
 // A replaced tunnel has no entry, but the kernel still accepts and reflects the peer's frames from it, because
 // the peer may have decided otherwise. In every state, the record is deleted when its link has been gone for the

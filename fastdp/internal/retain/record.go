@@ -37,8 +37,9 @@ const (
 // A record is the state of one tunnel.
 type record struct {
 	Tunnel
-	adopted bool // it is from a previous run, and has not had a link since
-	relayed bool // Via may still be unknown
+	adopted     bool // it is from a previous run, and has not had a link since
+	receiveOnly bool
+	relayed     bool // Via may still be unknown
 
 	state state
 	since time.Time // when it entered the state
@@ -59,13 +60,14 @@ func (r *record) isBlind() bool { return r.Echo == overlay.MAC{} }
 // link records that the mesh provides the tunnel.
 func (r *record) link(l Link) {
 	// A new link can be established before the peer's announcement of echo frames has arrived.
-	if l.Echo == (overlay.MAC{}) && l.Peer == r.Peer && !l.ReceiveOnly {
+	if l.Echo == (overlay.MAC{}) && l.MayEcho && l.Peer == r.Peer {
 		l.Echo = r.Echo
 	}
 
 	r.Tunnel = l.Tunnel
 	r.adopted = false
 	r.relayed = l.Via != 0
+	r.receiveOnly = l.ReceiveOnly
 	r.rtt = l.RTT
 	r.silent = l.Silent
 	r.retired = false
@@ -83,10 +85,15 @@ func (r *record) unlink(sparse bool, now time.Time, hold time.Duration) {
 
 // follow enters the state that the best path to the peer calls for.
 func (r *record) follow(best Route, now time.Time) {
+	// A frozen daemon can outlast the settle time, if a relay is slow to notice it.
+	mayBeFrozen := r.silent && !best.Works
+
 	switch {
+	case r.receiveOnly:
+		r.enter(replaced, now)
 	case best.Works && best.Tunnel == r.Key:
 		r.enter(inUse, now)
-	case r.state == replaced: // the frames have been elsewhere for too long to return
+	case r.state == replaced && !mayBeFrozen: // the frames have been elsewhere for too long to return
 	case !best.Works:
 		r.enter(absent, now)
 		r.retired = false

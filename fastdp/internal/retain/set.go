@@ -44,22 +44,14 @@ func (s *Set) Observe(mesh Mesh, now time.Time) {
 	}
 
 	for key, r := range s.records {
-		if _, linked := links[key]; linked {
-			continue
-		}
-
-		if r.hasLink() {
+		if _, linked := links[key]; !linked && r.hasLink() {
 			r.unlink(mesh.Sparse(), now, s.hold)
-		}
-
-		// The hold time exists to survive crashes and restarts, so a peer that was removed on purpose does not get it.
-		if mesh.Evicted(r.Peer, r.Remote) || mesh.Evicted(r.Via, r.Remote) {
-			delete(s.records, key)
 		}
 	}
 
 	s.identifyPeers(mesh, links)
 	s.identifyRelays()
+	s.evict(mesh.Evicted())
 
 	for _, r := range s.records {
 		if isMisdirected(r.Tunnel, mesh) {
@@ -68,6 +60,25 @@ func (s *Set) Observe(mesh Mesh, now time.Time) {
 			r.follow(mesh.Route(r.Peer), now)
 		}
 	}
+}
+
+// evict deletes the records without a link that lead to or through a removed peer. The hold time exists to
+// survive crashes and restarts, so a peer that was removed on purpose does not get it.
+func (s *Set) evict(evicted map[peer.Name]netip.Addr) {
+	if len(evicted) == 0 {
+		return
+	}
+
+	addrs := map[netip.Addr]bool{}
+	for _, addr := range evicted {
+		addrs[addr] = addr.IsValid()
+	}
+
+	maps.DeleteFunc(s.records, func(_ Key, r *record) bool {
+		_, isPeer := evicted[r.Peer]
+		_, isRelay := evicted[r.Via]
+		return !r.hasLink() && (isPeer || isRelay || addrs[r.Remote])
+	})
 }
 
 // merge indexes links by their keys. While a connection replaces another, two links share one tunnel.
@@ -97,10 +108,10 @@ func (s *Set) Heard(from netip.Addr, now time.Time) { s.heard[from] = now }
 
 // Echoed takes a frame with an echo address that has returned. The frame is untrusted.
 func (s *Set) Echoed(frame []byte, now time.Time) {
-	for _, r := range s.records {
-		if r.test != nil && r.test.Frame(now, frame) {
-			s.Heard(r.Remote, now)
-		}
+	by, _ := echo.ReflectedBy(frame)
+	r := s.records[s.snapshot.byEcho[by]]
+	if r != nil && r.test != nil && r.test.Frame(now, frame) {
+		s.Heard(r.Remote, now)
 	}
 }
 

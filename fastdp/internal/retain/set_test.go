@@ -46,14 +46,14 @@ type world struct {
 	links    []Link
 	route    Route
 	names    map[peer.ShortID]peer.Name
-	evicted  peer.Name
+	evicted  map[peer.Name]netip.Addr
 	reflects bool // the kernel of B
 	echoes   int  // sent so far
 }
 
-func (w *world) Links() []Link                             { return w.links }
-func (w *world) Sparse() bool                              { return false }
-func (w *world) Evicted(name peer.Name, _ netip.Addr) bool { return name != 0 && name == w.evicted }
+func (w *world) Links() []Link                     { return w.links }
+func (w *world) Sparse() bool                      { return false }
+func (w *world) Evicted() map[peer.Name]netip.Addr { return w.evicted }
 
 func (w *world) Route(name peer.Name) Route {
 	if name != nameB {
@@ -212,12 +212,12 @@ func TestLiveness(t *testing.T) {
 }
 
 func TestReflectorSurvivesALateAnnouncement(t *testing.T) {
-	w, again := linked(), Link{Tunnel: toB}
+	w, again := linked(), Link{Tunnel: toB, MayEcho: true}
 	again.Echo = [6]byte{}
 	w.observe(throughTunnel, again)
 	require.Equal(t, toB, w.set.Snapshot().Reflectors[toB.Echo])
 
-	again.ReceiveOnly = true
+	again.MayEcho = false
 	w.observe(throughTunnel, again)
 	require.Empty(t, w.set.Snapshot().Reflectors)
 }
@@ -226,7 +226,7 @@ func TestEvictedRelayEndsThePeersBehindIt(t *testing.T) {
 	w := linked()
 	w.observe(throughTunnel, Link{Tunnel: toB}, Link{Tunnel: Tunnel{Key: Key{toB.Endpoints, 3}, Peer: nameC, Via: nameB}})
 
-	w.evicted = nameB
+	w.evicted = map[peer.Name]netip.Addr{nameB: {}}
 	w.observe(Route{})
 	require.Empty(t, w.set.Snapshot().Endpoints)
 }
@@ -299,13 +299,14 @@ func TestRandomHistories(t *testing.T) {
 			}
 
 			w.reflects = random.IntN(2) == 0
-			w.evicted = peer.Name(random.IntN(20))
+			evicted := peer.Name(1 + random.IntN(20))
+			w.evicted = map[peer.Name]netip.Addr{evicted: {}}
 			w.observe(routes[random.IntN(len(routes))], links...)
 			w.wait(time.Duration(random.ExpFloat64() * float64(SettleTime)))
 
 			require.True(t, w.due.IsZero() || w.due.After(w.now), "seed %d", seed)
 			require.Equal(t, links != nil, w.status().Linked, "seed %d", seed)
-			if links == nil && w.evicted == nameB {
+			if links == nil && evicted == nameB {
 				require.Empty(t, w.set.records, "seed %d", seed)
 			}
 		}

@@ -37,11 +37,13 @@ type Tunnel struct {
 }
 
 // A Link is a tunnel that the mesh provides now: it has an established link to its peer, or is the best path.
+// A receive-only Link without endpoints stands for a peer whose frames may arrive through any tunnel.
 type Link struct {
 	Tunnel
 	RTT         time.Duration
 	Silent      bool // the peer's daemon has stopped answering probes
-	ReceiveOnly bool // this host never sends through the tunnel
+	MayEcho     bool // Echo may be zero only because the peer's announcement is late
+	ReceiveOnly bool // the kernel never sends through the tunnel
 }
 
 // A Remnant is a tunnel that a previous run has left in the kernel. It has no names.
@@ -65,6 +67,6 @@ type Mesh interface {
 	Sparse() bool
 	Named(peer.ShortID) (peer.Name, bool)
 
-	// Evicted reports whether the operator has removed the peer with the given name or address.
-	Evicted(peer.Name, netip.Addr) bool
+	// Evicted returns the peers that the operator has removed, with their addresses if these are known.
+	Evicted() map[peer.Name]netip.Addr
 }

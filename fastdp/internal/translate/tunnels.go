@@ -17,6 +17,7 @@ type Tunnel struct {
 	ConnUID uint64
 	Outer   Outer              // addresses of sent frames
 	UDP     uint16             // destination port in both directions
+	MayEcho bool               // the link's protocol can announce echo frames
 	Receive func(frame []byte) // handles link protocol frames; must not retain them
 	// Deliver passes frames that user space has decapsulated to the switch, which does not retain them.
 	Deliver func([]overlay.Frame)

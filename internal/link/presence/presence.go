@@ -60,7 +60,13 @@ type Presence struct {
 	Since time.Time
 	// Leaf reports whether the peer is a leaf, or was a leaf when it was last a member.
 	Leaf bool
+	// Echoes reports whether the peer's kernel returns echo frames. That is possible while the peer is Present,
+	// because a relay needs a moment to notice that the peer's daemon has ended.
+	Echoes bool
 }
+
+// OutlivesDaemon reports whether frames reach the workloads of the peer, even if its daemon responds to no call.
+func (p Presence) OutlivesDaemon() bool { return p.State.AnswersOutsideMesh() || p.Echoes }
 
 // unknown is the presence of a peer without any evidence.
 var unknown = Presence{State: Suspect}

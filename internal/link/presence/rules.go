@@ -29,20 +29,29 @@ const (
 	Down
 )
 
+// departureTime is how long a peer may need to leave the mesh after it has released its address ranges.
+const departureTime = 10 * time.Second
+
 // A record holds the state that the rules keep for a peer.
 type record struct {
 	Presence
 	member bool
-	// dispossessed is set when the peer loses its last address range. It is cleared when the peer gets a
-	// range, or becomes Present again.
-	dispossessed bool
+	// dispossessed is when the peer lost its last address range. It is cleared when the peer gets a range,
+	// becomes Present again, or stays Present for departureTime.
+	dispossessed time.Time
 }
 
 // next returns the record that follows from new evidence.
 func (r record) next(e Evidence, now time.Time) record {
 	r.member = e.Member
+	r.Echoes = e.Echo == Up
 	if e.Member {
 		r.Leaf = e.Leaf
+	}
+
+	// A peer that has stayed after giving its ranges away was not removed.
+	if r.State == Present && now.Sub(r.dispossessed) >= departureTime {
+		r.dispossessed = time.Time{}
 	}
 
 	state := r.judge(e)
@@ -53,7 +62,7 @@ func (r record) next(e Evidence, now time.Time) record {
 	r.State = state
 	r.Since = now
 	if state == Present {
-		r.dispossessed = false
+		r.dispossessed = time.Time{}
 	}
 	return r
 }
@@ -61,19 +70,18 @@ func (r record) next(e Evidence, now time.Time) record {
 // judge returns the state that the evidence supports. The first rule that applies wins.
 func (r record) judge(e Evidence) State {
 	// A member is never Gone. It may have given its ranges away, or stayed connected after it was forgotten.
-	if !e.Member && (e.Evicted || r.dispossessed) {
+	if !e.Member && (e.Evicted || !r.dispossessed.IsZero()) {
 		return Gone
 	}
-	if e.Link == Up {
+	if e.Link == Up || e.Mesh == Up {
 		return Present
 	}
 
-	// A relay needs a moment to notice that the peer's daemon has stopped. An echo is first-hand evidence,
-	// and is requested only while the daemon does not answer.
+	// An untested path counts only without better evidence.
 	if e.Echo == Up && e.Session != Up {
 		return Forwarding
 	}
-	if e.Mesh == Up || e.Mesh == Pending {
+	if e.Mesh == Pending {
 		return Present
 	}
 	if e.Session == Up {

@@ -29,7 +29,8 @@ func TestJudge(t *testing.T) {
 
 		{"the daemon has stopped", Present, nonMember(Paths{Echo: Up}), Forwarding},
 		{"the daemon has frozen", Present, member(Paths{Link: Down, Mesh: Down, Echo: Up}), Forwarding},
-		{"a relay has not noticed the crash", Present, member(Paths{Mesh: Up, Echo: Up}), Forwarding},
+		{"a relay works beside a retained tunnel", Present, member(Paths{Mesh: Up, Echo: Up}), Present},
+		{"an echo beats an untested path", Present, member(Paths{Mesh: Pending, Echo: Up}), Forwarding},
 		{"echoes return after an outage", Suspect, nonMember(Paths{Echo: Up}), Forwarding},
 
 		{"the first echo after a crash", Present, member(Paths{Echo: Pending}), Forwarding},
@@ -83,19 +84,25 @@ func TestNext(t *testing.T) {
 		},
 		{
 			name:     "a member has given its ranges away",
-			before:   record{Presence: Presence{State: Present, Since: earlier}, member: true, dispossessed: true},
+			before:   record{Presence: Presence{State: Present, Since: earlier}, member: true, dispossessed: earlier},
 			evidence: member(working),
-			want:     record{Presence: Presence{State: Present, Since: earlier}, member: true, dispossessed: true},
+			want:     record{Presence: Presence{State: Present, Since: earlier}, member: true, dispossessed: earlier},
+		},
+		{
+			name:     "a member without ranges restarts",
+			before:   record{Presence: Presence{State: Present, Since: earlier}, member: true, dispossessed: now.Add(-departureTime)},
+			evidence: nonMember(Paths{Echo: Up}),
+			want:     record{Presence: Presence{State: Forwarding, Since: now, Echoes: true}},
 		},
 		{
 			name:     "a reclaim beats an answer",
-			before:   record{Presence: Presence{State: Detached, Since: earlier}, dispossessed: true},
+			before:   record{Presence: Presence{State: Detached, Since: earlier}, dispossessed: earlier},
 			evidence: nonMember(Paths{Session: Up}),
-			want:     record{Presence: Presence{State: Gone, Since: now}, dispossessed: true},
+			want:     record{Presence: Presence{State: Gone, Since: now}, dispossessed: earlier},
 		},
 		{
 			name:     "a removed peer starts afresh",
-			before:   record{Presence: Presence{State: Gone, Since: earlier}, dispossessed: true},
+			before:   record{Presence: Presence{State: Gone, Since: earlier}, dispossessed: earlier},
 			evidence: member(working),
 			want:     record{Presence: Presence{State: Present, Since: now}, member: true},
 		},

@@ -28,20 +28,27 @@ const pollInterval = 100 * time.Millisecond
 // Forwarding and Suspect, and does not date them. With the zero value, all peers are Present.
 type Callbacks struct {
 	Self              peer.Name
+	IsMember          func(peer.Name) bool // required with Forwards
 	Suspect, Forwards func(peer.Name) bool // as in dns.Config and network.Config; each may be nil
 }
 
 // Of implements [Source].
 func (c Callbacks) Of(name peer.Name) Presence {
+	if name == c.Self {
+		return Presence{State: Present}
+	}
+
 	// When a daemon returns, both callbacks turn false. In the opposite order, the peer could seem dead.
+	forwards := c.Forwards != nil && c.Forwards(name)
+	suspect := c.Suspect != nil && c.Suspect(name)
+
 	switch {
-	case name == c.Self:
-	case c.Forwards != nil && c.Forwards(name):
-		return Presence{State: Forwarding}
-	case c.Suspect != nil && c.Suspect(name):
+	case forwards && (suspect || !c.IsMember(name)):
+		return Presence{State: Forwarding, Echoes: true}
+	case suspect:
 		return Presence{State: Suspect}
 	}
-	return Presence{State: Present}
+	return Presence{State: Present, Echoes: forwards}
 }
 
 // Changed implements [Source].

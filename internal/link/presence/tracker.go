@@ -139,13 +139,13 @@ func (t *Tracker) SetOwners(owners []peer.Name) {
 	for _, name := range t.owners {
 		if _, owns := slices.BinarySearch(owners, name); !owns && name != t.cfg.Self {
 			r, _ := t.assess(name) // the peer may have left before this run began
-			r.dispossessed = true
+			r.dispossessed = time.Now()
 			t.records[name] = r
 		}
 	}
 	for _, name := range owners {
-		if r := t.records[name]; r.dispossessed {
-			r.dispossessed = false
+		if r := t.records[name]; !r.dispossessed.IsZero() {
+			r.dispossessed = time.Time{}
 			t.records[name] = r
 		}
 	}

@@ -186,17 +186,19 @@ func TestCallbacks(t *testing.T) {
 	no := func(peer.Name) bool { return false }
 
 	for _, c := range []struct {
-		name              string
-		suspect, forwards func(peer.Name) bool
-		want              State
+		name                      string
+		member, suspect, forwards func(peer.Name) bool
+		want                      State
 	}{
-		{"no callbacks", nil, nil, Present},
-		{"reachable", no, no, Present},
-		{"suspect", yes, nil, Suspect},
-		{"forwards, whatever Suspect says", yes, yes, Forwarding},
+		{"no callbacks", nil, nil, nil, Present},
+		{"reachable", yes, no, no, Present},
+		{"suspect", yes, yes, nil, Suspect},
+		{"a suspect forwards", yes, yes, yes, Forwarding},
+		{"a peer outside the mesh forwards", no, no, yes, Forwarding},
+		{"a relay reaches a peer that forwards", yes, no, yes, Present},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			source := SourceOf(new(Carrier), Callbacks{Self: self, Suspect: c.suspect, Forwards: c.forwards})
+			source := SourceOf(new(Carrier), Callbacks{Self: self, IsMember: c.member, Suspect: c.suspect, Forwards: c.forwards})
 			require.Equal(t, c.want, source.Of(other).State)
 			require.Equal(t, Present, source.Of(self).State)
 		})

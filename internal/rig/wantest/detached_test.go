@@ -2,6 +2,7 @@ package wantest
 
 import (
 	"net/netip"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -155,6 +156,51 @@ func TestDetachedLeafIsDialled(t *testing.T) {
 		require.Zero(t, a.ping(b, fast, time.Second).lost)
 		require.Equal(t, []int{3}, a.neighbours())
 		require.Equal(t, presence.Present, a.Presence.Of(b.name).State)
+	})
+}
+
+// More leaves refuse the connection than the branch dials at a time.
+func TestEachDetachedLeafGetsATurn(t *testing.T) {
+	const last = 7
+	l := layout{size: last, leaves: []int{branch}, lines: office, discover: true, targets: map[int][]int{branch: {2}}}
+	for number := 3; number <= last; number++ {
+		l.leaves = append(l.leaves, number)
+		l.targets[number] = []int{2}
+	}
+	l.firewall = func(from, to int) bool { return to != 2 && (from != branch || to != last) }
+
+	simulate(t, l, func(t *testing.T, c *cluster) {
+		a := c.hosts[branch]
+		for _, other := range c.hosts[3:] {
+			a.ping(other, fast, 5*time.Second)
+		}
+
+		c.hosts[2].stop()
+		time.Sleep(time.Minute)
+		require.Equal(t, []int{last}, a.neighbours())
+	})
+}
+
+// The stop of the middle host changes no connection of the two leaves, and their first attempts fail.
+func TestDetachedLeafIsDialledAgain(t *testing.T) {
+	var open atomic.Bool
+	l := layout{size: 5, leaves: []int{branch, 5}, lines: office, discover: true, targets: map[int][]int{branch: {2}, 3: {2}, 4: {3}, 5: {4}}}
+	l.firewall = func(from, to int) bool {
+		allowed := open.Load() && between(from, to, branch, 5)
+		return max(from, to)-min(from, to) > 1 && !allowed
+	}
+
+	simulate(t, l, func(t *testing.T, c *cluster) {
+		a, b := c.hosts[branch], c.hosts[5]
+		a.ping(b, fast, 30*time.Second)
+
+		announceAndStop(c, c.hosts[3])
+		time.Sleep(time.Minute)
+		require.Equal(t, presence.Detached, a.Presence.Of(b.name).State)
+
+		open.Store(true)
+		time.Sleep(5 * time.Minute)
+		require.Contains(t, a.neighbours(), 5)
 	})
 }
 
