@@ -23,6 +23,18 @@ func (s *state) admit(k translate.FlowKey, frame []byte, now time.Time) bool {
 	return true
 }
 
+// hidesSource reports whether a flow would accept the frames of a remote address that the Forwarder does not know.
+// That happens if the flow was installed before its peer was back. The frames would then cause no upcall, so the
+// responses to them would be flooded until the next sweep.
+func (s *state) hidesSource(k translate.FlowKey, r translate.Result) bool {
+	if k.Kind != translate.KindTunnelSource || k.Reflects() || len(r.Actions) == 0 {
+		return false
+	}
+
+	_, known := s.translator.Forwarder.Station(k.MAC)
+	return !known
+}
+
 // learn records the location of the source MAC address that a flow matches: its peer in the
 // Forwarder and, for a local address, its port in the FDB. It returns false if the source is not
 // trusted, in which case the flow translates to a drop.

@@ -65,6 +65,9 @@ func (r *revalidator) revalidate(k translate.FlowKey, now time.Time) {
 
 	result := r.translator.Translate(k)
 	result.Actions = r.claimUserPort(k, result.Actions, now)
+	if r.hidesSource(k, result) {
+		result = translate.Result{Stale: true}
+	}
 
 	switch rev := r.flows.Revise(k, result, now, r.translator); rev.Outcome {
 	case flowtable.Keep:

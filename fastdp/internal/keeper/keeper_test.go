@@ -60,6 +60,20 @@ func TestAdoptedAddressSurvivesANewShortID(t *testing.T) {
 	})
 }
 
+// The kernel of B has kept sending for longer than the hold time.
+func TestAddressIsLearnedWhenItsPeerReturns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHost(t, newOpenVSwitch, false)
+		all(crash, wait(2*hold))(h)
+		h.require(closed)
+
+		all((*host).connect, (*host).establish, (*host).pause)(h)
+		h.receive(testbed.Here1, testbed.AtB)
+		at, _ := h.forwarder.Station(testbed.AtB)
+		require.Equal(t, nameB, at)
+	})
+}
+
 func TestKeysAreRenewedWithTheirTunnel(t *testing.T) {
 	onBothKernels(t, false, func(t *testing.T, h *host) {
 		all((*host).listHost, wait(hold))(h)
