@@ -7,6 +7,8 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 func TestAbsentHosts(t *testing.T) {
@@ -22,4 +24,17 @@ func TestAbsentHosts(t *testing.T) {
 		{Check: "links", State: Warning, Text: "office is away: no route; check that the host is running"},
 		{Check: "links", State: Warning, Text: "server is unreachable: no route; check that the host is running"},
 	}, checkLinks(t.Context(), &Config{}, observation{Report: r}))
+}
+
+func TestSilentHostWithOpenConnection(t *testing.T) {
+	conn := mesh.ConnStatus{Name: 2, Nickname: "b", State: "unreachable", Reason: "no answer"}
+	silent := map[peer.Name]trouble{conn.Name: {rounds: 100, silent: true}}
+
+	for _, word := range []string{"forwarding", "away", "unreachable"} {
+		r := api.Report{Presence: []node.PeerPresence{{Peer: conn.Name, Nickname: "b", State: word, Expected: true}}}
+		r.Router.Connections = []mesh.ConnStatus{conn}
+
+		results := checkLinks(t.Context(), &Config{}, observation{r, silent})
+		require.Contains(t, results[0].Text, "b is "+word)
+	}
 }

@@ -120,6 +120,7 @@ func heldDown(l overlay.LinkStatus) bool {
 // that needs attention, and a total only if no link is down.
 func checkLinks(_ context.Context, c *Config, o observation) (list []Result) {
 	r, up := o.Report, 0
+	peers := paths.ByPeer(r)
 	for _, conn := range r.Router.Connections {
 		result := checkLink(c, r, conn)
 		if result.State != Failed && !starting(conn) {
@@ -135,8 +136,7 @@ func checkLinks(_ context.Context, c *Config, o observation) (list []Result) {
 		case !o.links[conn.Name].confirmed():
 			result = c.inconclusive("links", "whether the link to "+hostOf(conn)+" is broken or only recovering from a stall")
 		case o.links[conn.Name].silent && conn.State == "unreachable":
-			result.Text = fmt.Sprintf("%s is %s; its daemon does not respond over TCP either, so check that the host is running, reachable and not overloaded",
-				hostOf(conn), status.WhyNotBetter(conn))
+			result.Text = describeSilent(peers[conn.Name], conn)
 		}
 		list = append(list, result)
 	}
@@ -161,6 +161,20 @@ func checkLinks(_ context.Context, c *Config, o observation) (list []Result) {
 		list = append(list, note("links", fmt.Sprintf("peers without a direct connection, reached via other peers: %d", indirect)))
 	}
 	return list
+}
+
+// describeSilent describes a host whose connection is still open, although its daemon responds on no path.
+func describeSilent(p paths.Path, conn mesh.ConnStatus) string {
+	if p.State == diagnose.Forwarding {
+		return hostOf(conn) + " is forwarding: its kernel still forwards frames, but its daemon does not respond; check that the daemon is not frozen or overloaded"
+	}
+
+	word := diagnose.Unreachable
+	if p.State == diagnose.Away {
+		word = p.State
+	}
+	return fmt.Sprintf("%s is %s: %s; its daemon does not respond over TCP either, so check that the host is running, reachable and not overloaded",
+		hostOf(conn), word, status.OneLine(conn.Reason))
 }
 
 // checkAbsent reports a host that is neither present nor connected.

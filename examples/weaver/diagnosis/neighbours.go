@@ -69,7 +69,7 @@ func (s *Service) outage(name peer.Name) string {
 		}
 	}
 	if !s.cfg.Switch.Forwarder().Reachable(name) {
-		return "it is unreachable"
+		return "its daemon is unreachable"
 	}
 	return ""
 }

@@ -33,6 +33,18 @@ func TestPathReportsRetainedTunnel(t *testing.T) {
 	})
 }
 
+func TestRebuiltHostDoesNotAnswerForItsPredecessor(t *testing.T) {
+	onBothKernels(t, false, func(t *testing.T, h *host) {
+		crash(h)
+		h.b = h.newConnection(testbed.NameD, testbed.AddrB, "fastdp2")
+		h.route(testbed.NameD, testbed.NameD)
+		all((*host).establish, verdict)(h)
+
+		require.Zero(t, h.forwarder.Path(nameB).Retained)
+		h.require(elsewhere)
+	})
+}
+
 func TestAddressesLastAsLongAsTheirTunnel(t *testing.T) {
 	onBothKernels(t, false, func(t *testing.T, h *host) {
 		isKnown := func() bool {

@@ -7,6 +7,7 @@ import (
 	"github.com/overweave/overweave/internal/link/paths"
 	"github.com/overweave/overweave/internal/link/retained"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 const (
@@ -81,6 +82,20 @@ func (r *record) unlink(sparse bool, now time.Time, hold time.Duration) {
 	r.retired = sparse && lingered
 	r.silent = false
 	r.ends = now.Add(hold)
+}
+
+// isMisdirected reports whether the tunnel's frames now reach another peer than its own.
+func (r *record) isMisdirected(mesh Mesh, neighbours map[Endpoints]peer.Name) bool {
+	// A host that was rebuilt at the same address would return the echo frames for its predecessor.
+	neighbour, linked := neighbours[r.Endpoints]
+	if linked && neighbour != r.Peer && r.isDirect() && !r.hasLink() {
+		return true
+	}
+
+	// It is not enough that the peer has a new short ID. It may still accept the former ID, and relays
+	// need time to learn the new ID.
+	owner, taken := mesh.Named(r.To)
+	return taken && owner != r.Peer
 }
 
 // follow enters the state that the best path to the peer calls for.

@@ -53,8 +53,9 @@ func (s *Set) Observe(mesh Mesh, now time.Time) {
 	s.identifyRelays()
 	s.evict(mesh.Evicted())
 
+	neighbours := neighboursOf(links)
 	for _, r := range s.records {
-		if isMisdirected(r.Tunnel, mesh) {
+		if r.isMisdirected(mesh, neighbours) {
 			r.enter(replaced, now)
 		} else {
 			r.follow(mesh.Route(r.Peer), now)
@@ -96,11 +97,15 @@ func merge(list []Link) map[Key]Link {
 	return links
 }
 
-// isMisdirected reports whether the short ID in a tunnel's frames has passed to another peer. It is not enough
-// that the tunnel's peer has a new ID: that peer may still accept the former ID, which relays need time to replace.
-func isMisdirected(t Tunnel, mesh Mesh) bool {
-	owner, taken := mesh.Named(t.To)
-	return taken && owner != t.Peer
+// neighboursOf returns the peer at the other end of each link.
+func neighboursOf(links map[Key]Link) map[Endpoints]peer.Name {
+	neighbours := map[Endpoints]peer.Name{}
+	for _, l := range links {
+		if l.Via == 0 {
+			neighbours[l.Endpoints] = l.Peer
+		}
+	}
+	return neighbours
 }
 
 // Heard records that the kernel has received frames through a tunnel from an address.

@@ -43,7 +43,7 @@ func TestCutOffHostIsShownAsUnreachable(t *testing.T) {
 	require.Contains(t, a.checked(), "b is unreachable")
 	var neighbours []diagnosis.Neighbour
 	require.NoError(t, a.client().Call(t.Context(), "GET", "/neighbours", nil, &neighbours))
-	require.Equal(t, []diagnosis.Neighbour{{Host: "b", Silent: "cannot report: it is unreachable"}}, neighbours)
+	require.Equal(t, []diagnosis.Neighbour{{Host: "b", Silent: "cannot report: its daemon is unreachable"}}, neighbours)
 	a.requireStreamed("/events?after=0", "link to b is down: unreachable: sleeve2: no answer")
 	a.requireStreamed("/topology", `"detour":"unreachable"`)
 
