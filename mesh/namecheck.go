@@ -203,8 +203,7 @@ func (g *nameGuard) checkIncumbent(n *neighbour) (*identity.Conflict, error) {
 // hasAnnouncedStop reports whether an instance has sent a stop notice that is still in effect.
 func (g *nameGuard) hasAnnouncedStop(name peer.Name, uid peer.UID) (announced bool) {
 	<-g.loop.Do(func() {
-		notice := g.restarts.notices[name]
-		announced = notice != nil && notice.UID == uid
+		announced = g.restarts.notices[wire.Stop{Name: name, UID: uid}] != nil
 	})
 	return announced
 }

@@ -70,7 +70,8 @@ func (r *Router) Restarting(name peer.Name) (restarting bool) {
 type restarts struct {
 	*core
 	publish func() // passes the result of stopping to the data plane
-	notices map[peer.Name]*stopNotice
+	// A peer in a restart loop has several notices, because the routes may still lead to an earlier instance.
+	notices map[wire.Stop]*stopNotice
 	closed  map[wire.Stop]time.Time // when an instance closed or replaced its connection to this peer
 	task    loop.Task
 }
@@ -86,7 +87,7 @@ type stopNotice struct {
 }
 
 func newRestarts(c *core, publish func()) *restarts {
-	r := &restarts{core: c, publish: publish, notices: map[peer.Name]*stopNotice{}, closed: map[wire.Stop]time.Time{}}
+	r := &restarts{core: c, publish: publish, notices: map[wire.Stop]*stopNotice{}, closed: map[wire.Stop]time.Time{}}
 	r.task.Run = r.advance
 	return r
 }
@@ -98,10 +99,10 @@ func (r *restarts) announce() chan struct{} {
 		Stop: wire.Stop{Name: r.cfg.Name, UID: r.cfg.UID}, expires: now.Add(overlay.RestartTimeout),
 		deadline: now.Add(stopTimeout), confirm: func() { close(confirmed) },
 	}
-	if earlier := r.notices[r.cfg.Name]; earlier != nil {
+	if earlier := r.notices[notice.Stop]; earlier != nil {
 		earlier.finish()
 	}
-	r.notices[r.cfg.Name] = notice
+	r.notices[notice.Stop] = notice
 	for _, n := range r.neighbours {
 		notice.sendTo(n)
 		notice.await(n)
@@ -119,7 +120,7 @@ func (r *restarts) receive(from *neighbour, stop wire.Stop) {
 	}
 	now := time.Now()
 	notice := &stopNotice{Stop: stop, expires: now.Add(overlay.RestartTimeout), deadline: now.Add(relayedStopTimeout), confirm: confirm}
-	r.notices[stop.Name] = notice
+	r.notices[stop] = notice
 	if n := r.neighbours[stop.Name]; n != nil {
 		r.cfg.Log.Info("peer is stopping", "peer", stop.Name)
 		r.planner.Expect(r.planner.FormerOf(n.dialInfo()), notice.expires)
@@ -145,16 +146,12 @@ func (r *restarts) receive(from *neighbour, stop wire.Stop) {
 // isNew reports whether a notice has not been received before, and may concern the current instance of
 // another peer.
 func (r *restarts) isNew(stop wire.Stop) bool {
-	known, n, entry := r.notices[stop.Name], r.neighbours[stop.Name], r.topo.Entry(stop.Name)
-	switch {
-	case stop.Name == r.cfg.Name || len(r.notices) >= topology.MaxPeers || known != nil && known.UID == stop.UID:
+	if stop.Name == r.cfg.Name || len(r.notices) >= topology.MaxPeers || r.notices[stop] != nil {
 		return false
-	case n != nil:
-		return n.Session.Remote.UID == stop.UID
-	case entry != nil && entry.UID == stop.UID:
-		return true
 	}
-	return known == nil // the peer's entry may be on its way
+
+	// Without a connection, any instance may be current, because its entry may be on its way.
+	return r.neighbours[stop.Name] == nil || r.isConnected(stop)
 }
 
 // sendTo passes the notice to a neighbour that supports it.
@@ -180,7 +177,7 @@ func (s *stopNotice) finish() {
 
 // confirmed handles a neighbour's confirmation.
 func (r *restarts) confirmed(from *neighbour, stop wire.Stop) {
-	if notice := r.notices[stop.Name]; notice != nil && notice.Stop == stop {
+	if notice := r.notices[stop]; notice != nil {
 		notice.unconfirmed = slices.DeleteFunc(notice.unconfirmed, func(n *neighbour) bool { return n == from })
 		r.advance(time.Now())
 	}
@@ -188,7 +185,7 @@ func (r *restarts) confirmed(from *neighbour, stop wire.Stop) {
 
 // advance confirms the notices that need not wait any longer, and removes the notices that have expired.
 func (r *restarts) advance(now time.Time) {
-	for name, notice := range r.notices {
+	for stop, notice := range r.notices {
 		waits := slices.ContainsFunc(notice.unconfirmed, func(n *neighbour) bool { return r.neighbours[n.name()] == n })
 		if waits && now.Before(notice.deadline) {
 			r.task.Schedule(notice.deadline)
@@ -199,7 +196,7 @@ func (r *restarts) advance(now time.Time) {
 			r.task.Schedule(notice.expires)
 			continue
 		}
-		delete(r.notices, name)
+		delete(r.notices, stop)
 		r.publish()
 	}
 }
@@ -221,8 +218,10 @@ func (r *restarts) connectionEnded(n *neighbour, cause error, now time.Time) {
 func (r *restarts) hasEnded(name peer.Name, now time.Time) bool {
 	entry := r.topo.Graph().Entry(name)
 	isCurrent := func(s wire.Stop) bool { return s.Name == name && (entry == nil || entry.UID == s.UID) }
-	if notice := r.notices[name]; notice != nil && isCurrent(notice.Stop) {
-		return true
+	for stop := range r.notices {
+		if isCurrent(stop) {
+			return true
+		}
 	}
 	for instance, at := range r.closed {
 		if isCurrent(instance) && now.Sub(at) < overlay.RestartTimeout {
@@ -239,17 +238,18 @@ func (r *restarts) hasEnded(name peer.Name, now time.Time) bool {
 }
 
 // announced reports whether this peer has just announced its own stop.
-func (r *restarts) announced() bool { return r.notices[r.cfg.Name] != nil }
+func (r *restarts) announced() bool {
+	return r.notices[wire.Stop{Name: r.cfg.Name, UID: r.cfg.UID}] != nil
+}
 
 // greet passes the current notices to a new neighbour, which is about to receive routes to those peers.
 func (r *restarts) greet(n *neighbour) {
 	if len(r.notices) == 0 {
 		return
 	}
-	stopping, _ := r.stopping()
-	for _, name := range stopping {
-		if name != n.name() {
-			r.notices[name].sendTo(n)
+	for stop, notice := range r.notices {
+		if stop.Name != n.name() && (r.isConnected(stop) || r.isRouted(stop)) {
+			notice.sendTo(n)
 		}
 	}
 	r.publish()
@@ -258,18 +258,35 @@ func (r *restarts) greet(n *neighbour) {
 // stopping returns the other peers whose instance in the routes or at the other end of a connection has
 // announced its stop. returned lists the peers among them whose next instance has connected. Both are sorted.
 func (r *restarts) stopping() (stopping, returned []peer.Name) {
-	for _, name := range slices.Sorted(maps.Keys(r.notices)) {
-		uid, entry, n := r.notices[name].UID, r.topo.Graph().Entry(name), r.neighbours[name]
-		switch {
-		case name == r.cfg.Name:
-		case n != nil && n.Session.Remote.UID == uid:
-			stopping = append(stopping, name)
-		case entry != nil && entry.UID == uid:
-			stopping = append(stopping, name)
-			if n != nil {
-				returned = append(returned, name)
-			}
+	hasReturned := map[peer.Name]bool{}
+	for stop := range r.notices {
+		if r.isRouted(stop) {
+			hasReturned[stop.Name] = r.neighbours[stop.Name] != nil
+		}
+	}
+	for stop := range r.notices {
+		if r.isConnected(stop) {
+			hasReturned[stop.Name] = false
+		}
+	}
+
+	stopping = slices.Sorted(maps.Keys(hasReturned))
+	for _, name := range stopping {
+		if hasReturned[name] {
+			returned = append(returned, name)
 		}
 	}
 	return stopping, returned
+}
+
+// isConnected reports whether an instance is at the other end of a connection.
+func (r *restarts) isConnected(instance wire.Stop) bool {
+	n := r.neighbours[instance.Name]
+	return n != nil && n.Session.Remote.UID == instance.UID
+}
+
+// isRouted reports whether the routes lead to an instance of another peer.
+func (r *restarts) isRouted(instance wire.Stop) bool {
+	entry := r.topo.Graph().Entry(instance.Name)
+	return instance.Name != r.cfg.Name && entry != nil && entry.UID == instance.UID
 }

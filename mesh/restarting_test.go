@@ -121,3 +121,34 @@ func TestLateHandshakeOfEarlierRun(t *testing.T) {
 		}
 	})
 }
+
+// In a restart loop, the notice of an instance can arrive before its topology entry. The routes may then lead to
+// either instance, and frames must wait in both cases.
+func TestNoticesOfTwoInstances(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := meshtest.NewNetwork(time.Millisecond)
+		watcher := start(t, inMemory(network, 1))
+		synctest.Wait()
+		start(t, inMemory(network, 3, 1))
+		network.Cut(host(1), host(2))
+		first := start(t, inMemory(network, 2, 3))
+		time.Sleep(time.Minute)
+
+		next := inMemory(network, 2, 3)
+		next.UID = first.Self().UID + 1
+		<-watcher.loop.Do(func() {
+			relay := watcher.neighbours[name(3)]
+			watcher.routing.restarts.receive(relay, wire.Stop{Name: name(2), UID: first.Self().UID})
+			watcher.routing.restarts.receive(relay, wire.Stop{Name: name(2), UID: next.UID})
+		})
+		require.True(t, watcher.Restarting(name(2)))
+
+		first.stop()
+		start(t, next)
+		time.Sleep(3 * time.Second)
+
+		member, _ := watcher.Member(name(2))
+		require.Equal(t, next.UID, member.UID)
+		require.True(t, watcher.Restarting(name(2)))
+	})
+}
