@@ -119,6 +119,10 @@ var scenarios = map[string][]step{
 		{(*host).establish, inTunnel},
 	},
 
+	"frames wait for a restart rather than return to a dead tunnel": {
+		{all((*host).cutPower, (*host).tunnelFails, (*host).sleeveWorks, verdict), elsewhere},
+		{all((*host).announceStop, crash), elsewhere},
+	},
 	"the tunnel fails": {
 		{all((*host).tunnelFails, (*host).sleeveWorks), elsewhere},
 		{all(settle, crash), elsewhere},

@@ -30,6 +30,8 @@ func (s *Snapshot) Route(dst peer.Name) retained.Route {
 func (s *Snapshot) ChooseRetained(dst peer.Name, e retained.Entry) retained.Use {
 	t := s.Table(dst)
 	switch {
+	case t.Waiting && (e.Relayed || e.State == paths.Down): // waiting for the restart is safer than a guess
+		return retained.Stay
 	case t.Best == nil || !t.Best.State.Works():
 		return retained.Only
 	case !t.Relayed() && t.Best.Handle.InKernel():
