@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/overweave/overweave/internal/link/paths"
 	"github.com/overweave/overweave/mesh/internal/loop"
 	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/internal/topology"
@@ -230,11 +231,18 @@ func (r *restarts) hasEnded(name peer.Name, now time.Time) bool {
 				return true
 			}
 
-			// The instance has only replaced its connection, but frames still wait for the new link.
-			return n.bundle != nil && !n.established
+			return r.awaitsLink(n) // the instance has only replaced its connection
 		}
 	}
 	return false
+}
+
+// awaitsLink reports whether the link of a new connection has not answered yet, or is not in the routes yet.
+func (r *restarts) awaitsLink(n *neighbour) bool {
+	if n.bundle == nil {
+		return false
+	}
+	return !n.established || r.cfg.Switch.Forwarder().Path(n.name()).Reason == string(paths.Pending)
 }
 
 // announced reports whether this peer has just announced its own stop.
