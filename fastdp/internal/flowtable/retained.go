@@ -54,7 +54,7 @@ func (e *Entry) withRetained(k translate.FlowKey, r translate.Result, now time.T
 	return translate.Result{Actions: actions}
 }
 
-// unicastRetained returns the actions of a unicast flow. Only the oldest of the lost tunnels counts, because the
+// unicastRetained returns the actions of a unicast flow. The oldest of the lost tunnels comes first, because the
 // kernel of an absent peer accepts frames only from where they came before.
 func (e *Entry) unicastRetained(k translate.FlowKey, actions, lost []translate.Action, tunnels Tunnels) []translate.Action {
 	for _, tunnel := range lost {
@@ -71,8 +71,9 @@ func (e *Entry) unicastRetained(k translate.FlowKey, actions, lost []translate.A
 			return slices.Insert(others, 0, tunnel)
 		}
 
-		e.Standby = []translate.Action{tunnel}
-		break
+		if e.Standby == nil {
+			e.Standby = []translate.Action{tunnel}
+		}
 	}
 	return actions
 }

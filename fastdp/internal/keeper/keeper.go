@@ -223,6 +223,9 @@ func (k *Keeper) affectsKernel(before, after *retain.Snapshot) bool {
 			return true
 		case exists && effect(is) != effect(was):
 			return true
+		case exists && is.Replaced && !was.Replaced && is.Linked && !is.Entry.Blind:
+			// The frames have to forget the tunnel now, because its record may return for a frozen daemon.
+			return true
 		}
 	}
 	return false

@@ -123,6 +123,10 @@ var scenarios = map[string][]step{
 		{all((*host).cutPower, (*host).tunnelFails, (*host).sleeveWorks, verdict), elsewhere},
 		{all((*host).announceStop, crash), elsewhere},
 	},
+	"the path has failed long before a crash": {
+		{all((*host).cutPower, (*host).fallSilent, (*host).tunnelFails, (*host).sleeveFails, (*host).viaRelay), elsewhere},
+		{all(settle, (*host).relayFails, (*host).announceStop), elsewhere},
+	},
 	"the tunnel fails": {
 		{all((*host).tunnelFails, (*host).sleeveWorks), elsewhere},
 		{all(settle, crash), elsewhere},
