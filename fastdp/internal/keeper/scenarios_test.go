@@ -127,6 +127,9 @@ var scenarios = map[string][]step{
 		{all((*host).cutPower, (*host).fallSilent, (*host).tunnelFails, (*host).sleeveFails, (*host).viaRelay), elsewhere},
 		{all(settle, (*host).relayFails, (*host).announceStop), elsewhere},
 	},
+	"a firewall passes only the daemon's packets, including its echo frames": {
+		{all((*host).fallSilent, (*host).tunnelFails, (*host).sleeveWorks), elsewhere},
+	},
 	"the tunnel fails": {
 		{all((*host).tunnelFails, (*host).sleeveWorks), elsewhere},
 		{all(settle, crash), elsewhere},

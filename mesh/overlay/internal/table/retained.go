@@ -36,7 +36,7 @@ func (s *Snapshot) ChooseRetained(dst peer.Name, e retained.Entry) retained.Use 
 		return retained.Only
 	case !t.Relayed() && t.Best.Handle.InKernel():
 		return retained.Never
-	case e.Frozen: // every other path ends at the daemon
+	case e.Frozen && t.Relayed(): // a direct link that answers would prove that the daemon runs
 		return retained.Only
 	}
 
