@@ -102,8 +102,10 @@ func (c *Collector) Watch(ctx context.Context, f func(Update) error) error {
 	c.begin(ctx)
 	defer c.end()
 	for seen := uint64(0); ; {
-		var u Update
-		if u, seen = c.since(seen); len(u.Hosts)+len(u.Gone) > 0 || u.Presence != nil {
+		u, version := c.since(seen)
+		seen = version
+
+		if len(u.Hosts)+len(u.Gone) > 0 || u.Presence != nil {
 			if err := f(u); err != nil {
 				return err
 			}
