@@ -125,6 +125,11 @@ func (s *simulation) Probed(standby *simhost.Host, name peer.Name, direct bool) 
 	}
 	chans.Wake(gateway.noticed)
 
+	// The path of a session and the membership both outlast a daemon for a moment.
+	if gateway.Node() == nil {
+		return
+	}
+
 	g := &s.gateways
 	g.mu.Lock()
 	defer g.mu.Unlock()
