@@ -181,3 +181,19 @@ func TestStandbyTakesOverInTime(t *testing.T) {
 		})
 	}
 }
+
+// A connection times out while its link still carries frames. They move to a relay without waiting for a session.
+func TestEndOfConnectionDelaysNoFrame(t *testing.T) {
+	playScript(t, trio(hostnet.ModeBridge), func(s *simulation) {
+		a, b, relay := s.hosts[0], s.hosts[1], s.hosts[2]
+		defer relay.AddDelay(&simhost.Delay{Segment: func() time.Duration { return 100 * time.Millisecond }})()
+
+		began := time.Now()
+		end := s.disturb(disturbance{kind: linkDown, host: a, between: scene{host: a, other: b}.isPair}, "block TCP", "unblock TCP")
+		defer end()
+		defer s.network.Block(simhost.TCP, a.Host, b.Host)()
+
+		time.Sleep(70 * time.Second)
+		checkWithoutExceptions(s, began)
+	})
+}

@@ -67,13 +67,30 @@ func (s *session[F]) touch() {
 	}
 }
 
-// startHolding makes frames wait for the next link. Frames do not wait if a link to the peer has worked
-// before: they are being rerouted after a failure, and the handshake would prolong the outage. Nor do
-// they wait behind a kernel tunnel, which cannot carry envelopes.
+// startHolding makes frames wait for the next link, so that relays cannot read them.
 func (s *session[F]) startHolding() {
-	if s.cfg.Encrypted() && s.cfg.Responsive(s.remote) && !s.hasFailedLink() && !s.cfg.Tables.Load().RoutedLink(s.remote).InKernel() {
-		s.queue.hold(s.cfg.Send)
+	if !s.cfg.Encrypted() || !s.cfg.Responsive(s.remote) {
+		return
 	}
+
+	// The frames are being rerouted after a failure, and the handshake would prolong the outage.
+	if s.hasFailedLink() || s.hasLostConnection() {
+		return
+	}
+
+	// A kernel tunnel cannot carry envelopes.
+	if s.cfg.Tables.Load().RoutedLink(s.remote).InKernel() {
+		return
+	}
+
+	s.queue.hold(s.cfg.Send)
+}
+
+// hasLostConnection reports whether the connection to the peer has just failed. A restart, a sparse mesh and
+// a leaf close connections on purpose.
+func (s *session[F]) hasLostConnection() bool {
+	tables := s.cfg.Tables.Load()
+	return tables.JustDisconnected(s.remote) && !tables.Expects(s.remote) && !tables.OnDemand(s.remote)
 }
 
 // releaseIfAdjacent sends the waiting frames if a connection has made the session unnecessary.

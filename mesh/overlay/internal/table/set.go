@@ -178,6 +178,7 @@ type inputs struct {
 	detours     map[peer.Name]Detour
 	used        func(peer.Name)         // see [Set.OnUse]; may be nil
 	expected    map[peer.Name]time.Time // until when the frames to a restarting peer wait
+	ended       map[peer.Name]time.Time // see [Snapshot.JustDisconnected]
 }
 
 // A Set holds the tables of all peers. It is safe for concurrent use.
@@ -239,6 +240,7 @@ func (s *Set) SetConnection(remote peer.Name, c *Connection, isNew bool) {
 		in.connections[remote] = c
 		if c.Best == paths.None {
 			delete(in.connections, remote)
+			in.noteEnd(remote, old)
 		}
 		return isNew || c.Best != old.Best || c.Current != old.Current || *c.best() != *old.best() || c.Down() != old.Down() ||
 			c.SetsUpKernel != old.SetsUpKernel || c.Lossy != old.Lossy
