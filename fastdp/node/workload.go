@@ -114,12 +114,36 @@ func (n *Node) describe(att workload.Record, present bool) Workload {
 // run has attached.
 func (n *Node) Workloads() (list []Workload) {
 	ports, _ := n.host.Ports() // the list is only a shortcut: it may lack a port that is new
-	for _, att := range n.attachments.List() {
+	for _, att := range withoutSuperseded(n.attachments.List()) {
 		if !att.IsHost() {
 			list = append(list, n.describe(att, attach.Ports(ports).Has(att.Port) || n.machine.Present(att)))
 		}
 	}
 	return list
+}
+
+// withoutSuperseded deletes the records of exited workloads whose address has passed to another workload. Detach
+// frees the addresses before it deletes the record, so that a crash cannot leak them.
+func withoutSuperseded(records []workload.Record) []workload.Record {
+	exited := func(att workload.Record) bool { return att.Phase == workload.Unplugged && !att.Keep }
+	if !slices.ContainsFunc(records, exited) {
+		return records
+	}
+
+	inUse := map[netip.Addr]bool{}
+	for _, att := range records {
+		if exited(att) {
+			continue
+		}
+		for _, p := range att.Addresses {
+			inUse[p.Addr()] = true
+		}
+	}
+
+	passedOn := func(p netip.Prefix) bool { return inUse[p.Addr()] }
+	return slices.DeleteFunc(records, func(att workload.Record) bool {
+		return exited(att) && slices.ContainsFunc(att.Addresses, passedOn)
+	})
 }
 
 // Workload returns the workload with an ID.
