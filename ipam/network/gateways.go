@@ -188,9 +188,10 @@ func (g *gateways) candidates() map[routeKey][]candidate {
 	return all
 }
 
-// buildRoutes combines the offers of all peers. The caller holds mu.
-func (g *gateways) buildRoutes() (routes []Route) {
+// buildRoutes combines the offers of all peers into the successors of the previous routes. The caller holds mu.
+func (g *gateways) buildRoutes(previous []Route) (routes []Route) {
 	networks := g.catalog.applied()
+	inUse := gatewaysInUse(previous)
 	for k, list := range g.candidates() {
 		n, exists := networks.withID(k.networkID)
 		_, displaced := networks.displaced[k.networkID]
@@ -200,7 +201,8 @@ func (g *gateways) buildRoutes() (routes []Route) {
 		if g.checkOffer(list[0].Offer) != nil {
 			continue
 		}
-		slices.SortStableFunc(list, compareRanks)
+
+		sortCandidates(list, inUse[k])
 		route := Route{Prefix: k.prefix, Network: n.Name, NetworkID: n.ID}
 		if list[0].rank != rankNotReady {
 			route.Via = list[0].Via
@@ -212,6 +214,34 @@ func (g *gateways) buildRoutes() (routes []Route) {
 	}
 	slices.SortFunc(routes, compareRoutes)
 	return routes
+}
+
+// gatewaysInUse returns the gateway that this peer uses for each route.
+func gatewaysInUse(routes []Route) map[routeKey]peer.Name {
+	used := map[routeKey]peer.Name{}
+	for _, route := range routes {
+		if route.Via.IsValid() {
+			used[routeKey{networkID: route.NetworkID, prefix: route.Prefix}] = route.Gateways[0].Peer
+		}
+	}
+	return used
+}
+
+// sortCandidates takes the gateways of a route in the order of their terms, and puts the gateway to use first.
+func sortCandidates(list []candidate, inUse peer.Name) {
+	active := slices.IndexFunc(list, func(c candidate) bool { return c.offered })
+	bypassed := active >= 0 && list[active].rank > slices.MinFunc(list, compareRanks).rank
+
+	// A change breaks masqueraded connections. While this peer bypasses the active gateway, it therefore stays
+	// with its substitute, even if a standby with a higher term returns.
+	substitute := slices.IndexFunc(list, func(c candidate) bool { return c.Peer == inUse })
+	if bypassed && substitute > 0 {
+		first := list[substitute]
+		copy(list[1:], list[:substitute])
+		list[0] = first
+	}
+
+	slices.SortStableFunc(list, compareRanks)
 }
 
 // holdsGateway reports whether a route still counts on a suspect gateway. Such a route changes as time passes.
@@ -229,7 +259,7 @@ func (g *gateways) holdsGateway() bool {
 // update rebuilds the list of routes, and calls Config.OnRoutes if it has changed.
 func (g *gateways) update() {
 	g.mu.Lock()
-	routes := g.buildRoutes()
+	routes := g.buildRoutes(*g.routes.Load())
 	changed := !reflect.DeepEqual(routes, *g.routes.Swap(&routes))
 	g.mu.Unlock()
 	chans.Wake(g.updated)

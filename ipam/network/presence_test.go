@@ -115,3 +115,25 @@ func TestStandbyWithoutConnectionTakesNothingOver(t *testing.T) {
 		requireVia(t, time.Minute, active.via(), active, standby)
 	})
 }
+
+// Only the client has lost the active gateway, so no standby claims the route.
+func TestBypassKeepsItsStandby(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 4, 0, func(t *testing.T, c *cluster) {
+		active, first, second, client := c.hosts[0], c.hosts[1], c.hosts[2], c.hosts[3]
+		set := c.track(client)
+		for _, h := range []*host{active, first, second} {
+			h.offer(t, "")
+			time.Sleep(time.Second)
+		}
+
+		set(active, presence.Suspect)
+		set(first, presence.Suspect)
+		requireVia(t, 4*time.Second, second.via(), client)
+
+		set(first, presence.Present)
+		keepVia(t, time.Minute, second.via(), client)
+
+		set(active, presence.Present)
+		requireVia(t, time.Second, active.via(), client)
+	})
+}

@@ -222,7 +222,7 @@ func assemble(c Config, cluster *cluster, stored state) *Registry {
 	own.record.Unenforced = c.Unenforced
 	own.record.Held = services.held
 	gateways.publish()
-	gateways.routes.Store(new(gateways.buildRoutes()))
+	gateways.routes.Store(new(gateways.buildRoutes(nil)))
 
 	rpc.Handle(cluster.calls, "create", creator.coordinate)
 	rpc.Handle(cluster.calls, "hold", creator.handleHold)
