@@ -207,6 +207,13 @@ func (r tappedReceiver) OnBroadcast(from peer.Name, msg []byte) (gossip.Data, er
 	return r.JoinReceiver.OnBroadcast(from, msg)
 }
 
+func (r tappedReceiver) OnUnicast(from peer.Name, msg []byte) error {
+	if r.cluster.losePulls.Load() {
+		return nil
+	}
+	return r.JoinReceiver.OnUnicast(from, msg)
+}
+
 // gossipOfJob returns the bytes that the registries broadcast for one job with a service.
 func (c *cluster) gossipOfJob(name string, subnet netip.Prefix) int64 {
 	time.Sleep(time.Minute)

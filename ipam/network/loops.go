@@ -40,6 +40,9 @@ func (r *Registry) replicate(ctx context.Context) {
 	r.replicator.start(ctx)
 	r.history.noteAbsences(r.history.ipam.Ring())
 	close(r.cluster.synced)
+	if r.replicator.isDownloading() {
+		wg.Go(func() { _ = r.replicator.awaitDownload(ctx) }) // the roster waits for its end
+	}
 	wg.Go(func() { r.forget(ctx) })
 	r.replicator.run(ctx)
 }
@@ -117,7 +120,8 @@ func (r *Registry) rebuild(ctx context.Context) {
 	defer tick.Stop()
 	for changed := true; ; {
 		presenceChanged := r.cluster.presence.Changed()
-		watched, timed := r.roster.followPresence(time.Since(started) < startGrace) // a change wakes this loop again
+		starting := time.Since(started) < startGrace
+		watched, timed := r.roster.followPresence(starting, r.replicator.isDownloading()) // a change wakes this loop again
 		if !watched {
 			presenceChanged = nil
 		}

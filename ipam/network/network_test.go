@@ -37,6 +37,7 @@ type cluster struct {
 	forwarding sync.Map     // the names of peers whose hosts forward without their programs
 	broadcast  atomic.Int64 // see tappedBus
 	mute       sync.Map     // the names of peers whose broadcasts on the channel of the map are lost
+	losePulls  atomic.Bool  // the registries' unicasts are lost
 }
 
 type host struct {

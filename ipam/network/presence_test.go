@@ -137,3 +137,18 @@ func TestBypassKeepsItsStandby(t *testing.T) {
 		requireVia(t, time.Second, active.via(), client)
 	})
 }
+
+// The first pulls of a restarted host can be lost with duplicate connections.
+func TestSlowDownloadSuspectsNoGateway(t *testing.T) {
+	simulateGateways(t, func(t *testing.T, c *cluster, active, _, client *host) {
+		time.Sleep(time.Minute)
+		client.stop()
+		c.losePulls.Store(true)
+		c.start(client, true)
+
+		time.Sleep(15 * time.Second)
+		gateway := client.Routes()[0].Gateways[0]
+		require.Equal(t, active.name, gateway.Peer)
+		require.Empty(t, gateway.Problem)
+	})
+}

@@ -197,20 +197,24 @@ func (r *roster) noteGateway(e gossip.MapEvent) {
 
 // followPresence updates the standing of all peers. It reports whether the presence of a peer could affect a
 // backend or a route, and whether a standing could change merely because time passes.
-func (r *roster) followPresence(starting bool) (watched, timed bool) {
+func (r *roster) followPresence(starting, downloading bool) (watched, timed bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	for _, p := range r.peers {
-		next := p.follow(r.cluster.presence.Of(p.name).State, p.announcing)
-		excused := starting && next.state == presence.Suspect && !p.isSuspect()
+		state := r.cluster.presence.Of(p.name).State
+		next := p.follow(state, p.announcing)
+
+		// A missing record says nothing about its peer until this peer has fetched the map.
+		unheard := downloading && state == presence.Present
+		excused := (starting || unheard) && next.state == presence.Suspect && !p.isSuspect()
 		if next != p.standing && !excused {
 			p.standing = next
 			r.put(p)
 		}
 
 		watched = watched || len(p.Backends)+len(p.Routes) > 0
-		timed = timed || starting || p.returning || (p.isSuspect() && !p.lost)
+		timed = timed || starting || excused || p.returning || (p.isSuspect() && !p.lost)
 	}
 	return watched, timed
 }
