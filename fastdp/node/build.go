@@ -259,7 +259,7 @@ func (b *builder) buildAttachments() (err error) {
 		Machine: b.machine, Store: b.store, Known: b.found.Known, Strays: b.found.Strays, Host: b.host, Bridge: s.Host.Bridge, MTU: b.host.Status().MTU,
 		Pools: b.pools, Bus: b.engines.Router, Networks: b.engines.Networks, Names: b.dns.Table, Domain: s.Resolver.Domain, Grace: s.Grace,
 		Range: s.IPAM.Universe, Rules: b.rules, HostAddrs: b.hostAddrs, Expose: s.Expose, NoRoutes: s.NoRoutes, Hooks: b.attachHooks(), Terms: b.options.Terms, Log: b.log,
-		WeaveNetPeers: b.engines.WeaveNetPeers,
+		WeaveNetPeers: b.engines.WeaveNetPeers, Station: b.engines.Switch.Forwarder().Station,
 	})
 	if err != nil {
 		return err

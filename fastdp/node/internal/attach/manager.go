@@ -22,6 +22,7 @@ import (
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/rpc"
 )
@@ -46,7 +47,8 @@ type Config struct {
 	Domain    string
 	Rules     *rules.Manager
 
-	WeaveNetPeers func() []peer.Name // as in movable.Config
+	WeaveNetPeers func() []peer.Name                  // as in movable.Config
+	Station       func(overlay.MAC) (peer.Name, bool) // as in movable.MoverConfig
 
 	// These fields are as in node.Settings.
 	Grace    time.Duration
@@ -149,6 +151,7 @@ func (m *Manager) joinMoves(guests machine.Guests) (err error) {
 		Guest:       m.Gateways.Guest,
 		NewDevice:   m.newDevice,
 		NetworkLost: m.networkLost,
+		Station:     c.Station,
 		Terms:       c.Terms,
 		Log:         c.Log,
 	})
@@ -170,6 +173,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { m.reconciler.run(ctx) })
+	wg.Go(func() { m.mover.FollowMoves(ctx) })
 	wg.Go(func() { _ = m.calls.Run(ctx) }) // it fails only if it is called twice
 
 	return m.machine.Rules.Run(ctx)

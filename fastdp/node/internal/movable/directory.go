@@ -54,6 +54,7 @@ type Directory struct {
 	ringSeen     chan struct{}
 	republishDue chan struct{}
 	holdDue      chan struct{}
+	movedDue     chan struct{}
 
 	holding  *semaphore.Weighted // held while addresses are allocated or freed, which may need other peers; taken before mu
 	reported []byte              // this run's last report on gateways; guarded by holding
@@ -62,6 +63,7 @@ type Directory struct {
 	entries  map[string]entry
 	byAddr   map[netip.Addr][]string      // the IDs of the live records
 	outdated map[string]bool              // the IDs for which the shared map may lack the latest record
+	moved    map[string]bool              // the IDs that are new in this run, or have a new host
 	chosen   map[*netip.Prefix]netip.Addr // the gateways that requests in progress have chosen
 	taken    []netip.Addr                 // the gateways of this host's workloads that have another owner
 }
@@ -75,7 +77,7 @@ func Open(c Config) (*Directory, error) {
 	d := &Directory{
 		cfg: c, shared: shared, synced: make(chan struct{}), republishDue: make(chan struct{}, 1), holdDue: make(chan struct{}, 1),
 		entries: map[string]entry{}, byAddr: map[netip.Addr][]string{}, outdated: map[string]bool{}, holding: semaphore.NewWeighted(1),
-		chosen: map[*netip.Prefix]netip.Addr{},
+		chosen: map[*netip.Prefix]netip.Addr{}, moved: map[string]bool{}, movedDue: make(chan struct{}, 1),
 	}
 	d.ringSeen = make(chan struct{}, 1)
 
@@ -245,6 +247,10 @@ func (d *Directory) merge(e entry) (later bool) {
 
 // insert adds or replaces an entry. The caller holds mu.
 func (d *Directory) insert(e entry) {
+	if e.Host != d.entries[e.ID].Host {
+		d.noteMove(e.ID)
+	}
+
 	before := d.entries[e.ID].Addresses
 	d.entries[e.ID] = e
 	if slices.Equal(before, e.Addresses) && !e.isGateway() { // a gateway may have started to retire

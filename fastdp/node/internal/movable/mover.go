@@ -10,6 +10,8 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/rpc"
 )
 
@@ -36,6 +38,8 @@ type MoverConfig struct {
 	NewDevice func(id string) workload.Device
 	// NetworkLost reports whether the cluster no longer has the named network with an ID.
 	NetworkLost func(ctx context.Context, id string) bool
+	// Station returns the peer to which the switch sends the frames for a MAC address.
+	Station func(overlay.MAC) (at peer.Name, known bool)
 
 	Terms nodeext.Terms
 	Log   *slog.Logger

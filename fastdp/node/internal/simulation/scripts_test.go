@@ -197,3 +197,30 @@ func TestEndOfConnectionDelaysNoFrame(t *testing.T) {
 		checkWithoutExceptions(s, began)
 	})
 }
+
+// A silent guest migrates while the daemon of a third host is down, and that host still has the old location.
+func TestReturningHostFindsMovedGuest(t *testing.T) {
+	for _, mode := range []hostnet.Mode{hostnet.ModeBridge, hostnet.ModeBridgedFastdp, hostnet.ModeBridgedVXLAN} {
+		t.Run(string(mode), func(t *testing.T) {
+			playScript(t, trio(mode), func(s *simulation) {
+				a, source, target := s.hosts[0], s.hosts[1], s.hosts[2]
+				s.createNetwork(source, "lab")
+				s.addGuest(scene{dice: fixedDice(), host: source}, "lab")
+				guest := s.workloads.guests()[0]
+				s.settle()
+
+				end := s.disturb(disturbance{kind: stopped, host: a}, "stop a", "start a")
+				s.must(a.Stop(), "stop", a)
+				migrate(s, scene{dice: fixedDice(), host: target}, guest)
+				time.Sleep(time.Second)
+				s.startDaemon(a)
+				end()
+
+				time.Sleep(3 * time.Second)
+				if at, _ := a.Node().Parts().Switch.Forwarder().Station(guest.at.MAC); at != target.peer {
+					t.Errorf("the guest is on %s, but %s sends its frames to %s", target.peer, a, at)
+				}
+			})
+		})
+	}
+}
