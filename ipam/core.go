@@ -95,6 +95,7 @@ func (c *core) tick(now time.Time) {
 	c.recovery.observe(now)
 	c.merging.switchRing(now)
 	c.tickTentative()
+	c.requests.history.forgive(now)
 	c.requests.retry(now)
 	c.transfers.balance(now, c.spares.endangers)
 	c.transfers.gather(now, c.spares.endangers)

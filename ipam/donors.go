@@ -146,9 +146,14 @@ func (q *donorHistory) update(want addr.Range, donors []ring.Donor, now time.Tim
 	}
 }
 
-// ask records a request to p. A peer that does not respond is forgiven after deniedFor.
-func (q *donorHistory) ask(p peer.Name, now time.Time) {
+// forgive forgets the requests that have gone unanswered for deniedFor. Their peers may have restarted, and then
+// never respond.
+func (q *donorHistory) forgive(now time.Time) {
 	maps.DeleteFunc(q.asked, func(_ peer.Name, at time.Time) bool { return now.Sub(at) >= deniedFor })
+}
+
+// ask records a request to p.
+func (q *donorHistory) ask(p peer.Name, now time.Time) {
 	if q.asked == nil {
 		q.asked = make(map[peer.Name]time.Time)
 	}
