@@ -51,6 +51,7 @@ type record struct {
 	retired bool          // the peer is running, and has closed its end
 
 	test    *echo.Test // nil while nothing depends on echo frames
+	tested  time.Time  // when the test began
 	overdue bool       // the time of echoDue has passed
 }
 
@@ -143,27 +144,30 @@ func (r *record) tick(self overlay.MAC, now time.Time) []byte {
 		r.enter(replaced, now)
 	}
 
-	due := r.echoDue()
-	r.overdue = !due.IsZero() && !now.Before(due)
-
 	if !r.wantsEchoes() {
 		r.test = nil
+		r.overdue = false
 		return nil
 	}
 	if r.test == nil {
 		r.test = echo.NewTest(self, r.Echo, now)
+		r.tested = now
 	}
+
+	due := r.echoDue()
+	r.overdue = !due.IsZero() && !now.Before(due)
 	return r.test.Tick(now)
 }
 
 // echoDue returns when a single missing echo is enough to leave the tunnel, or the zero time. That applies if
-// the routes avoid a link that is still open, because the peer has then probably seen a whole burst of its own
-// probes go unanswered. The echo only rules out a crash of which the routes have learned before the link.
+// an open link is silent or the routes avoid it, because probes have then gone unanswered at one of its ends.
+// The echo only rules out a crash that has not closed the link yet.
 func (r *record) echoDue() time.Time {
-	if r.state != settling || !r.hasLink() || r.isBlind() {
+	doubted := r.silent || (r.state == settling && r.hasLink())
+	if !doubted || r.test == nil {
 		return time.Time{}
 	}
-	return r.since.Add(2*r.rtt + echoMargin)
+	return r.tested.Add(2*r.rtt + echoMargin)
 }
 
 // deadline returns when the record has to be ticked or deleted, or the zero time.
@@ -196,7 +200,7 @@ func (r *record) liveness() paths.State {
 		return paths.Down
 	case r.test != nil && r.test.Forwards():
 		return paths.Up
-	case r.silent, r.overdue, r.test != nil && r.test.Failed():
+	case r.silent && r.isBlind(), r.overdue, r.test != nil && r.test.Failed():
 		return paths.Down
 	}
 	return paths.Late

@@ -178,7 +178,9 @@ func TestHoldTimeStartsWhenTheLinkGoes(t *testing.T) {
 }
 
 func TestLiveness(t *testing.T) {
-	open, silent := []Link{{Tunnel: toB, RTT: rtt}}, []Link{{Tunnel: toB, Silent: true}}
+	open, silent := []Link{{Tunnel: toB, RTT: rtt}}, []Link{{Tunnel: toB, RTT: rtt, Silent: true}}
+	blind := slices.Clone(silent)
+	blind[0].Echo = [6]byte{}
 
 	for name, c := range map[string]struct {
 		best     Route
@@ -192,8 +194,10 @@ func TestLiveness(t *testing.T) {
 		"first echo in flight":         {Route{}, nil, false, 100 * time.Millisecond, retained.Entry{State: paths.Late}},
 		"no echo":                      {Route{}, nil, false, 700 * time.Millisecond, retained.Entry{State: paths.Down}},
 		"frozen":                       {throughTunnel, silent, true, 0, retained.Entry{State: paths.Up, Frozen: true}},
-		"silent":                       {throughTunnel, silent, false, 0, retained.Entry{State: paths.Down}},
-		"one of two links is silent":   {throughTunnel, slices.Concat(open, silent), false, 0, retained.Entry{State: paths.Late}},
+		"silent for a round trip":      {throughTunnel, silent, false, 2 * rtt, retained.Entry{State: paths.Late}},
+		"silent, and no echo in time":  {throughTunnel, silent, false, 3 * rtt, retained.Entry{State: paths.Down}},
+		"silent and blind":             {throughTunnel, blind, false, 0, retained.Entry{State: paths.Down, Blind: true}},
+		"one of two links is silent":   {throughTunnel, slices.Concat(open, silent), false, time.Second, retained.Entry{State: paths.Late}},
 		"avoided":                      {throughRelay, open, true, time.Second, retained.Entry{State: paths.Up}},
 		"avoided for a round trip":     {throughRelay, open, false, 2 * rtt, retained.Entry{State: paths.Late}},
 		"avoided, and no echo in time": {throughRelay, open, false, 3 * rtt, retained.Entry{State: paths.Down}},
