@@ -37,7 +37,13 @@ type cluster struct {
 	forwarding sync.Map     // the names of peers whose hosts forward without their programs
 	broadcast  atomic.Int64 // see tappedBus
 	mute       sync.Map     // the names of peers whose broadcasts on the channel of the map are lost
+	glimpse    atomic.Int64 // counts the probes down; the probe that reaches zero finds a direct path
 	losePulls  atomic.Bool  // the registries' unicasts are lost
+}
+
+func (c *cluster) probe(p peer.Name) bool {
+	_, relayed := c.relayed.Load(p)
+	return c.glimpse.Add(-1) == 0 || !relayed
 }
 
 type host struct {
@@ -94,7 +100,7 @@ func (c *cluster) start(h *host, registry bool) {
 			Archive: h.archive, SaveArchive: h.saveArchive, DeleteArchive: h.deleteArchive,
 			Suspect:  func(p peer.Name) bool { _, silent := c.silent.Load(p); return silent },
 			Forwards: func(p peer.Name) bool { _, forwards := c.forwarding.Load(p); return forwards },
-			Probe:    func(p peer.Name) bool { _, relayed := c.relayed.Load(p); return !relayed },
+			Probe:    c.probe,
 			OnServices: func(list []network.Service) {
 				if f := h.onServices.Load(); f != nil {
 					(*f)()

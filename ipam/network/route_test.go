@@ -142,6 +142,22 @@ func TestGatewayRestartsQuickly(t *testing.T) {
 	})
 }
 
+// A crashing daemon returns for a moment. The standby's grace starts again, whichever of its probes sees that.
+func TestGatewayReturnsBriefly(t *testing.T) {
+	for _, probe := range []int64{1, 2} { // one comes before the calls to the gateway, and one after
+		simulateGateways(t, func(t *testing.T, c *cluster, active, standby, _ *host) {
+			active.stop()
+			time.Sleep(10500 * time.Millisecond) // the bus reports a crash after 10 s
+			c.relayed.Store(active.name, true)
+			time.Sleep(500 * time.Millisecond)
+
+			c.glimpse.Store(probe)
+			keepVia(t, 1700*time.Millisecond, active.via(), standby)
+			requireVia(t, time.Second, standby.via(), standby)
+		})
+	}
+}
+
 func TestRouteOutlivesItsGateways(t *testing.T) {
 	simulateGateways(t, func(t *testing.T, c *cluster, active, standby, client *host) {
 		active.stop()

@@ -105,12 +105,18 @@ func (w *watch) seemsWell() bool {
 		return true
 	}
 
-	// The path to a restarted daemon works before the routes include that daemon.
 	if w.direct && !wasDirect {
-		w.lastSeen = time.Now()
-		w.notBefore = w.lastSeen.Add(restartGrace)
+		w.noteReturn()
 	}
 	return false
+}
+
+// noteReturn starts the grace again when the direct path is back. The path to a restarted daemon works before
+// the routes include that daemon.
+func (w *watch) noteReturn() {
+	w.direct = true
+	w.lastSeen = time.Now()
+	w.notBefore = w.lastSeen.Add(restartGrace)
 }
 
 // hasFailed calls the gateway, and reports whether this peer should take over now.
@@ -135,10 +141,9 @@ func (w *watch) hasFailed(ctx context.Context) bool {
 	switch {
 	case alive || ctx.Err() != nil:
 	case w.cluster.isRestarting(w.cluster.self()): // this peer is about to stop
-	case w.reachesDirectly(w.gateway) && w.cluster.responds(w.gateway):
-		// The gateway returned during the calls, but was too busy to respond.
-		w.direct = true
-		w.lastSeen = time.Now()
+	case w.reachesDirectly(w.gateway) && (!w.direct || w.cluster.responds(w.gateway)):
+		// The gateway returned during the calls, but could not respond yet.
+		w.noteReturn()
 	case before.OutlivesDaemon() || w.cluster.presence.Of(w.gateway).OutlivesDaemon():
 	case w.gateways.roster.get(w.gateway).returning:
 	case w.needsWitness && !connected:
