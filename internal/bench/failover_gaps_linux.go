@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"os"
@@ -50,7 +51,9 @@ func (c *site) changeAddress() {
 // roamWhileIdle changes the address of host 2 while it sends nothing that would reveal the new address.
 func (c *site) roamWhileIdle() {
 	c.ping.paused.Store(true)
-	c.sleep(restTime)
+
+	// A leaf checks its address once a second. A fixed wait would measure only one phase of that timer.
+	c.sleep(restTime + rand.N(time.Second))
 	c.changeAddress()
 	c.resume()
 }
