@@ -193,5 +193,10 @@ func (f *flow) workedAt(at time.Time) bool {
 
 // wasInKernelAt reports whether the kernels carried the flow without the daemons at some time.
 func (f *flow) wasInKernelAt(at time.Time) bool {
+	// The steps of a frame do not show that a relay's Open vSwitch has passed it to a link in user space.
+	if !haveTunnel(f.from.host, f.to.host) {
+		return false
+	}
+
 	return f.held(at, func(recent *frame) bool { return recent.wasDelivered() && !recent.leftKernel() })
 }
