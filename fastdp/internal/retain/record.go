@@ -62,7 +62,7 @@ func (r *record) isBlind() bool { return r.Echo == overlay.MAC{} }
 // link records that the mesh provides the tunnel.
 func (r *record) link(l Link) {
 	// A new link can be established before the peer's announcement of echo frames has arrived.
-	if l.Echo == (overlay.MAC{}) && l.MayEcho && l.Peer == r.Peer {
+	if l.Echo == (overlay.MAC{}) && l.MayEcho && r.Echo == echo.MAC(l.Peer) {
 		l.Echo = r.Echo
 	}
 

@@ -226,6 +226,21 @@ func TestReflectorSurvivesALateAnnouncement(t *testing.T) {
 	require.Empty(t, w.set.Snapshot().Reflectors)
 }
 
+// After a restart, the routes can name a peer in the same update in which its link appears.
+func TestAdoptedReflectorSurvivesALateAnnouncement(t *testing.T) {
+	adopted := toB
+	adopted.Peer = 0
+	w := newWorld()
+	w.set.Adopt([]Remnant{{Tunnel: adopted, Sends: true}}, w.now)
+	w.observe(Route{})
+
+	link := Link{Tunnel: toB, MayEcho: true}
+	link.Echo = [6]byte{}
+	w.names[toB.To] = nameB
+	w.observe(throughTunnel, link)
+	require.Equal(t, toB, w.set.Snapshot().Reflectors[toB.Echo])
+}
+
 func TestEvictedRelayEndsThePeersBehindIt(t *testing.T) {
 	w := linked()
 	w.observe(throughTunnel, Link{Tunnel: toB}, Link{Tunnel: Tunnel{Key: Key{toB.Endpoints, 3}, Peer: nameC, Via: nameB}})
