@@ -4,7 +4,6 @@ import (
 	"context"
 	"maps"
 	"math/rand/v2"
-	"net"
 	"slices"
 	"time"
 
@@ -46,12 +45,10 @@ func (v *Mover) FollowMoves(ctx context.Context) {
 // locate has a guest announced again if the switch looks for it on another host. The record does not change the
 // switch directly, because the guest may have moved on since.
 func (v *Mover) locate(ctx context.Context, r Record) {
-	var mac overlay.MAC
-	parsed, err := net.ParseMAC(r.MAC)
-	if err != nil || len(parsed) != len(mac) || !r.TAP || v.directory.IsHere(r) {
+	mac, err := overlay.ParseMAC(r.MAC)
+	if err != nil || !r.TAP || v.directory.IsHere(r) {
 		return
 	}
-	copy(mac[:], parsed)
 
 	if at, known := v.cfg.Station(mac); !known || at == r.Host {
 		return
