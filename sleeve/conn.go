@@ -16,7 +16,8 @@ type Message struct {
 	// Remote is the peer's address. The zone of an IPv6 address is an interface index.
 	Remote netip.AddrPort
 	// Local is the source address for sending. If it is the zero Addr, the routing table selects
-	// the address. ReadBatch does not set it.
+	// the address. ReadBatch may set it to the address at which the datagram arrived, as [Socket]
+	// does on Linux. A host with several uplinks behind NAT needs that to answer probes.
 	Local netip.Addr
 	// DontFragment sets the don't-fragment bit when sending. ReadBatch does not set it.
 	DontFragment bool

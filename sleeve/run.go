@@ -125,6 +125,7 @@ func (r *reader) datagram(m *Message, b []byte) {
 		r.overlay.short.Add(1)
 		return
 	case b[0]&1 != 0:
+		r.v2.Arrival = m.Local
 		known = r.v2.Datagram(m.Remote, m.Class, b)
 	default:
 		known = r.v1.Datagram(m.Remote, b)

@@ -119,6 +119,7 @@ func (s *Socket) ReadBatch(_ int, msgs []sleeve.Message) (int, error) {
 	n := min(len(msgs), len(s.queue))
 	for i, p := range s.queue[:n] {
 		msgs[i].Data, msgs[i].Remote, msgs[i].Class = append(msgs[i].Data[:0], p.data...), p.from, p.class
+		msgs[i].Local = p.to.Addr()
 		s.net.free = append(s.net.free, p.data[:0])
 	}
 	s.queue = slices.Delete(s.queue, 0, n)

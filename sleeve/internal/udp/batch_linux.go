@@ -88,7 +88,7 @@ func (r *batchReader) read(raw syscall.RawConn, msgs []Message, wait bool) (int,
 		m := &msgs[i]
 		m.Data = m.Data[:min(int(r.headers[i].Len), cap(m.Data))]
 		m.Remote = fromSockaddr(&r.names[i])
-		m.Segment, m.Class = parseControl(r.controlOf(i)[:min(int(r.headers[i].Msg.Controllen), controlLen)])
+		m.Segment, m.Class, m.Local = parseControl(r.controlOf(i)[:min(int(r.headers[i].Msg.Controllen), controlLen)])
 	}
 	return n, err
 }

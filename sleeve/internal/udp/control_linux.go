@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// controlLen is the room for the control messages of a datagram: its source address, the size of its segments, and its traffic
+// controlLen is the room for the control messages of a datagram: its local address, the size of its segments, and its traffic
 // class.
 const (
 	sourceLen  = (unix.SizeofCmsghdr + unix.SizeofInet6Pktinfo + 7) &^ 7
@@ -61,9 +61,9 @@ func putClass(b []byte, class uint8, remote netip.Addr) int {
 	}
 }
 
-// parseControl returns the GRO segment size and the traffic class from the control messages of a
-// received message. segment is 0 if the message is a single datagram.
-func parseControl(b []byte) (segment int, class uint8) {
+// parseControl returns the GRO segment size, the traffic class and the destination address from the
+// control messages of a received message. segment is 0 if the message is a single datagram.
+func parseControl(b []byte) (segment int, class uint8, local netip.Addr) {
 	for len(b) >= unix.CmsgLen(0) {
 		h := (*unix.Cmsghdr)(unsafe.Pointer(unsafe.SliceData(b)))
 		if uint64(h.Len) < uint64(unix.CmsgLen(0)) || uint64(h.Len) > uint64(len(b)) {
@@ -77,8 +77,12 @@ func parseControl(b []byte) (segment int, class uint8) {
 			class = data[0]
 		case h.Level == unix.IPPROTO_IPV6 && h.Type == unix.IPV6_TCLASS && len(data) >= 4:
 			class = uint8(binary.NativeEndian.Uint32(data))
+		case h.Level == unix.IPPROTO_IP && h.Type == unix.IP_PKTINFO && len(data) >= unix.SizeofInet4Pktinfo:
+			local = netip.AddrFrom4((*unix.Inet4Pktinfo)(unsafe.Pointer(&data[0])).Addr)
+		case h.Level == unix.IPPROTO_IPV6 && h.Type == unix.IPV6_PKTINFO && len(data) >= unix.SizeofInet6Pktinfo:
+			local = netip.AddrFrom16((*unix.Inet6Pktinfo)(unsafe.Pointer(&data[0])).Addr).Unmap()
 		}
 		b = b[min(unix.CmsgSpace(len(data)), len(b)):]
 	}
-	return segment, class
+	return segment, class, local
 }

@@ -88,6 +88,15 @@ func setOptions(fd int, v6 bool, discover int, join bool) error {
 			return fmt.Errorf("set don't-fragment: %w", err)
 		}
 	}
+
+	// Received datagrams report their destination address. On an IPv6 socket, that covers IPv4 too. Without
+	// the address, links still work unless the host has several uplinks behind NAT.
+	if v6 {
+		_ = unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_RECVPKTINFO, 1)
+	} else {
+		_ = unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_PKTINFO, 1)
+	}
+
 	for _, option := range [][2]int{{unix.SO_RCVBUFFORCE, unix.SO_RCVBUF}, {unix.SO_SNDBUFFORCE, unix.SO_SNDBUF}} {
 		if unix.SetsockoptInt(fd, unix.SOL_SOCKET, option[0], socketBuffer) != nil { // requires CAP_NET_ADMIN
 			_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, option[1], socketBuffer)

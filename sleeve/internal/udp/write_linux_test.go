@@ -148,7 +148,7 @@ func TestParseControl(t *testing.T) {
 		b := make([]byte, controlLen)
 		n := putClass(b, 0xb9, remote)
 		n += putNumber(b[n:], unix.SOL_UDP, unix.UDP_GRO, 1400, 4)
-		segment, class := parseControl(b[:n])
+		segment, class, _ := parseControl(b[:n])
 		require.Equal(t, 1400, segment)
 		require.EqualValues(t, 0xb9, class)
 	}

@@ -172,7 +172,7 @@ func (m *machine) answer(now time.Time, rtt time.Duration) {
 }
 
 // receivePing handles a ping that arrived via path in a datagram of the given length. path.local is
-// the address to which the peer sent the ping, or zero if the ping does not include it.
+// the address at which the ping arrived, or zero if that is unknown.
 func (m *machine) receivePing(now time.Time, path endpoints, seq uint64, size int) {
 	if !m.state.Active() {
 		return

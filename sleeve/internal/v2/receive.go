@@ -19,6 +19,9 @@ import (
 // payload is kept in the arena. The next datagram is therefore decrypted directly after the
 // previous payload.
 type Receiver struct {
+	// Arrival is the local address at which the next datagram has arrived, or zero if it is unknown.
+	Arrival netip.Addr
+
 	links   *cowmap.Map[uint32, *Link]
 	link    *Link        // receives the collected frames; Calls.Begin has been called on it
 	inbound link.Inbound // frames in arena
@@ -206,9 +209,17 @@ func (r *Receiver) ping(from netip.AddrPort, content []byte, size int) {
 		return
 	}
 	seq, path := binary.BigEndian.Uint64(content), endpoints{remote: from, socket: r.socket}
-	if r.link.Source.IsValid() { // otherwise the socket is bound to one address
+
+	// The source of the answer selects its uplink. Behind NAT, the peer cannot name that address. A link-local
+	// address would be useless without its zone.
+	switch {
+	case r.link.session != nil:
+	case r.Arrival.IsGlobalUnicast():
+		path.local = r.Arrival
+	case r.link.Source.IsValid(): // otherwise the socket is bound to one address
 		path.local = pingDestination(content)
 	}
+
 	r.link.input(func(m *machine, now time.Time) { m.receivePing(now, path, seq, size) })
 }
 
