@@ -41,7 +41,7 @@ func (c *connector) accept(ctx context.Context, nc net.Conn, handshakeDone func(
 	n := &neighbour{Conn: c.transport.Open(ctx, nc, false)}
 	err := c.setUp(n, 0)
 	handshakeDone()
-	err = c.serve(n, err)
+	err = c.serve(ctx, n, err)
 	<-c.loop.Do(func() {
 		c.history.record(n, err)
 		c.planner.Replan()
@@ -91,13 +91,16 @@ func (c *connector) connect(ctx context.Context, dialer *dial.Dialer, target dia
 	var n *neighbour
 	for attempt := 0; ; attempt++ {
 		password := target.Password + attempt
-		nc, err := dialer.Dial(ctx, target)
+		nc, backup, err := c.dialUplinks(ctx, dialer, target)
 		if err != nil {
 			return n, password, err
 		}
 
-		n = &neighbour{Conn: c.transport.Open(ctx, nc, true), target: target, replaces: replaces}
-		err = c.serve(n, c.setUp(n, password))
+		n = &neighbour{Conn: c.transport.Open(ctx, nc, true), target: target, replaces: replaces, backup: backup}
+		if backup {
+			n.WatchPreferredSource()
+		}
+		err = c.serve(ctx, n, c.setUp(n, password))
 		if n.Session != nil || !c.keys.mayRetry(attempt, err) {
 			return n, password, err
 		}
@@ -169,6 +172,7 @@ func (c *connector) setUp(n *neighbour, attempt int) error {
 	if err := c.prepare(n); err != nil {
 		return err
 	}
+	n.backup = n.backup || c.arrivedOnBackup(n)
 	<-c.loop.Do(func() {
 		now := time.Now()
 		if err = c.keys.admit(n); err != nil { // the policy may have changed again
@@ -192,7 +196,7 @@ func (c *connector) setUp(n *neighbour, attempt int) error {
 // mayBeStranger reports whether a connection was dialled at a peer's own address, which an unrelated host
 // may have on the local network, and whether that peer accepts the PAKE.
 func (c *connector) mayBeStranger(n *neighbour, policy *auth.Policy) bool {
-	if n.target.Publisher != 0 {
+	if n.target.Publisher != 0 || n.backup { // a backup uplink leads to another network
 		return true
 	}
 	if n.target.Direct || policy.Min == auth.None { // the peer may not have a password yet
@@ -210,8 +214,11 @@ func (c *connector) mayBeStranger(n *neighbour, policy *auth.Policy) bool {
 
 // serve handles messages, unless setUp returned an error, and then releases everything that the
 // connection holds. It returns why the connection ended.
-func (c *connector) serve(n *neighbour, err error) error {
+func (c *connector) serve(ctx context.Context, n *neighbour, err error) error {
 	if err == nil {
+		if n.backup {
+			c.workers.Go(func() { c.leaveBackup(ctx, n) })
+		}
 		err = n.Serve(c.tree.Encoder(n.tree), func(tag byte, body []byte) error {
 			return c.dispatcher.dispatch(n, tag, body)
 		})

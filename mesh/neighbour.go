@@ -32,6 +32,7 @@ type neighbour struct {
 	trusted      bool            // the remote address is in a trusted subnet
 	membership   bool            // both ends support it
 	timeout      time.Duration   // the neighbour's failure timeout; zero if it does not want to be watched
+	backup       bool            // the connection uses a backup uplink of this host
 	leaf         bool            // the neighbour is a leaf
 	fastFailover bool            // both data planes support it
 	tree         *plumtree.Link  // carries topology updates
@@ -108,7 +109,7 @@ func (n *neighbour) listedAsFallback() bool {
 func (n *neighbour) dialInfo() dial.Conn {
 	return dial.Conn{
 		Name: n.name(), UID: n.Session.Remote.UID, Addr: n.Remote, Outbound: n.Outbound, Port: n.Session.Remote.Port,
-		Target: n.target.Key, Direct: n.target.Direct, Published: n.target.Publisher != 0,
+		Target: n.target.Key, Direct: n.target.Direct, Published: n.target.Publisher != 0 && n.replaces == 0,
 		Details: n.Session.Remote.Details, AcceptsProbes: n.Session.Remote.Refusals,
 	}
 }

@@ -64,8 +64,9 @@ type Engines struct {
 	Distances *distance.Meter // nil without Config.PreferNear
 
 	groups        membershipState
-	groupsChanged chan struct{}        // wakes followGroups
-	routes        sleeve.RoutedUplinks // nil if the host routes nothing into the overlay
+	groupsChanged chan struct{}          // wakes followGroups
+	routes        sleeve.RoutedUplinks   // nil if the host routes nothing into the overlay
+	backups       optional.BackupUplinks // nil if the host cannot read its routing rules
 
 	backends atomic.Pointer[map[netip.Addr]peer.Name] // see Backends
 }
@@ -86,6 +87,7 @@ func (e *Engines) buildSwitch(c Config) (err error) {
 		c.Uplinks, c.PortMapping = nil, false
 	}
 	e.routes, _ = c.Uplinks.(sleeve.RoutedUplinks)
+	e.backups, _ = c.Uplinks.(optional.BackupUplinks)
 	e.Sleeve, err = sleeve.New(sleeve.Config{Self: c.Self, Socket: c.Sockets.UDP, Uplinks: c.Uplinks, UplinkRate: c.UplinkRate, Log: c.Log})
 	if err != nil {
 		return err
@@ -180,6 +182,9 @@ func (e *Engines) buildRegistries(c Config) (err error) {
 func (e *Engines) runMesh(ctx context.Context) error {
 	if e.routes != nil {
 		ctx = optional.WithOverlayRoutes(ctx, e.routes.ViaOverlay)
+	}
+	if e.backups != nil {
+		ctx = optional.WithBackupUplinks(ctx, e.backups)
 	}
 	return e.Router.Run(ctx)
 }

@@ -299,6 +299,14 @@ func (c *Conn) Rerouted() bool {
 	return c.Source.IsValid() && now.IsValid() && now != c.Source
 }
 
+// WatchPreferredSource makes Rerouted compare with the routing table's present choice, for a connection that
+// was dialled from another address on purpose. It must be called before the connection is shared.
+func (c *Conn) WatchPreferredSource() {
+	if _, ok := c.conn.(*net.TCPConn); ok {
+		c.Source = sourceFor(c.Remote)
+	}
+}
+
 // initialSource returns the value for Source. On an inbound connection the neighbour chose the local
 // address, so the routing table has to be asked.
 func (c *Conn) initialSource() netip.Addr {

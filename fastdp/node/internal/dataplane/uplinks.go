@@ -54,11 +54,15 @@ func (u *Uplinks) ViaOverlay(addr netip.Addr) bool {
 
 // VPN returns the name of the device through which packets to addr leave if it is a tunnel, and otherwise "".
 func (u *Uplinks) VPN(addr netip.Addr) string {
-	kinds := []string{"tun", "tuntap", "wireguard", "ovpn", "ovpn-dco", "xfrm", "vti", "vti6", "vxlan", "geneve"}
-	if l := u.deviceTo(addr); l != nil && slices.Contains(kinds, l.Type()) {
+	if l := u.deviceTo(addr); l != nil && isVPN(l) {
 		return l.Attrs().Name
 	}
 	return ""
+}
+
+func isVPN(l netlink.Link) bool {
+	kinds := []string{"tun", "tuntap", "wireguard", "ovpn", "ovpn-dco", "xfrm", "vti", "vti6", "vxlan", "geneve"}
+	return slices.Contains(kinds, l.Type())
 }
 
 // deviceTo returns the device through which packets to addr leave, or nil if there is no route.

@@ -1,0 +1,8 @@
+//go:build !linux
+
+package dataplane
+
+import "net/netip"
+
+// lookUpHop finds no route, because only Linux has a node.
+func lookUpHop(_, _ netip.Addr) (hop firstHop, routed bool) { return firstHop{}, false }
