@@ -80,8 +80,8 @@ func (v *evictor) freeIfObsolete(ctx context.Context, h heldAddr) (freed bool) {
 	owner := h.owner()
 	if v.catalog.isOrphan(h) {
 		_ = v.ipam.Free(ctx, owner, h.Addr.Addr()) // dropIfFreed checks the result
-	} else {
-		_, _ = v.ipam.Verify(ctx, owner) // likewise
+	} else if _, err := v.ipam.Verify(ctx, owner); err != nil {
+		return false // the allocator does not list an unverified address, but has not freed it
 	}
 	return v.services.dropIfFreed(h, v.ipam)
 }

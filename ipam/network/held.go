@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/ipam/internal/inspect"
 )
 
 const (
@@ -43,13 +44,13 @@ func (h heldAddr) same(other heldAddr) bool { return h.permanent() == other.perm
 
 func (h heldAddr) permanent() heldAddr { return heldAddr{h.Service, h.Addr, h.Network, 0} }
 
-// heldBy returns the virtual addresses that an allocator has stored, with the expiry times from a stored list.
-func heldBy(a *ipam.Allocator, stored []heldAddr) (held []heldAddr) {
+// heldBy returns the virtual addresses among some allocations, with the expiry times from a stored list.
+func heldBy(owners []ipam.Owned, stored []heldAddr) (held []heldAddr) {
 	expires := map[heldAddr]int64{}
 	for _, h := range stored {
 		expires[h.permanent()] = h.Expires
 	}
-	for _, o := range a.Owners() {
+	for _, o := range owners {
 		if rest, ok := strings.CutPrefix(o.Owner, serviceOwner); ok {
 			name, id, _ := strings.Cut(rest, "@")
 			for _, addr := range o.Addrs {
@@ -60,6 +61,14 @@ func heldBy(a *ipam.Allocator, stored []heldAddr) (held []heldAddr) {
 		}
 	}
 	return held
+}
+
+// unverifiedOwners lists the allocations that Owners omits because they date from before a long absence.
+func unverifiedOwners(a *ipam.Allocator) (owners []ipam.Owned) {
+	for owner, addrs := range inspect.Of(a).Unverified() {
+		owners = append(owners, ipam.Owned{Owner: owner, Addrs: addrs})
+	}
+	return owners
 }
 
 // isOrphan reports whether the network of an address has been removed. If the network is merely

@@ -4,9 +4,6 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-
-	"github.com/overweave/overweave/ipam"
-	"github.com/overweave/overweave/ipam/internal/inspect"
 )
 
 // memberOf describes a member of n on this peer, or returns "". The caller must not hold mu.
@@ -48,10 +45,7 @@ func (c *catalog) reportMembers() {
 
 // allocatedIn describes an address in n that this peer has allocated, or returns "".
 func (c *catalog) allocatedIn(n Network) string {
-	owners := c.ipam.Owners()
-	for owner, addrs := range inspect.Of(c.ipam).Unverified() {
-		owners = append(owners, ipam.Owned{Owner: owner, Addrs: addrs})
-	}
+	owners := append(c.ipam.Owners(), unverifiedOwners(c.ipam)...)
 	if c.ipam6 != nil {
 		owners = append(owners, c.ipam6.Owners()...)
 	}

@@ -193,16 +193,17 @@ func assemble(c Config, cluster *cluster, stored state) *Registry {
 		creating: make(chan struct{}, 1),
 	}
 	leases := &leases{cluster: cluster, granted: map[serviceKey]lease{}}
+	unverified := heldBy(unverifiedOwners(c.IPAM), stored.Expiring) // first, because a running allocator may verify them
 	services := &services{
 		catalog: catalog, roster: roster, own: own, leases: leases, stale: stale, onChange: c.OnServices, onBackends: c.OnBackends,
 		orphaned: make(chan struct{}, 1), updating: make(chan struct{}, 1), changed: make(chan struct{}),
-		held: heldBy(c.IPAM, stored.Expiring), wanted: map[serviceKey]time.Time{}, retiring: map[serviceKey]bool{},
+		held: heldBy(c.IPAM.Owners(), stored.Expiring), wanted: map[serviceKey]time.Time{}, retiring: map[serviceKey]bool{},
 	}
 	optional.SetRoutine(cluster.records, func(c optional.Change) bool { return services.table().isRoutine(c) })
 	evictor := &evictor{cluster: cluster, catalog: catalog, roster: roster, own: own, services: services, ipam: c.IPAM, log: log}
 	allocator := &serviceAllocator{
 		cluster: cluster, catalog: catalog, services: services, leases: leases, evictor: evictor,
-		ipam: c.IPAM, universe: universe, log: log, ranges: map[netip.Prefix]netip.Prefix{},
+		ipam: c.IPAM, universe: universe, log: log, ranges: map[netip.Prefix]netip.Prefix{}, unverified: unverified,
 	}
 	gateways := &gateways{
 		cluster: cluster, store: store, catalog: catalog, roster: roster, own: own, universe: universe, ipam6: c.IPAM6,
@@ -252,6 +253,7 @@ func (r *Registry) Run(ctx context.Context) error {
 	wg.Go(func() { r.rebuild(ctx) })
 	wg.Go(func() { r.failover.run(ctx) })
 	wg.Go(func() { r.maintain(ctx) })
+	wg.Go(func() { r.allocator.restoreAll(ctx) })
 	wg.Go(func() { r.saveRoster(ctx) })
 	wg.Go(func() { r.roster.updateGateways(ctx) })
 	wg.Go(func() { r.store.run(ctx) })

@@ -43,8 +43,9 @@ type serviceAllocator struct {
 	universe netip.Prefix // of ipam
 	log      *slog.Logger
 
-	mu     sync.Mutex
-	ranges map[netip.Prefix]netip.Prefix // by subnet
+	mu         sync.Mutex
+	ranges     map[netip.Prefix]netip.Prefix // by subnet
+	unverified []heldAddr                    // see unverified.go
 }
 
 // setRange implements [Registry.SetServiceRange].
@@ -71,6 +72,7 @@ func (a *serviceAllocator) obtain(ctx context.Context, k serviceKey) (netip.Addr
 			return netip.Addr{}, err
 		}
 		if !retiring {
+			a.restoreService(ctx, k)
 			if a.services.update().isHeld(k) {
 				continue
 			}
