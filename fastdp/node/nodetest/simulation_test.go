@@ -20,13 +20,14 @@ func TestSimulation(t *testing.T) {
 }
 
 // TestRecovery runs random clusters through lost disks and long outages. With -v, it prints the
-// causes of the duplicate addresses.
+// causes of the duplicate addresses. Each seed also separates a cluster with intact disks for less
+// than the reclaim delay, which must cause no duplicate.
 func TestRecovery(t *testing.T) {
 	total := map[simulation.Cause]int{}
 	for _, seed := range labtest.Seeds(t, 4, 100) {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
 			report, duplicates := simulation.RunRecovery(t, seed)
-			checkReport(t, "TestRecovery", seed, report)
+			checkReport(t, "TestRecovery", seed, report+simulation.RunSeparation(t, seed))
 
 			for cause, count := range duplicates {
 				total[cause] += count

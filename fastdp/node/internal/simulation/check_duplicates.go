@@ -155,7 +155,7 @@ func (r *recovery) countDuplicates() {
 // causeOf blames the latest event that has hit the host of either holder. It prefers the events
 // before the second allocation, but a later restore can also bring back a former holder.
 func (r *recovery) causeOf(older, newer holder) Cause {
-	if older.networkID != newer.networkID {
+	if older.networkID != newer.networkID && len(r.mishaps) > 0 {
 		return sharedSubnet
 	}
 
@@ -166,7 +166,8 @@ func (r *recovery) causeOf(older, newer holder) Cause {
 			continue
 		}
 
-		if event.at.Before(r.firstSeen[newer]) || cause == unexplained {
+		bringsBack := event.cause == restored && cause == unexplained
+		if event.at.Before(r.firstSeen[newer]) || bringsBack {
 			cause = event.cause
 		}
 	}

@@ -72,21 +72,8 @@ func longOutage(r *recovery, sc scene) {
 
 // longPartition divides the cluster for longer than the reclaim delay. Users work on both sides.
 func longPartition(r *recovery, sc scene) {
-	side := []*host{sc.host}
-	if len(r.hosts) > 3 && sc.chance(0.5) {
-		side = append(side, sc.other)
-	}
-	rest := slices.DeleteFunc(slices.Clone(r.hosts), func(h *host) bool { return slices.Contains(side, h) })
-
-	r.history.note("separate %v from %v", side, rest)
-	defer r.history.note("repair the network")
-	for _, a := range side {
-		for _, b := range rest {
-			defer r.network.Block(simhost.TCP, a.Host, b.Host)()
-			defer r.network.Block(simhost.UDP, a.Host, b.Host)()
-			defer r.network.Block(simhost.UDP, b.Host, a.Host)()
-		}
-	}
+	side, rest := r.chooseSides(sc)
+	defer r.separate(side, rest)()
 
 	r.outlastReclaim(sc, side...)
 	if sc.chance(0.3) {
@@ -96,6 +83,38 @@ func longPartition(r *recovery, sc scene) {
 
 	r.checkReachable(side)
 	r.checkReachable(rest)
+}
+
+// chooseSides divides the hosts into the scene's host, sometimes with a second host, and the rest.
+func (r *recovery) chooseSides(sc scene) (side, rest []*host) {
+	side = []*host{sc.host}
+	if len(r.hosts) > 3 && sc.chance(0.5) {
+		side = append(side, sc.other)
+	}
+	return side, slices.DeleteFunc(slices.Clone(r.hosts), func(h *host) bool { return slices.Contains(side, h) })
+}
+
+// separate blocks all traffic between two groups of hosts until repair is called.
+func (r *recovery) separate(side, rest []*host) (repair func()) {
+	r.history.note("separate %v from %v", side, rest)
+
+	var repairs []func()
+	for _, a := range side {
+		for _, b := range rest {
+			repairs = append(repairs,
+				r.network.Block(simhost.TCP, a.Host, b.Host),
+				r.network.Block(simhost.UDP, a.Host, b.Host),
+				r.network.Block(simhost.UDP, b.Host, a.Host),
+			)
+		}
+	}
+
+	return func() {
+		for _, unblock := range repairs {
+			unblock()
+		}
+		r.history.note("repair the network")
+	}
 }
 
 // outlastReclaim waits until the mesh has dropped some silent hosts, which takes up to a minute,

@@ -43,10 +43,7 @@ type recovery struct {
 // duplicate addresses that have outlasted a round, by their cause.
 func RunRecovery(t *testing.T, seed uint64) (report string, duplicates map[Cause]int) {
 	random := dice{rand.New(rand.NewPCG(seed, 1))}
-	l := layout{delay: time.Millisecond, reclaimAfter: reclaimDelay}
-	for range pick(random, []int{2, 3, 3, 3, 4}) {
-		l.hosts = append(l.hosts, hostLayout{mode: hostnet.ModeBridge, rank: random.IntN(256)})
-	}
+	l := recoveryLayout(random, reclaimDelay)
 
 	duplicates = map[Cause]int{}
 	synctest.Test(t, func(t *testing.T) {
@@ -59,6 +56,14 @@ func RunRecovery(t *testing.T, seed uint64) (report string, duplicates map[Cause
 		}
 	})
 	return report, duplicates
+}
+
+func recoveryLayout(random dice, reclaimAfter time.Duration) layout {
+	l := layout{delay: time.Millisecond, reclaimAfter: reclaimAfter}
+	for range pick(random, []int{2, 3, 3, 3, 4}) {
+		l.hosts = append(l.hosts, hostLayout{mode: hostnet.ModeBridge, rank: random.IntN(256)})
+	}
+	return l
 }
 
 func newRecovery(t *testing.T, l layout) *recovery {
@@ -80,11 +85,16 @@ func newRecovery(t *testing.T, l layout) *recovery {
 	return r
 }
 
-func (r *recovery) run(random dice) {
+// begin forms the cluster, and declares a network and two guests.
+func (r *recovery) begin(random dice) {
 	r.await("the cluster forms", r.missingMembers)
 	for _, declare := range []func(*recovery, scene){declareNetwork, keepGuest, keepGuest} {
 		declare(r, r.anywhere(random))
 	}
+}
+
+func (r *recovery) run(random dice) {
+	r.begin(random)
 
 	for round := 1; round <= recoveryRounds && !r.history.failed(); round++ {
 		r.history.note("round %d", round)
@@ -93,11 +103,15 @@ func (r *recovery) run(random dice) {
 		r.backUp(sc.host)
 		r.operate(sc, 5)
 		pickAction(random, disasters).run(r, sc)
-
-		r.await("the cluster forms again", r.missingMembers)
-		r.checkReachable(r.hosts)
-		r.checkDuplicates()
+		r.checkRound()
 	}
+}
+
+// checkRound runs the checks for a cluster whose hosts all run, and whose links all work.
+func (r *recovery) checkRound() {
+	r.await("the cluster forms again", r.missingMembers)
+	r.checkReachable(r.hosts)
+	r.checkDuplicates()
 }
 
 func (r *recovery) anywhere(random dice) scene {
