@@ -241,6 +241,7 @@ func (b *bootstrapper) install(r *ring.Ring, fresh bool, now time.Time) {
 		"ranges", len(own))
 	if b.liveness.Enabled() {
 		b.liveness.AssumeAway(b.view(), now) // we do not know how long we were away
+		b.setStaleStore(true)
 		b.onReturn(now)
 	}
 }

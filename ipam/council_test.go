@@ -241,7 +241,7 @@ func TestMostHostsDoNotWaitForTheLastVoter(t *testing.T) {
 		n := w.start(3, soon(seed(1, 2, 3)))
 		_, err := n.Allocate(w.within(40*time.Second), "web", netip.Prefix{})
 		require.NoError(t, err)
-		require.True(t, n.Status().MajorityLost)
+		w.eventually(15*time.Second, "the majority is given up", func() bool { return n.Status().MajorityLost })
 
 		w.start(1, soon(seed(1, 2, 3)))
 		w.pass(time.Minute)

@@ -79,7 +79,11 @@
 //
 // A peer that cannot reach a majority for half of ReclaimAfter reports that it is cut off. It
 // continues to use and donate its own ranges, although the majority may eventually reclaim them. Set
-// ReclaimAfter to more than the longest partition during which both sides keep running.
+// ReclaimAfter to more than the longest time for which a peer that works alone is away, including
+// the time for which it is switched off.
+//
+// A peer that starts after such an absence, or with a clock that is behind, waits up to 30 seconds for
+// a majority. It then works alone, and verifies its addresses when it reaches the other peers.
 //
 // Ranges are not reclaimed automatically without a majority, or while any range owner or reachable
 // peer lacks support for it, as Weave Net 2.8 does. In those cases an operator calls

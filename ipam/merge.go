@@ -78,10 +78,13 @@ func (m *merging) merge(from peer.Name, offer conflict.Offer, now time.Time) err
 			"at", res.Ahead[0])
 		outdated = outdated || !m.liveness.MajorityFor(m.liveness.Settle(), now.Round(0)) // this run has just begun
 	}
-	if outdated && m.liveness.Enabled() && m.liveness.Delay(m.view()) > 0 && !m.liveness.Fenced() {
+	if outdated && m.liveness.Enabled() && m.liveness.Delay(m.view()) > 0 {
 		// The store was restored from a backup, so other peers may have acquired its addresses since.
-		m.onReturn(now.Round(0))
-		res, _ = m.ring.Merge(offer.Ring, m.self, m.used)
+		m.setStaleStore(true)
+		if !m.liveness.Fenced() {
+			m.onReturn(now.Round(0))
+			res, _ = m.ring.Merge(offer.Ring, m.self, m.used)
+		}
 	}
 	m.merged = true
 	m.noteConflicts(res.Conflicts, offer, now)

@@ -21,7 +21,8 @@ import (
 // this peer's own return after a long absence. The peer is then fenced: its allocations are
 // unverified until a majority of the voters have sent their rings. Addresses in
 // ranges that are still ours are then restored. The remaining addresses are requested from their
-// new owners, and are lost if those peers are using them.
+// new owners, and are lost if those peers are using them. A peer that reaches no majority uses its
+// stored addresses, and is fenced again when it reaches a majority.
 //
 // Times are rounded to the wall clock, because the monotonic clock stops while a machine is suspended.
 type recovery struct {
@@ -203,6 +204,9 @@ func (rc *recovery) checkFence(now time.Time) []peer.Name {
 		rc.log.Info("address ring confirmed by a majority")
 	case liveness.LeaseRenewed:
 		rc.announce()
+		return nil
+	case liveness.ReturnAbandoned:
+		rc.dirty.state = true // the next run need not wait for the majority again
 		return nil
 	case liveness.FenceAbandoned:
 		rc.log.Warn("no majority reachable; using this host's address ranges although they may have been reclaimed")

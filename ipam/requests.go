@@ -28,7 +28,7 @@ type requests struct {
 	history     donorHistory
 	eviction    eviction
 	exhaustions exhaustions
-	awaitOwners int // the ticks for which Verify still waits for the unreachable owners of ranges
+	awaitOwners int // the ticks for which a stored address still waits for the unreachable owners of ranges
 }
 
 // retry restores the allocations that have been verified, and then retries the waiting calls: first
@@ -70,20 +70,6 @@ func (rq *requests) retry(now time.Time) {
 func (rq *requests) retryAllocs(now time.Time) {
 	if len(rq.waiting.allocs) > 0 {
 		rq.retry(now)
-	}
-}
-
-// restoreVerified returns unverified addresses to their owners if their ranges have turned out to be
-// ours.
-func (rq *requests) restoreVerified() {
-	if len(rq.unverified.owners) == 0 || rq.blocked(blocksUse) != 0 {
-		return
-	}
-	for _, h := range rq.unverified.all() {
-		if rq.isUsable(addr.FromNetip(h.Addr.Addr())) {
-			rq.eraseUnverified(h)
-			rq.allocateTo(h.Owner, h.Addr)
-		}
 	}
 }
 

@@ -81,7 +81,8 @@ func (c *core) saved() wire.SavedState {
 		Peer: c.self, Universe: c.prefix,
 		Contact: c.liveness.Contact(), Delays: c.liveness.StoredDelays(),
 		Round: reclaims.Round, Promises: reclaims.Promises,
-		CutOff: c.liveness.CutOff() && !c.liveness.Fenced(),
+		CutOff: c.liveness.CutOff() && !c.liveness.Returning(),
+		Stale:  c.staleStore,
 		Former: c.overlaps.Rings(),
 	}
 	if p := c.roster.Proposer(); p != 0 && p != c.self { // after a rollback, the promise lasts until p has sent its ring
@@ -159,6 +160,7 @@ func (c *core) restore(saved Saved, now time.Time) error {
 func (c *core) restoreRing(s wire.SavedState, now time.Time) {
 	c.ring, c.boot.elector = s.Ring, nil
 	c.unconfirmed = true
+	c.staleStore = s.Stale
 	c.liveness.Restore(s.Contact, s.Delays)
 	if s.Roster != nil && c.usesRoster() {
 		c.roster.Restore(s.Roster)
@@ -176,7 +178,7 @@ func (c *core) restoreRing(s wire.SavedState, now time.Time) {
 	switch away := c.liveness.WasAway(c.view(), now); {
 	case away && s.CutOff:
 		c.liveness.SetCutOff()
-	case away:
+	case away, s.Stale && c.liveness.Enabled():
 		c.onReturn(now)
 	}
 }

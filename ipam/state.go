@@ -39,6 +39,7 @@ type state struct {
 	released    bool      // all our ranges were given away
 	unconfirmed bool      // the ring comes from the store or the configuration, and no peer has confirmed it
 	confirmBy   time.Time // when an unconfirmed ring is used anyway; zero until Run begins
+	staleStore  bool      // the store has turned out to be lost or an old copy, and has not been verified since
 	liveness    *liveness.Tracker
 	holdDown    conflict.HoldDown
 	duplicate   conflict.DuplicateName
@@ -98,7 +99,7 @@ func (st *state) view() liveness.View {
 	return liveness.View{
 		Self: st.self, Members: st.members, Ring: st.ring, Usable: st.usable,
 		Voters: st.roster.Voters(), Generation: st.roster.Generation().Number, Unsettled: st.roster.Unsettled(st.self),
-		Unavailable: st.roster.UnavailableVoters(),
+		Unavailable: st.roster.UnavailableVoters(), StaleStore: st.staleStore,
 	}
 }
 
@@ -197,6 +198,15 @@ func (st *state) fence(now time.Time) {
 	st.free, st.usable = space.Set{}, nil
 	st.updateUsable()
 	st.announce()
+}
+
+// setStaleStore records whether the store is known to be lost or an old copy. The mark is stored, so
+// that a restart does not shorten the fence.
+func (st *state) setStaleStore(stale bool) {
+	if st.staleStore != stale {
+		st.staleStore = stale
+		st.dirty.state = true
+	}
 }
 
 // supportsEpochs reports whether a peer is known to understand reclaimed ranges. Weave Net 2.8 does not.

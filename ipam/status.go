@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -92,7 +93,8 @@ type Entry struct {
 	Free        uint64 // free addresses, as last reported by the owner
 }
 
-// PendingClaim is a call to Claim that has not completed yet.
+// PendingClaim is a call to Claim that has not completed yet, or an address that Verify is
+// requesting from another peer.
 type PendingClaim struct {
 	Ident string // owner
 	CIDR  struct {
@@ -191,11 +193,6 @@ func (a *Allocator) Status() Status {
 			s.Paxos = &Vote{Elector: true, KnownNodes: e.Known(), Quorum: e.Quorum()}
 		}
 	}
-	for _, w := range c.requests.waiting.claims {
-		p := PendingClaim{Ident: w.owner}
-		p.CIDR.Addr, p.CIDR.PrefixLen = w.addr.Addr().String(), w.addr.Bits()
-		s.PendingClaims = append(s.PendingClaims, p)
-	}
 	for _, w := range c.requests.waiting.allocs {
 		s.PendingAllocates = append(s.PendingAllocates, w.owner+" "+w.subnet.String())
 	}
@@ -206,8 +203,30 @@ func (a *Allocator) Status() Status {
 		s.NotGiving, s.HoldDown = err.Error(), false
 	}
 	slices.SortFunc(s.InDoubt, byAddr)
+	s.PendingClaims = c.requests.pendingClaims(s.InDoubt)
 	s.State = c.stateLine(s)
 	return s
+}
+
+// pendingClaims lists the waiting claims, and the unverified addresses that Verify has to claim from
+// the new owners of their ranges.
+func (rq *requests) pendingClaims(unverified []Holding) (list []PendingClaim) {
+	add := func(owner string, addr netip.Prefix) {
+		p := PendingClaim{Ident: owner}
+		p.CIDR.Addr = addr.Addr().String()
+		p.CIDR.PrefixLen = addr.Bits()
+		list = append(list, p)
+	}
+
+	for _, w := range rq.waiting.claims {
+		add(w.owner, w.addr)
+	}
+	for _, h := range unverified {
+		if rq.blocked(blocksUse) == 0 && rq.waiting.verifies(h.Owner) {
+			add(h.Owner, h.Addr)
+		}
+	}
+	return list
 }
 
 // sumUp returns a + b, or the largest number if that overflows.

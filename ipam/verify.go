@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+
+	"github.com/overweave/overweave/ipam/internal/addr"
 )
 
 // An allocated address is not always safe to use. While this peer was down or unreachable, other
@@ -19,20 +21,24 @@ const awaitOwnerTicks = 3
 // Verify checks the owner's addresses against the other peers, frees the addresses that another
 // peer is using, and returns them. Call Verify before putting a stored address back into use, for
 // example after a reboot: [Allocator.Allocate] and [Allocator.Claim] do not check an address that
-// the owner already has.
+// the owner already has, and may wait for an absent peer that has reclaimed it.
 //
 // Verify normally returns immediately. After a restart, it blocks until another peer has confirmed
 // the ring, or for five to ten seconds if no peer is reachable. If the local ranges have been taken
 // over, it also waits for their new owner to respond. After a long absence it waits for a majority,
-// as Allocate does. If the new owner stays unreachable for about 15 seconds, the address counts as
-// safe; [Allocator.WaitLost] reports it later if it is not.
+// as Allocate does, but for at most 30 seconds if no majority is reachable. If the new owner stays
+// unreachable for about 15 seconds, the address counts as safe; [Allocator.WaitLost] reports it later
+// if it is not.
+//
+// If the store has turned out to be lost or an old copy, Verify waits for a majority for up to ten
+// minutes, and for the new owner of a range until that peer responds or its ranges are taken over.
 func (a *Allocator) Verify(ctx context.Context, owner string) (lost []netip.Prefix, err error) {
 	// The verdict and the list of lost addresses must come from the same state. A merge that ends a
 	// dispute makes a denied address undecided again until its new owner has repeated the denial, and
 	// such a merge can happen between the wake-up and the lock.
 	for a.mu.Lock(); a.ended || !a.core.requests.isVerified(owner); a.mu.Lock() {
 		a.mu.Unlock()
-		if err := a.watch(ctx, owner, a.core.requests.isVerified); err != nil {
+		if err := a.watch(ctx, verification(owner, a.core.requests)); err != nil {
 			return nil, fmt.Errorf("ipam: verify the addresses of %s: %w", owner, err)
 		}
 	}
@@ -47,26 +53,72 @@ func (a *Allocator) Verify(ctx context.Context, owner string) (lost []netip.Pref
 	return lost, nil
 }
 
+// verification returns the waiter for a call to Verify.
+func verification(owner string, rq *requests) *waiter {
+	w := newWaiter(owner)
+	w.until = rq.isVerified
+	w.verifies = true
+	return w
+}
+
+// awaitsRangeOwner reports whether another peer controls the range of a local address, and can be
+// expected to say whether it uses that address too.
+func (rq *requests) awaitsRangeOwner(a addr.Addr) bool {
+	if rq.isUsable(a) {
+		return false
+	}
+	return rq.awaitOwners > 0 || rq.members.Reachable(rq.authority(a))
+}
+
+// restoreVerified returns unverified addresses to their owners if their ranges have turned out to be
+// ours. If the new owner of a range is absent, it returns only the addresses for which Verify waits.
+// Such an address becomes a [Stray], which [ownership] requests when that peer returns.
+func (rq *requests) restoreVerified() {
+	if len(rq.unverified.owners) == 0 && !rq.staleStore {
+		return
+	}
+	if rq.blocked(blocksUse) != 0 {
+		return
+	}
+
+	for _, h := range rq.unverified.all() {
+		a := addr.FromNetip(h.Addr.Addr())
+
+		// The heir of a reclaimed range avoids the addresses that we have probably used. A stale store
+		// may instead list an address that we have freed and given away since.
+		mayStray := !rq.staleStore && !rq.awaitsRangeOwner(a) && rq.waiting.verifies(h.Owner)
+		if rq.isUsable(a) || mayStray {
+			rq.eraseUnverified(h)
+			rq.allocateTo(h.Owner, h.Addr)
+		}
+	}
+
+	if len(rq.unverified.owners) == 0 {
+		rq.setStaleStore(false)
+	}
+}
+
 // WaitLost blocks until one of the owner's addresses turns out to be in use on another peer. This
 // can happen when a partition heals after other peers have taken over the local ranges, or when two
 // rings merge. Call [Allocator.Verify] next, to free the affected addresses and learn which they
 // are. Until they have been freed, WaitLost returns immediately.
 func (a *Allocator) WaitLost(ctx context.Context, owner string) error {
-	if err := a.watch(ctx, owner, func(owner string) bool { return len(a.core.ownership.lostBy(owner)) > 0 }); err != nil {
+	w := newWaiter(owner)
+	w.until = func(owner string) bool { return len(a.core.ownership.lostBy(owner)) > 0 }
+
+	if err := a.watch(ctx, w); err != nil {
 		return fmt.Errorf("ipam: watch the addresses of %s: %w", owner, err)
 	}
 	return nil
 }
 
-// watch blocks until a condition on the owner's addresses holds.
-func (a *Allocator) watch(ctx context.Context, owner string, until func(owner string) bool) error {
-	w := newWaiter(owner)
-	w.until = until
+// watch blocks until the condition of a watcher holds.
+func (a *Allocator) watch(ctx context.Context, w *waiter) error {
 	a.mu.Lock()
 	switch c := a.core.requests; {
 	case a.ended:
 		w.answer(netip.Prefix{}, ErrClosed)
-	case until(owner):
+	case w.until(w.owner):
 		a.mu.Unlock()
 		return nil
 	case c.released:

@@ -189,10 +189,10 @@ func TestFencedHostDoesNotDonate(t *testing.T) {
 		}
 		w.pass(time.Hour)
 		returned := w.start(3, soon(seed(1, 2, 3)))
-		_, err := w.start(4, soon(joining)).Allocate(w.within(time.Minute), "x", netip.Prefix{})
+		_, err := w.start(4, soon(joining)).Allocate(w.within(20*time.Second), "x", netip.Prefix{})
 		require.Error(t, err)
 		require.True(t, returned.Status().Fenced)
-		w.allocate(w.nodes[name(4)], "x") // the fence is abandoned after 75 s
+		w.allocate(w.nodes[name(4)], "x") // the fence is abandoned after 25 s
 	})
 }
 

@@ -22,6 +22,7 @@ type waiter struct {
 	prefers  Preference        // likewise
 	addr     netip.Prefix      // for a claim
 	until    func(string) bool // for a watcher; it is called with the owner
+	verifies bool              // the watcher is a call to Verify
 	unsent   int               // how often the request for a claim could not be sent
 	adopted  bool              // the address was found in use at startup, so no call is blocked
 	asked    []denial          // the first requests for ranges that were sent for an allocation
@@ -45,6 +46,11 @@ func (w *waiter) answer(p netip.Prefix, err error) {
 }
 
 func (q *waiting) len() int { return len(q.primes) + len(q.claims) + len(q.allocs) }
+
+// verifies reports whether a call to Verify waits for an owner's addresses.
+func (q *waiting) verifies(owner string) bool {
+	return slices.ContainsFunc(q.watchers, func(w *waiter) bool { return w.verifies && w.owner == owner })
+}
 
 // remove drops a canceled call.
 func (q *waiting) remove(w *waiter) {
@@ -88,8 +94,7 @@ func (rq *requests) isVerified(owner string) bool {
 		if !rq.universe.Contains(a) || rq.ownership.isDuplicate(a) {
 			return false
 		}
-		return rq.unconfirmed || rq.disownedByFormerRing(a) ||
-			rq.hasRing() && !rq.isUsable(a) && (rq.awaitOwners > 0 || rq.members.Reachable(rq.authority(a)))
+		return rq.unconfirmed || rq.disownedByFormerRing(a) || (rq.hasRing() && rq.awaitsRangeOwner(a))
 	}
 	return len(rq.unverified.of(owner)) == 0 && !slices.ContainsFunc(rq.allocated.of(owner), undecided) &&
 		!slices.ContainsFunc(rq.waiting.claims, func(w *waiter) bool { return w.adopted && w.owner == owner })

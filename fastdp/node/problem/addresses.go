@@ -35,7 +35,7 @@ var addressKinds = []Kind{{
 	Warning: true,
 }, {
 	Code:    WorkloadStranded,
-	Meaning: "The host of a movable workload is unreachable, two workloads have one ID, or a hypervisor has outlasted a move",
+	Meaning: "The host of a movable workload is unreachable or was away for long, two workloads have one ID, or a hypervisor has outlasted a move",
 	Remedy:  "if the host is lost, attach the workload elsewhere with Request.Force",
 	Warning: true,
 }, {

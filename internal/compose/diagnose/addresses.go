@@ -2,6 +2,9 @@ package diagnose
 
 import (
 	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/overweave/overweave/fastdp/node/problem"
@@ -28,6 +31,7 @@ func (s *Snapshot) addresses() []problem.Problem {
 			}
 			list = append(list, p)
 		}
+		list = append(list, unverifiedAddresses(a)...)
 		if a.MajorityLost {
 			list = append(list, problem.MajorityLost.New(a.Range, "no majority of %s is reachable, so the addresses of lost hosts are not reclaimed", describeVoters(a)))
 		}
@@ -58,6 +62,41 @@ func paused(s *ipam.Status) string {
 		return s.NotGiving + ": " + s.State
 	}
 	return s.NotGiving
+}
+
+// unverifiedAddresses reports the stored addresses that a request needs, but that wait for the
+// unreachable peer which now owns their range. The allocator itself is not paused then.
+func unverifiedAddresses(s *ipam.Status) []problem.Problem {
+	if s.NotGiving != "" {
+		return nil
+	}
+
+	var waiting []string
+	for _, h := range s.InDoubt {
+		needed := slices.ContainsFunc(s.PendingClaims, func(c ipam.PendingClaim) bool { return c.Ident == h.Owner })
+		if !needed {
+			continue
+		}
+
+		if e := RangeOf(s.Entries, h.Addr.Addr()); !e.IsKnownPeer {
+			waiting = append(waiting, fmt.Sprintf("%s is in a range of the unreachable peer %s", h.Addr.Addr(), cmp.Or(e.Nickname, e.Peer.String())))
+		}
+	}
+	if len(waiting) == 0 {
+		return nil
+	}
+
+	return []problem.Problem{problem.AllocationPaused.New(s.Range, "stored addresses cannot be used yet: %s", AndMore(waiting[0], len(waiting)))}
+}
+
+// RangeOf returns the entry of a ring that contains addr.
+func RangeOf(ring []ipam.Entry, addr netip.Addr) (found ipam.Entry) {
+	for _, e := range ring { // in address order
+		if first, err := netip.ParseAddr(e.Token); err == nil && !addr.Less(first) {
+			found = e
+		}
+	}
+	return found
 }
 
 // OutdatedAddresses returns a problem for each address from a previous IPv6 range. s may be nil.

@@ -11,6 +11,7 @@ type Wait string
 // The waits that the node's status does not reveal.
 const (
 	WaitRecords  Wait = "other hosts, which may have a workload with the same ID"
+	WaitReturn   Wait = "other hosts, to which the workload may have moved while this host was away"
 	WaitHandover Wait = "the workload's current host to hand it over"
 	WaitNetworks Wait = "other hosts to send or confirm the named network"
 )

@@ -7,8 +7,14 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// briefPatience is long enough for a host that has just started to connect to all running voters.
-const briefPatience = 30 * time.Second
+const (
+	// briefPatience is long enough for a host that has just started to connect to all running voters.
+	briefPatience = 30 * time.Second
+	// intactPatience is how long a peer with an intact store stays fenced without a majority. The
+	// allocator makes its first observation 5 s after its start, and checks the fence every 5 s, so
+	// the fence ends within 30 s of the start.
+	intactPatience = 19 * time.Second
+)
 
 // FenceResult is the result of [Tracker.CheckFence].
 type FenceResult uint8
@@ -24,6 +30,9 @@ const (
 	FenceAbandoned
 	// LeaseRenewed means that a majority has confirmed the ring of a peer that was not fenced.
 	LeaseRenewed
+	// ReturnAbandoned means that a peer whose fence was abandoned earlier is no longer
+	// [Tracker.Returning].
+	ReturnAbandoned
 )
 
 // SetCutOff marks the peer as cut off. It is called at startup if the previous run was cut off.
@@ -31,12 +40,20 @@ func (t *Tracker) SetCutOff() { t.cutOff = true }
 
 // Fence makes this peer wait until a majority has confirmed its ring.
 func (t *Tracker) Fence(now time.Time) {
-	t.fenced, t.confirmed, t.isolated = true, make(map[peer.Name]time.Time), now
+	t.fenced = true
+	t.returning = true
+	t.confirmed = make(map[peer.Name]time.Time)
+	t.isolated = now
 }
+
+// Returning reports whether this peer was fenced, and still expects a majority to appear. That can
+// outlast the fence, because the other hosts or the network may need some minutes to start.
+func (t *Tracker) Returning() bool { return t.returning }
 
 // Unfence lifts the fence and renews the lease.
 func (t *Tracker) Unfence(now time.Time) {
 	t.fenced, t.cutOff, t.assumed, t.confirmed = false, false, false, nil
+	t.returning = false
 	t.contact, t.stored = now, now
 }
 
@@ -64,15 +81,13 @@ func (t *Tracker) ForgetConfirmations() { clear(t.confirmed) }
 // or if no majority has been reachable for some time. While the fence holds, ask lists the
 // peers to ask for their rings.
 func (t *Tracker) CheckFence(v View, now time.Time) (result FenceResult, ask []peer.Name) {
-	switch {
-	case !t.fenced:
-		return t.renewEarly(v, now)
-	case !t.HasMajority() && now.Sub(t.isolated) >= t.patience(v):
-		t.fenced, t.cutOff, t.confirmed = false, true, nil
-		return FenceAbandoned, nil
-	case !t.HasMajority():
-		return FenceHolds, nil
+	if t.returning && !t.HasMajority() {
+		return t.awaitMajority(v, now), nil
 	}
+	if !t.fenced {
+		return t.renewEarly(v, now)
+	}
+
 	t.isolated = now
 	if !t.MajorityFor(confirmAfter, now) {
 		return FenceHolds, nil
@@ -80,7 +95,29 @@ func (t *Tracker) CheckFence(v View, now time.Time) (result FenceResult, ask []p
 	return t.countConfirmations(v, FenceConfirmed, now)
 }
 
-// patience returns how long a fenced peer waits for a majority to become reachable. If most owners are here
+// awaitMajority decides how a returning peer continues while it reaches no majority.
+func (t *Tracker) awaitMajority(v View, now time.Time) FenceResult {
+	waited := now.Sub(t.isolated)
+	t.returning = waited < t.patience(v)
+
+	// An intact store lists every address that this host has allocated, and the wait would end with
+	// the use of those addresses anyway. A stale store is known to be wrong, so it waits for longer.
+	trustsStore := !v.StaleStore && waited >= intactPatience
+
+	switch {
+	case t.fenced && (trustsStore || !t.returning):
+		t.fenced = false
+		t.cutOff = true
+		t.confirmed = nil
+		return FenceAbandoned
+
+	case !t.returning:
+		return ReturnAbandoned
+	}
+	return FenceHolds
+}
+
+// patience returns how long a returning peer waits for a majority to become reachable. If most owners are here
 // but the voters are not, the voters were probably the last hosts to be shut down, and are still off.
 func (t *Tracker) patience(v View) time.Duration {
 	if len(v.Voters) > 0 && v.reachesMostOwners() {

@@ -13,9 +13,9 @@
 //     recipients become cut off too.
 //   - Fenced. The peer was cut off and has reached a majority again, or its lease expired while it
 //     was stopped or suspended. It does not use its ranges until a majority has sent it their
-//     rings, which would show a reclaim. It is then in contact again. If no majority is reachable
-//     for the settle time, which is at most ten minutes ([Tracker.Settle]), the peer becomes cut off.
-//     If it can reach most owners, it waits for only half a minute.
+//     rings, which would show a reclaim. It is then in contact again. If no majority is reachable,
+//     the peer becomes cut off within half a minute. A peer whose store is lost or stale waits for the
+//     settle time instead, which is at most ten minutes ([Tracker.Settle]), unless it reaches most owners.
 //
 // The package does no I/O and has no clock. Callers pass the wall-clock time, because the monotonic
 // clock stops while the machine is suspended.
@@ -66,8 +66,9 @@ type Tracker struct {
 
 	cutOff    bool
 	fenced    bool
+	returning bool                    // see Returning; it is always set while fenced is set
 	confirmed map[peer.Name]time.Time // when each peer last confirmed our ring; nil unless we collect confirmations
-	isolated  time.Time               // while fenced: since when no majority has been reachable
+	isolated  time.Time               // while returning: since when no majority has been reachable
 }
 
 // Effects lists the actions that the caller must carry out after a call.
@@ -119,7 +120,12 @@ func (t *Tracker) MajorityFor(d time.Duration, now time.Time) bool {
 // MajorityLost reports whether this peer has been without a majority for longer than a restart or a
 // brief partition would explain.
 func (t *Tracker) MajorityLost(v View, now time.Time) bool {
-	return !t.minority.IsZero() && (t.cutOff || now.Sub(t.minority) >= t.settle) && t.reclaimable(v)
+	if t.minority.IsZero() || !t.reclaimable(v) {
+		return false
+	}
+
+	// The lease of a returning peer may have expired only because the peer was switched off.
+	return (t.cutOff && !t.returning) || now.Sub(t.minority) >= t.settle
 }
 
 // AbsentSince returns when an owner was first found unreachable. ok is false if the owner was
@@ -193,6 +199,10 @@ func (t *Tracker) UpdateContact(v View, reliable bool, now time.Time) (fx Effect
 	}
 
 	switch {
+	case t.contact.After(now) && (t.fenced || t.cutOff):
+		// The clock is behind, so the absence may have had any length. The lease must count as
+		// expired, or the peer would not verify its ring when it reaches a majority.
+		t.contact = now.Add(-t.lease(v))
 	case t.contact.After(now): // the clock was set back
 		t.contact = now
 	case steady && reliable && !v.Unsettled && !t.fenced && !t.cutOff:

@@ -25,6 +25,8 @@ type View struct {
 	Ring    *ring.Ring
 	Usable  []addr.Range // ranges of Self that no other peer claims
 
+	StaleStore bool // the store of Self is known to be lost, or to be an old copy
+
 	// These fields come from package roster.
 	Voters      []peer.Name // by seniority; if empty, votes are weighed by address space
 	Unavailable []peer.Name // the voters that cannot vote even if they are reachable

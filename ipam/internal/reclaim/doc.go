@@ -36,8 +36,8 @@
 //   - A peer is fenced when it reaches a majority after having been cut off, or when it restarts or
 //     resumes and finds that its lease has expired. A fenced peer neither allocates addresses nor grants
 //     ranges until a majority has confirmed its ring. Another peer confirms the ring simply by sending
-//     its own ring, which the fenced peer merges. If no majority is reachable for some minutes, the
-//     fenced peer becomes cut off. Package liveness tracks both conditions.
+//     its own ring, which the fenced peer merges. If no majority is reachable, the fenced peer
+//     soon becomes cut off. Package liveness tracks both conditions.
 //   - The epoch of a token is the high bits of its version. A reclaim increments the epoch, and
 //     ordinary changes increment only the low bits.
 //

@@ -38,6 +38,7 @@ type wireSaved struct {
 	Nicknames map[peer.Name]string
 	Former    []*wireRing
 	Roster    []byte // see roster.go
+	Stale     bool
 }
 
 type wireHolding struct{ Owner, Addr string }
@@ -78,6 +79,7 @@ type SavedState struct {
 	Promises   map[peer.Name]reclaim.Proposal
 	Unverified []netip.Addr // allocated addresses that may no longer be ours
 	CutOff     bool
+	Stale      bool      // the store was lost or restored from a backup, and has not been verified since
 	Lost       []Holding // allocations that were lost during an absence
 	Disputes   conflict.Disputes
 	Nicknames  map[peer.Name]string // of the other owners in Ring; nil if empty
@@ -115,6 +117,7 @@ func EncodeSaved(s SavedState) []byte {
 		w.Doubts = append(w.Doubts, a.String())
 	}
 	w.Lapsed = s.CutOff
+	w.Stale = s.Stale
 	for _, h := range s.Lost {
 		w.Lost = append(w.Lost, wireHolding{h.Owner, h.Addr.String()})
 	}
@@ -164,6 +167,7 @@ func DecodeSaved(b []byte) (SavedState, error) {
 		s.Unverified = append(s.Unverified, a)
 	}
 	s.CutOff, s.Former = w.Lapsed, fromWireFormer(w.Former)
+	s.Stale = w.Stale
 	if len(w.Nicknames) > 0 {
 		s.Nicknames = w.Nicknames
 	}

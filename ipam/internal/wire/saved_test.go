@@ -55,7 +55,7 @@ func TestSavedRoundTrip(t *testing.T) {
 		{Peer: 1, Universe: universe, Unverified: []netip.Addr{netip.MustParseAddr("10.32.0.9"), netip.MustParseAddr("10.32.0.1")}},
 		{Peer: 1, Universe: universe, Ring: ring.Divide(addr.FromPrefix(universe), []peer.Name{1, 2}), Disputes: testDisputes(universe)},
 		{
-			Peer: 1, Universe: universe, Contact: savedTime, CutOff: true, Round: 7, Delays: map[peer.Name]time.Duration{2: time.Hour},
+			Peer: 1, Universe: universe, Contact: savedTime, CutOff: true, Stale: true, Round: 7, Delays: map[peer.Name]time.Duration{2: time.Hour},
 			Promises: map[peer.Name]reclaim.Proposal{4: {Round: 9, Epochs: 2, Peers: []peer.Name{2, 3}}},
 			Lost:     []Holding{{"x", netip.MustParsePrefix("10.32.0.9/12")}},
 		},

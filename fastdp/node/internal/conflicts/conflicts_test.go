@@ -104,7 +104,7 @@ func TestRingConflict(t *testing.T) {
 func TestRangeOwner(t *testing.T) {
 	ring := []ipam.Entry{{Token: "10.32.0.0", Peer: 1}, {Token: "10.32.0.9", Peer: 2}, {Token: "10.32.0.10", Peer: 3}}
 	for addr, want := range map[string]peer.Name{"10.32.0.8": 1, "10.32.0.9": 2, "10.32.0.200": 3} {
-		require.Equal(t, want, rangeOwner(ring, netip.MustParseAddr(addr)))
+		require.Equal(t, want, diagnose.RangeOf(ring, netip.MustParseAddr(addr)).Peer)
 	}
 }
 

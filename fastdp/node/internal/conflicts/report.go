@@ -145,19 +145,9 @@ func (m *Monitor) duplicates(st ipam.Status) (list []duplicate) {
 		}
 	}
 	for _, h := range st.Lost {
-		add(h.Owner, h.Addr.Addr(), rangeOwner(st.Entries, h.Addr.Addr()))
+		add(h.Owner, h.Addr.Addr(), diagnose.RangeOf(st.Entries, h.Addr.Addr()).Peer)
 	}
 	return list
-}
-
-// rangeOwner returns the peer whose range contains addr.
-func rangeOwner(ring []ipam.Entry, addr netip.Addr) (name peer.Name) {
-	for _, e := range ring { // in address order
-		if first, err := netip.ParseAddr(e.Token); err == nil && !addr.Less(first) {
-			name = e.Peer
-		}
-	}
-	return name
 }
 
 // holders returns the local owners of those addresses among the keys of addrs that are allocated here.

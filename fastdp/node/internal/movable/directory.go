@@ -63,6 +63,7 @@ type Directory struct {
 	entries  map[string]entry
 	byAddr   map[netip.Addr][]string      // the IDs of the live records
 	outdated map[string]bool              // the IDs for which the shared map may lack the latest record
+	waiting  map[string]bool              // the IDs whose requests are in awaitReturn
 	moved    map[string]bool              // the IDs that are new in this run, or have a new host
 	chosen   map[*netip.Prefix]netip.Addr // the gateways that requests in progress have chosen
 	taken    []netip.Addr                 // the gateways of this host's workloads that have another owner
@@ -77,7 +78,8 @@ func Open(c Config) (*Directory, error) {
 	d := &Directory{
 		cfg: c, shared: shared, synced: make(chan struct{}), republishDue: make(chan struct{}, 1), holdDue: make(chan struct{}, 1),
 		entries: map[string]entry{}, byAddr: map[netip.Addr][]string{}, outdated: map[string]bool{}, holding: semaphore.NewWeighted(1),
-		chosen: map[*netip.Prefix]netip.Addr{}, moved: map[string]bool{}, movedDue: make(chan struct{}, 1),
+		waiting: map[string]bool{},
+		chosen:  map[*netip.Prefix]netip.Addr{}, moved: map[string]bool{}, movedDue: make(chan struct{}, 1),
 	}
 	d.ringSeen = make(chan struct{}, 1)
 

@@ -11,7 +11,7 @@ import (
 // Problems returns the workloads whose host is unreachable or has another workload with the same ID, and the
 // reserved addresses that have or may get a second owner.
 func (d *Directory) Problems(attachments []workload.Record) (list []problem.Problem) {
-	list = d.gatewayConflicts()
+	list = append(d.gatewayConflicts(), d.waitingWorkloads()...)
 	records := d.list(Record.Live)
 	if len(records) == 0 {
 		return list

@@ -38,6 +38,13 @@ func (v *Mover) Plan(ctx context.Context, att workload.Record, req workload.Requ
 		}
 	}
 
+	if att.Movable() && !att.Phase.HasDevice() && !req.Force {
+		if err := v.directory.awaitReturn(ctx, att.ID); err != nil {
+			return att, nil, fmt.Errorf("find out whether %s has moved while this host was away: %w; use %s if it runs nowhere else",
+				att.ID, err, v.cfg.Terms.Of(nodeext.TermForce))
+		}
+	}
+
 	att, err := v.Settle(ctx, att)
 	if err != nil {
 		return att, nil, err

@@ -25,11 +25,7 @@ const (
 
 	// longPause outlasts the longest wait of a host for its peers.
 	longPause = 11 * time.Minute
-
-	waitsForMajority = "after 12 hours off, or if its clock is behind, a host waits ten minutes for a majority"
 )
-
-var waitAndProblems = []ordinary.Figure{ordinary.Wait, ordinary.Problems}
 
 func TestOrdinaryDayFirstHost(t *testing.T) {
 	t.Parallel()
@@ -170,17 +166,14 @@ func TestOrdinaryDayPowerOff(t *testing.T) {
 		name       string
 		off, pause time.Duration
 		order      []int
-		known      []ordinary.Figure
 	}{
 		{name: "8 hours, one host at a time", off: shortNight, pause: longPause, order: []int{0, 2, 1}},
 		{name: "14 hours, all hosts together", off: night, order: []int{0, 1, 2}},
-		{name: "14 hours, one host at a time", off: night, pause: longPause, order: []int{1, 0, 2}, known: waitAndProblems},
+		{name: "14 hours, one host at a time", off: night, pause: longPause, order: []int{1, 0, 2}},
 		{name: "a weekend, all hosts together", off: weekend, pause: 5 * time.Second, order: []int{1, 2, 0}},
-		{name: "a weekend, one host at a time", off: weekend, pause: longPause, order: []int{2, 1, 0}, known: waitAndProblems},
+		{name: "a weekend, one host at a time", off: weekend, pause: longPause, order: []int{2, 1, 0}},
 	} {
 		playDay(t, ordinary.PowerOff, c.name, func(d *day) {
-			d.KnownFailure(waitsForMajority, c.known...)
-
 			l := newLab(d)
 			d.shutDown(l.hosts...)
 			time.Sleep(c.off)
@@ -194,8 +187,6 @@ func TestOrdinaryDayPowerOff(t *testing.T) {
 // newHostOnMonday tries a new host without peers, so that it has its own address ring when the lab returns.
 // The guests start last, when that ring has had every chance to hand out their addresses.
 func newHostOnMonday(d *day) {
-	d.KnownFailure(waitsForMajority, ordinary.Problems)
-
 	l := newLab(d)
 	d.shutDown(l.hosts...)
 	time.Sleep(weekend)
@@ -227,17 +218,16 @@ func TestOrdinaryDayOfflineBoot(t *testing.T) {
 	for _, c := range []struct {
 		name                     string
 		off, offline, clockError time.Duration
-		known                    []ordinary.Figure
 	}{
 		{name: "after a minute", off: time.Minute, offline: longPause},
-		{name: "after 14 hours", off: night, offline: longPause, known: waitAndProblems},
+		{name: "after 14 hours", off: night, offline: longPause},
+		{name: "after a weekend", off: weekend, offline: 2 * time.Minute},
+		{name: "clock a year ahead", off: time.Minute, offline: 2 * time.Minute, clockError: 365 * 24 * time.Hour},
 		{name: "clock an hour ahead", off: time.Minute, offline: longPause, clockError: time.Hour},
-		{name: "clock an hour behind", off: time.Minute, offline: longPause, clockError: -time.Hour, known: []ordinary.Figure{ordinary.Wait}},
+		{name: "clock an hour behind", off: time.Minute, offline: longPause, clockError: -time.Hour},
 		{name: "clock a year behind, network 10 s late", off: time.Minute, offline: 10 * time.Second, clockError: -365 * 24 * time.Hour},
 	} {
 		playDay(t, ordinary.OfflineBoot, c.name, func(d *day) {
-			d.KnownFailure(waitsForMajority, c.known...)
-
 			// The other hosts are off too, because an idle night would cost much CPU time.
 			l := newLab(d)
 			d.shutDown(l.hosts...)
