@@ -89,6 +89,7 @@ func New(c Config) (*Allocator, error) {
 		return nil, err
 	}
 	a.core.usesPatches = a.usesPatches
+	a.core.transfers.acceptsPatches = a.support.accepts
 	channel := Channel
 	a.codec = new(wire.Gob)
 	if !a.core.is4() {

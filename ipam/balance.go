@@ -36,8 +36,7 @@ func (tr *transfers) balance(now time.Time, endangers func(peer.Name, addr.Range
 	owned := tr.shares()
 	hosts := slices.DeleteFunc(tr.ring.Owners(), func(p peer.Name) bool {
 		// A leaf would take the addresses offline with it.
-		lessReliable := tr.isLeaf(p) && !tr.isLeaf(tr.self)
-		return p == tr.self || !owned[p].isHost || !tr.members.Reachable(p) || lessReliable
+		return p == tr.self || !owned[p].isHost || !tr.members.Reachable(p) || tr.isLessReliable(p)
 	})
 	if len(hosts) < 2 || owned[tr.self].fraction <= min(maxShare, maxOverShare/float64(len(hosts)+1)) {
 		return

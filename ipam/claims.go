@@ -80,6 +80,7 @@ func (rq *requests) tryClaim(w *waiter) {
 		}
 	}
 	rq.allocateTo(w.recordedFor(), w.addr)
+	rq.recent.noteAllocated(w.addr)
 	w.answer(w.addr, nil)
 }
 

@@ -99,6 +99,8 @@ func (c *core) tick(now time.Time) {
 	c.requests.retry(now)
 	c.transfers.balance(now, c.spares.endangers)
 	c.transfers.gather(now, c.spares.endangers)
+	c.transfers.trimAsLeaf()
+	c.recent.tick()
 	c.renewSubnets(now)
 	c.spares.tick(now)
 	c.requests.recoverSpace(now)
@@ -176,6 +178,9 @@ func (c *core) receive(from peer.Name, s wire.State, now time.Time) error {
 	c.recovery.receiveRoster(s, merged, from == s.CopyOf, now.Round(0))
 	if merged {
 		c.outdate(s)
+		if from == s.CopyOf {
+			c.stop.query.receive(from, s.Ring)
+		}
 		c.recovery.receiveProposal(s, from == s.CopyOf, now.Round(0))
 	}
 	c.merging.switchRing(now) // the sender may have announced that it will switch too

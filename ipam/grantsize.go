@@ -57,7 +57,7 @@ func (tr *transfers) grantable(to peer.Name, want, grant addr.Range) addr.Range 
 		// The losses are no threat yet, so the usual size applies.
 	case lost.juniors > 0:
 		grant = tr.ration(to, want, grant, lost.juniors)
-	case !tr.isElder(to) && tr.supportsEpochs(to):
+	case !tr.isElder(to) && tr.supportsEpochs(to) && !tr.isLessReliable(to):
 		// Only older hosts were lost, so we will probably go before the recipient.
 		most := tr.surplus(want, lost.elders)
 		if grant.Size().Less(most.Size()) {
@@ -71,12 +71,7 @@ func (tr *transfers) grantable(to peer.Name, want, grant addr.Range) addr.Range 
 // hosts would use up a million addresses. This way it takes thousands. A host that needs more addresses
 // doubles its share with each request.
 func (tr *transfers) ration(to peer.Name, want, grant addr.Range, n int) addr.Range {
-	var owned addr.Addr
-	for _, r := range tr.ring.Owned(to) {
-		owned = owned.Add(r.Intersect(want).Size())
-	}
-
-	most := addr.Max(divide(grant.Size(), n), addr.Max(owned, addr.From64(leastGrant)))
+	most := addr.Max(divide(grant.Size(), n), addr.Max(tr.ownedIn(to, want), addr.From64(leastGrant)))
 	for most.Less(grant.Size()) {
 		grant = tr.ring.Smaller(grant)
 	}

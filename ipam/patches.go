@@ -162,6 +162,14 @@ func (s *patchSupport) current(members []gossip.Member) map[peer.Name]peer.UID {
 	return runs
 }
 
+// accepts reports whether the current run of a peer accepts patches.
+func (s *patchSupport) accepts(name peer.Name) bool {
+	m, isMember := s.bus.Member(name)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return isMember && m.UID != 0 && s.runs[name] == m.UID
+}
+
 // everywhere reports whether all peers in the mesh accept patches. Any of them may have to relay a broadcast.
 func (s *patchSupport) everywhere() bool {
 	members := s.bus.Members()

@@ -36,6 +36,7 @@ type pool struct {
 	lost       []Holding         // unverified allocations that another peer turned out to be using
 	disputes   conflict.Disputes // ranges of ours that other peers claim
 	excluded   exclusions
+	recent     recentUse
 
 	replaceable func(owner string) bool // Config.Replaceable; may be nil
 
@@ -153,16 +154,25 @@ func (p *pool) eraseAll(owner string, match func(netip.Prefix) bool) (found bool
 	for _, ip := range slices.Clone(p.allocated.of(owner)) {
 		if match(ip) {
 			p.erase(owner, ip.Addr())
+			p.noteFreed(ip)
 			found = true
 		}
 	}
 	for _, ip := range slices.Clone(p.unverified.of(owner)) {
 		if match(ip) {
 			p.eraseUnverified(Holding{owner, ip})
+			p.noteFreed(ip)
 			found = true
 		}
 	}
 	return found
+}
+
+// noteFreed remembers an address that its owner has freed, if the address belongs to a small subnet.
+func (p *pool) noteFreed(ip netip.Prefix) {
+	if p.prefix.Contains(ip.Addr()) && p.isSmall(addr.FromPrefix(ip.Masked())) {
+		p.recent.noteFreed(ip)
+	}
 }
 
 // clear drops all allocations when the peer is released. The addresses do not become free.

@@ -138,6 +138,7 @@ func (rq *requests) allocateFree(owner string, subnet netip.Prefix, preference P
 	}
 	p := netip.PrefixFrom(a.Netip(rq.is4()), subnet.Bits())
 	rq.allocateTo(holding(owner, p).Owner, p)
+	rq.recent.noteAllocated(p)
 	rq.hasAllocated = true
 	delete(rq.exhaustions, subnet)
 	return p, true

@@ -84,6 +84,7 @@ func (c *core) saved() wire.SavedState {
 		CutOff: c.liveness.CutOff() && !c.liveness.Returning(),
 		Stale:  c.staleStore,
 		Former: c.overlaps.Rings(),
+		Freed:  c.recent.save(),
 	}
 	if p := c.roster.Proposer(); p != 0 && p != c.self { // after a rollback, the promise lasts until p has sent its ring
 		s.Promises = c.withRosterPromise(s.Promises, p)
@@ -170,6 +171,7 @@ func (c *core) restoreRing(s wire.SavedState, now time.Time) {
 	for _, h := range s.Lost {
 		c.lost = append(c.lost, Holding(h))
 	}
+	c.recent.restore(s.Freed)
 	c.disputes = s.Disputes
 	for _, d := range c.disputes {
 		d.Seen = now

@@ -23,6 +23,14 @@ func (p *pool) shares() map[peer.Name]share {
 	return owned
 }
 
+// ownedIn returns the number of addresses in r that a peer owns.
+func (p *pool) ownedIn(owner peer.Name, r addr.Range) (n addr.Addr) {
+	for _, owned := range p.ring.Owned(owner) {
+		n = n.Add(owned.Intersect(r).Size())
+	}
+	return n
+}
+
 // ownShare returns the fraction of the universe that this peer can use.
 func (p *pool) ownShare() (share float64) {
 	for _, r := range p.usable {

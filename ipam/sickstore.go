@@ -41,11 +41,20 @@ func (a *Allocator) awaitCommit(b *batch) error {
 // requested handles a request for a range, unless the grant could not be stored. The peer asks another
 // donor then, so grants that it receives much later would be wasted. The caller holds mu.
 func (a *Allocator) requested(from peer.Name, want addr.Range) {
-	if a.storeErr != nil || a.patience() <= 0 {
-		return
+	if a.mayDonate() {
+		a.core.transfers.requested(from, want, a.now())
 	}
+}
+
+// mayDonate reports whether a grant could be stored now. If so, it also brings the lease up to date, on
+// which the decision to grant depends. The caller holds mu.
+func (a *Allocator) mayDonate() bool {
+	if a.storeErr != nil || a.patience() <= 0 {
+		return false
+	}
+
 	now := a.now()
 	a.core.recovery.resume(now)
 	a.core.recovery.checkLease(now.Round(0))
-	a.core.transfers.requested(from, want, now)
+	return true
 }

@@ -58,7 +58,7 @@ type spares struct {
 func (sp *spares) next() (at time.Time, ok bool) {
 	earliest := sp.checked.Add(checkInterval)
 	switch {
-	case sp.blocked(blocksAllocation|blocksDonation) != 0:
+	case sp.stop.begun || sp.blocked(blocksAllocation|blocksDonation) != 0:
 		return at, false
 	case sp.ring != sp.seen || sp.subnets.changed:
 		return earliest, true

@@ -16,11 +16,13 @@ import (
 const maxBroadcastPeers = 512
 
 // transfers gives our ranges to other peers: when a peer asks for addresses, when we own too large a
-// share, and when we leave the cluster.
+// share, and when we stop or leave the cluster.
 type transfers struct {
 	*state
 	successors map[peer.Name]int // how often each peer has been given our ranges since the release
 	gathered   time.Time         // when gather last searched the ring
+
+	acceptsPatches func(peer.Name) bool // [patchSupport.accepts]
 }
 
 // requested handles a peer's request for a range or for a single address (section 2.7).
@@ -46,7 +48,11 @@ func (tr *transfers) requested(from peer.Name, want addr.Range, now time.Time) {
 	if !single && tr.isExcludedAddr(grant) { // likewise
 		ok = false
 	}
+	if !single && tr.stop.isReserve(want.Intersect(tr.universe)) {
+		ok = false
+	}
 	grant, ok = tr.grantable(from, want.Intersect(tr.universe), grant), ok && !tr.untraceable(from)
+	grant = tr.limitForLeaf(from, want.Intersect(tr.universe), grant)
 	if !ok && single && (tr.concedes(from, want) || tr.yields(from, want.Start)) {
 		grant, ok = want, true
 	}

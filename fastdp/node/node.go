@@ -184,7 +184,7 @@ func (n *Node) start() {
 		stop()
 		n.mu.Unlock()
 		n.requests.Wait()
-		state := n.announceStop()
+		state := n.prepareStop()
 		stopEngines()
 		n.saveForRestart(state)
 		n.failure = errors.Join(err, engines.Wait())
@@ -289,6 +289,9 @@ func (n *Node) Wait(ctx context.Context) error {
 
 // Close stops the node, and waits for its goroutines. The workloads stay attached. The bridge and its firewall
 // rules are removed only if there are no workloads and the host has no address on the overlay; see [Reset].
+//
+// In each small subnet without a running workload, the node gives the free addresses that it does not need for
+// its next start to another host; see [ipam.Allocator.PrepareStop].
 //
 // If the node had failed, Close returns the cause. Close is idempotent. Afterwards, the errors of methods that
 // change the node wrap [net.ErrClosed].

@@ -39,6 +39,13 @@ type wireSaved struct {
 	Former    []*wireRing
 	Roster    []byte // see roster.go
 	Stale     bool
+	Freed     []wireFreed
+}
+
+// wireFreed is a Freed. Age is in seconds.
+type wireFreed struct {
+	Addr string
+	Age  uint32
 }
 
 type wireHolding struct{ Owner, Addr string }
@@ -85,6 +92,13 @@ type SavedState struct {
 	Nicknames  map[peer.Name]string // of the other owners in Ring; nil if empty
 	Former     []*ring.Ring         // as in [State]; only for IPv4
 	Roster     *roster.State        // nil without a ring, or if an earlier release has written the store
+	Freed      []Freed              // the recently freed addresses of small subnets
+}
+
+// Freed is an address that its owner has freed.
+type Freed struct {
+	Addr netip.Prefix  // with the prefix length of its subnet
+	Age  time.Duration // for how long the allocator has run since, in whole seconds
 }
 
 // Holding is an address that is allocated to an owner.
@@ -120,6 +134,9 @@ func EncodeSaved(s SavedState) []byte {
 	w.Stale = s.Stale
 	for _, h := range s.Lost {
 		w.Lost = append(w.Lost, wireHolding{h.Owner, h.Addr.String()})
+	}
+	for _, f := range s.Freed {
+		w.Freed = append(w.Freed, wireFreed{f.Addr.String(), uint32(f.Age / time.Second)})
 	}
 	w.Disputes, w.Nicknames = toWireDisputes(s.Disputes), s.Nicknames
 	if s.Universe.Addr().Is4() {
@@ -177,6 +194,13 @@ func DecodeSaved(b []byte) (SavedState, error) {
 			return SavedState{}, fmt.Errorf("lost: %w", err)
 		}
 		s.Lost = append(s.Lost, Holding{h.Owner, p})
+	}
+	for _, f := range w.Freed {
+		p, err := netip.ParsePrefix(f.Addr)
+		if err != nil {
+			return SavedState{}, fmt.Errorf("freed: %w", err)
+		}
+		s.Freed = append(s.Freed, Freed{p, time.Duration(f.Age) * time.Second})
 	}
 	if s.Disputes, err = fromWireDisputes(w.Disputes, addr.FromPrefix(s.Universe)); err != nil {
 		return SavedState{}, fmt.Errorf("disputes: %w", err)

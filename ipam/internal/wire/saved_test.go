@@ -58,6 +58,7 @@ func TestSavedRoundTrip(t *testing.T) {
 			Peer: 1, Universe: universe, Contact: savedTime, CutOff: true, Stale: true, Round: 7, Delays: map[peer.Name]time.Duration{2: time.Hour},
 			Promises: map[peer.Name]reclaim.Proposal{4: {Round: 9, Epochs: 2, Peers: []peer.Name{2, 3}}},
 			Lost:     []Holding{{"x", netip.MustParsePrefix("10.32.0.9/12")}},
+			Freed:    []Freed{{netip.MustParsePrefix("10.32.7.9/24"), time.Hour}},
 		},
 	} {
 		got, err := DecodeSaved(EncodeSaved(s))

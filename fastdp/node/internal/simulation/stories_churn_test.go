@@ -16,10 +16,7 @@ func TestOrdinaryDayLaptops(t *testing.T) {
 
 	playDay(t, ordinary.Laptops, "asleep, in the default network", func(d *day) { sleepingLaptops(d, "") })
 
-	playDay(t, ordinary.Laptops, "asleep, with 254 addresses", func(d *day) {
-		d.KnownFailure("sleeping leaves hold most free addresses of a small subnet", ordinary.Wait, ordinary.FailedCalls, ordinary.Problems)
-		sleepingLaptops(d, "shop")
-	})
+	playDay(t, ordinary.Laptops, "asleep, with 254 addresses", func(d *day) { sleepingLaptops(d, "shop") })
 }
 
 // sleepingLaptops lets twenty laptops run one container each. While they sleep, a server starts many containers.
@@ -74,10 +71,7 @@ func TestOrdinaryDayAutoscaler(t *testing.T) {
 
 	playDay(t, ordinary.Autoscaler, "in the default network, for an hour", func(d *day) { replaceHosts(d, "", 6) })
 
-	playDay(t, ordinary.Autoscaler, "with 254 addresses, for five hours", func(d *day) {
-		d.KnownFailure("a host that shuts down keeps its free addresses for a day", ordinary.Wait, ordinary.FailedCalls, ordinary.Problems)
-		replaceHosts(d, "shop", 30)
-	})
+	playDay(t, ordinary.Autoscaler, "with 254 addresses, for five hours", func(d *day) { replaceHosts(d, "shop", 30) })
 }
 
 // replaceHosts replaces the oldest of three hosts every ten minutes. The hosts find each other
@@ -113,6 +107,27 @@ func replaceHosts(d *day, network string, replacements int) {
 		d.shutDown(oldest)
 	}
 	time.Sleep(time.Minute)
+}
+
+func TestOrdinaryDayOfflineBootAfterDraining(t *testing.T) {
+	t.Parallel()
+
+	playDay(t, ordinary.OfflineBoot, "after it has given back a network's addresses", func(d *day) {
+		const containers = 10
+
+		hosts := d.found("host", 3)
+		d.createShop(hosts[0])
+		d.monitor(hosts...)
+		runBatch(d, hosts[1], "shop", containers)
+
+		d.drain(hosts[1])
+		d.shutDown(hosts[1])
+		time.Sleep(time.Minute)
+
+		d.disconnect(hosts[1:2], []*machine{hosts[0], hosts[2]})
+		d.boot(hosts[1])
+		runBatch(d, hosts[1], "shop", containers)
+	})
 }
 
 func nameGroup(d *day, members []*machine) {
