@@ -38,7 +38,7 @@ func (w *Watcher) session(ctx context.Context) (connected bool, err error) {
 	stream := w.API().Events(ctx, client.EventsListOptions{
 		Since: fmt.Sprint(began.Unix()), // nothing is missed between the list of containers and the first event
 		Filters: client.Filters{}.Add("type", "container", "network").
-			Add("event", "create", "start", "die", "destroy", "rename", "connect", "health_status", "kill", "pause", "unpause", "update"),
+			Add("event", "create", "start", "die", "destroy", "rename", "connect", "health_status", "kill", "stop", "pause", "unpause", "update"),
 	})
 	work := new(sync.WaitGroup)
 	defer func() { end(); work.Wait() }()
@@ -117,6 +117,8 @@ var statusActions = []events.Action{
 
 // handle processes an event. Requests to Docker run in the background, since Docker may answer late.
 func (w *Watcher) handle(ctx context.Context, work *sync.WaitGroup, m events.Message) {
+	w.reportEvent(m)
+
 	id, n := m.Actor.ID, news{}
 	switch {
 	case m.Type == events.ContainerEventType && m.Action == events.ActionCreate:

@@ -6,6 +6,7 @@ import (
 	"regexp"
 
 	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/client"
 )
 
@@ -44,6 +45,14 @@ func (w *Watcher) reportStopped(c container.InspectResponse) {
 	observer, ok := w.Networks.(stoppedObserver)
 	if ok && c.ID != "" {
 		observer.StoppedContainerChanged(c)
+	}
+}
+
+// reportEvent passes the event of a container to Config.Networks, if that has a method for it.
+func (w *Watcher) reportEvent(m events.Message) {
+	observer, ok := w.Networks.(interface{ ContainerEvent(string, events.Action) })
+	if ok && m.Type == events.ContainerEventType {
+		observer.ContainerEvent(m.Actor.ID, m.Action)
 	}
 }
 

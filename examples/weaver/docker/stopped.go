@@ -4,11 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os/exec"
-	"slices"
-	"strings"
 
 	"github.com/moby/moby/client"
+
+	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
 )
 
 // errStopped means that an operator has stopped the engine.
@@ -20,10 +19,5 @@ var ErrNotRetired = fmt.Errorf("%w: the network %s and the plugin relay remain; 
 
 // stopped reports whether a connection would start an engine that was stopped: systemd listens at its socket, and starts it for any client.
 func stopped(ctx context.Context, api *client.Client) bool {
-	if api.DaemonHost() != client.DefaultDockerHost {
-		return false
-	}
-	out, _ := exec.CommandContext(ctx, "systemctl", "is-active", "docker.socket", "docker.service").Output() // it fails if one is not
-	states := strings.Fields(string(out))
-	return len(states) == 2 && states[0] == "active" && slices.Contains([]string{"deactivating", "inactive", "failed"}, states[1])
+	return api.DaemonHost() == client.DefaultDockerHost && systemdunit.AwaitsActivation(ctx, "docker")
 }

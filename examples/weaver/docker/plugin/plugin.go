@@ -111,7 +111,7 @@ type Options interface {
 
 const (
 	// addressTimeout limits the time for an address. Meanwhile, Docker answers no requests for the container. After a reboot the
-	// allocator may need 20 s, and Docker does not repeat a start that has failed then.
+	// allocator may need 20 s, and a start that has failed is repeated only if the container has a restart policy.
 	addressTimeout = 30 * time.Second
 	maxBody        = 1 << 20
 )
@@ -138,15 +138,15 @@ func (d *driver) routes() *http.ServeMux {
 	for method, out := range constant {
 		mux.HandleFunc("POST /"+method, func(w http.ResponseWriter, _ *http.Request) { write(w, http.StatusOK, out) })
 	}
-	call(mux, "NetworkDriver.CreateNetwork", d.createNetwork)
-	call(mux, "NetworkDriver.DeleteNetwork", d.deleteNetwork)
-	call(mux, "NetworkDriver.CreateEndpoint", d.createEndpoint)
-	call(mux, "NetworkDriver.DeleteEndpoint", d.deleteEndpoint)
-	call(mux, "NetworkDriver.Join", d.join)
-	call(mux, "NetworkDriver.EndpointOperInfo", d.endpointInfo)
-	call(mux, "IpamDriver.RequestPool", d.requestPool)
-	call(mux, "IpamDriver.RequestAddress", d.requestAddress)
-	call(mux, "IpamDriver.ReleaseAddress", d.releaseAddress)
+	call(d, mux, "NetworkDriver.CreateNetwork", d.createNetwork)
+	call(d, mux, "NetworkDriver.DeleteNetwork", d.deleteNetwork)
+	call(d, mux, "NetworkDriver.CreateEndpoint", d.createEndpoint)
+	call(d, mux, "NetworkDriver.DeleteEndpoint", d.deleteEndpoint)
+	call(d, mux, "NetworkDriver.Join", d.join)
+	call(d, mux, "NetworkDriver.EndpointOperInfo", d.endpointInfo)
+	call(d, mux, "IpamDriver.RequestPool", d.requestPool)
+	call(d, mux, "IpamDriver.RequestAddress", d.requestAddress)
+	call(d, mux, "IpamDriver.ReleaseAddress", d.releaseAddress)
 	return mux
 }
 
@@ -170,7 +170,7 @@ var constant = map[string]any{
 }
 
 // call adds a method. Docker shows the text of an error to the user.
-func call[In any](mux *http.ServeMux, method string, f func(context.Context, In) (any, error)) {
+func call[In any](d *driver, mux *http.ServeMux, method string, f func(context.Context, In) (any, error)) {
 	mux.HandleFunc("POST /"+method, func(w http.ResponseWriter, r *http.Request) {
 		var in In
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
@@ -187,11 +187,20 @@ func call[In any](mux *http.ServeMux, method string, f func(context.Context, In)
 			return
 		}
 		if err != nil {
-			write(w, http.StatusInternalServerError, failure{strings.ReplaceAll(err.Error(), "\n", "; ")})
+			write(w, http.StatusInternalServerError, failure{strings.ReplaceAll(d.noteFailure(err).Error(), "\n", "; ")})
 			return
 		}
 		write(w, http.StatusOK, out)
 	})
+}
+
+// noteFailure tells the Network that a call has failed, and returns the error for Docker. Docker sends
+// no event for a failed start, but it stores the error with the container.
+func (d *driver) noteFailure(err error) error {
+	if observer, ok := d.net.(interface{ CallFailed(error) error }); ok {
+		return observer.CallFailed(err)
+	}
+	return err
 }
 
 // failure is the answer with an error, for both kinds of drivers if the status is not 200.

@@ -72,6 +72,16 @@ var (
 		Meaning: "Containers are in Docker networks of the driver, but the daemon runs without --plugin",
 		Remedy:  `run "weaver set --plugin", or remove the containers and their networks`,
 	}
+	ContainerWaiting = problem.Kind{
+		Code:    "container-waiting",
+		Meaning: "A Docker container with a restart policy is down, because its network was not ready when Docker started it",
+		Remedy:  `remove the cause, and the daemon starts the container; to keep it down, run "docker update --restart no" on it`,
+	}
+	ContainerNotStarted = problem.Kind{
+		Code:    "container-not-started",
+		Meaning: "A Docker container with a restart policy has waited for its network, and the daemon cannot start it",
+		Remedy:  "remove the cause, and create the container again",
+	}
 	FlowsUnrecorded = problem.Kind{
 		Code:    "flows-unrecorded",
 		Meaning: "--flow-records is set, but connections are not recorded",
@@ -94,7 +104,8 @@ func Kinds() []problem.Kind {
 	return append(problem.Kinds(),
 		Outdated,
 		ProtectionMissing, ProtectionWeak, PolicyFailed, PolicyDegraded, PolicyUnused, MetricsUnserved,
-		KubernetesFailed, KubernetesIncomplete, DockerUnreachable, DockerMisconfigured, DockerPluginOff, FlowsUnrecorded, FlowsUnexported,
+		KubernetesFailed, KubernetesIncomplete, DockerUnreachable, DockerMisconfigured, DockerPluginOff,
+		ContainerWaiting, ContainerNotStarted, FlowsUnrecorded, FlowsUnexported,
 		HostDNSNoAddress, HostDNSNoResolved, HostDNSFailed, HostDNSFallback, HostDNSBypassed,
 		NoDNSRelay,
 		ServiceDown, ServiceMisconfigured, ServiceOutdated, ServiceDisabled,

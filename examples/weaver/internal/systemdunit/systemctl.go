@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -106,4 +107,17 @@ func Show(ctx context.Context, name string) (st State, err error) {
 		}
 	}
 	return st, err
+}
+
+// AwaitsActivation reports whether a service is stopped or stopping while systemd listens on its socket.
+// A connection to that socket would start the service again. name has no suffix, as in "docker".
+func AwaitsActivation(ctx context.Context, name string) bool {
+	// The command fails if a unit is not active, but still prints both states.
+	out, _ := exec.CommandContext(ctx, "systemctl", "is-active", name+".socket", name+".service").Output()
+	states := strings.Fields(string(out))
+	if len(states) != 2 || states[0] != "active" {
+		return false
+	}
+
+	return slices.Contains([]string{"deactivating", "inactive", "failed"}, states[1])
 }

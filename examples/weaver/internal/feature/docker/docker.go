@@ -41,6 +41,7 @@ type Feature struct {
 	endpoints *endpointTable  // likewise
 	proxy     *proxy.Proxy    // nil if the proxy is disabled
 	listeners proxy.Listeners
+	starter   *starter   // nil without the plugin
 	resolvers *resolvers // nil without the plugin or without DNS
 	handover  *os.File   // has the sockets of the previous run's resolvers; may be nil
 }
@@ -117,6 +118,12 @@ func (f *Feature) Init(s Daemon) error {
 	}
 	f.access, networks.watcher, networks.access.watcher = networks.access, f.watcher, f.watcher
 	s.OnClose(f.access.close)
+	if c.Plugin {
+		obstacles := func() []obstacle { return obstaclesOf(s.IPAM()) }
+		f.starter = newStarter(f.watcher, obstacles, loadStops(s, s.Log()), f.access.wake, s.Log())
+		networks.starter = f.starter
+		s.Hook(node.Hooks{Problems: f.starter.waiting.problems})
+	}
 	f.known.fetch = f.watcher.ListNetworks
 	s.Hooks().Report = append(s.Hooks().Report, func(r *api.Report) { r.NetworkWarnings = f.warnings() })
 	s.Hook(node.Hooks{Problems: f.problems, Linger: func(w node.Workload, lost time.Time) time.Duration {
@@ -180,7 +187,7 @@ func (f *Feature) Run(ctx context.Context) error {
 		g.Service("network names", f.known.cluster.Run)
 	}
 	if f.cfg.Plugin {
-		g.Service("failed starts", newStarter(f.watcher.API, f.access.wake, f.core.Log()).run)
+		g.Service("failed starts", f.starter.run)
 	}
 	for _, l := range f.listeners.All {
 		server := &http.Server{Handler: f.proxy}

@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/events"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/docker/plugin"
@@ -191,6 +192,9 @@ func (n *network) checkOptions(port string, c container.InspectResponse, network
 
 // ContainersListed is called by the watcher.
 func (n *network) ContainersListed(all []container.Summary) {
+	if n.starter != nil {
+		n.starter.stops.beginSession()
+	}
 	n.access.ContainersListed(all)
 	exists := map[string]bool{}
 	for _, c := range all {
@@ -198,6 +202,16 @@ func (n *network) ContainersListed(all []container.Summary) {
 	}
 	n.leases.removed(func(id string) bool { return !exists[id] })
 }
+
+// ContainerEvent is called by the watcher.
+func (n *network) ContainerEvent(id string, action events.Action) {
+	if n.starter != nil {
+		n.starter.noteEvent(id, action)
+	}
+}
+
+// CallFailed is called by the plugin, and returns the error for Docker.
+func (n *network) CallFailed(err error) error { return n.starter.noteDriverError(err) }
 
 // ContainerRemoved is called by the watcher.
 func (n *network) ContainerRemoved(id string) {

@@ -30,7 +30,8 @@ type network struct {
 	resolvers *resolvers // nil without DNS
 	known     *knownNetworks
 	watcher   *engine.Watcher
-	*access   // adds the optional methods for access rules
+	starter   *starter // nil without the plugin
+	*access            // adds the optional methods for access rules
 
 	leases     *leases
 	endpoints  *endpointTable
