@@ -17,7 +17,8 @@ func newRemovePeer() *cobra.Command {
 		Use:   "rmpeer PEER...",
 		Short: "Take over the addresses of a dead host",
 		Long: `Take over the address ranges of hosts that are permanently gone. Each PEER is a name or a nickname.
-The nickname of a laptop stands for all of its peers.
+The nickname of a laptop stands for all of its peers. A removed host no longer holds up a password rotation, so
+you can also remove an offline host that has no addresses.
 
 If most voters were lost at once (the problem majority-lost), remove all missing hosts, by name or with
 --unreachable. Only then do the remaining hosts take over the votes, and reclaim addresses again.

@@ -154,23 +154,47 @@ func passwordsText(p keyring.Peer) string {
 	return text
 }
 
-// knownPeers returns the members of the mesh, followed by the offline peers that own addresses.
-func (s *operatorSession) knownPeers() (keyring.Survey, error) {
-	known, err := s.client.Survey(s.cmd.Context())
+// offline begins the Problem of a peer that is not in the mesh.
+const offline = "offline"
+
+func isOffline(p keyring.Peer) bool {
+	return p.Identity.Key == peer.Key{} && strings.HasPrefix(p.Problem, offline)
+}
+
+// knownPeers returns the members of the mesh, followed by the offline peers that may return.
+func knownPeers(ctx context.Context, client security.Client) (keyring.Survey, error) {
+	known, err := client.Survey(ctx)
 	if err != nil {
 		return known, err
 	}
-	report, err := s.client.API.Report(s.cmd.Context())
-	if err != nil || report.IPAM == nil {
+	absent, err := client.Absent(ctx)
+	if err != nil {
 		return known, err
 	}
-	members := map[peer.Name]bool{}
-	for _, p := range known.Peers {
-		members[p.Identity.Name] = true
+	report, err := client.API.Report(ctx)
+	if err != nil {
+		return known, err
 	}
-	for _, p := range report.IPAM.Peers {
-		if !members[p.Peer] {
-			known.Peers = append(known.Peers, keyring.Peer{Identity: peer.Identity{Name: p.Peer}, Nickname: p.Nickname, Problem: "offline"})
+
+	listed := map[peer.Name]bool{}
+	for _, p := range known.Peers {
+		listed[p.Identity.Name] = true
+	}
+	add := func(name peer.Name, nickname, problem string) {
+		if !listed[name] {
+			listed[name] = true
+			known.Peers = append(known.Peers, keyring.Peer{Identity: peer.Identity{Name: name}, Nickname: nickname, Problem: problem})
+		}
+	}
+
+	for _, h := range absent {
+		add(h.Name, h.Nickname, offline+" since "+h.Seen.Local().Format("2006-01-02 15:04"))
+	}
+
+	// The ring also knows the stations, and the hosts that only older daemons have seen.
+	if report.IPAM != nil {
+		for _, p := range report.IPAM.Peers {
+			add(p.Peer, p.Nickname, offline)
 		}
 	}
 	return known, nil

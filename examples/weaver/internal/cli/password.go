@@ -37,13 +37,14 @@ func newPasswordStatus() *cobra.Command {
 stands for a password that this host does not have. Fingerprints depend on a secret of this host, so they
 cannot be used to guess a password, and other hosts show different fingerprints.
 
-The exit status is 1 if some host has other passwords than this host, or does not respond.`,
+The exit status is 1 if some host has other passwords than this host, or does not respond. Offline hosts
+are listed, but do not change the exit status.`,
 		Example: "  weaver password status",
 		Args:    cobra.NoArgs,
 	}
 	asJSON := addJSONFlag(cmd)
 	return withClient(cmd, func(ctx context.Context, client *api.Client, _ []string) error {
-		s, err := security.Client{API: client}.Survey(ctx)
+		s, err := knownPeers(ctx, security.Client{API: client})
 		if err != nil {
 			return err
 		}
@@ -56,9 +57,18 @@ The exit status is 1 if some host has other passwords than this host, or does no
 		w, different := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 0, 2, ' ', 0), 0
 		fmt.Fprintln(w, "PEER\tNICKNAME\tSTATE\tPASSWORDS")
 		var list []listedPasswords
+		members := 0
 		for _, p := range s.Peers {
+			if !isOffline(p) {
+				members++
+			} else if hasName(s.Revoked, p.Identity.Name) {
+				continue
+			}
+
 			state := "same"
 			switch {
+			case isOffline(p):
+				state = offline
 			case p.Identity.Name == s.Self:
 				state = "this host"
 			case p.Identity.Key == peer.Key{}, p.Problem != "" && slices.Contains(p.Passwords, "?"):
@@ -77,7 +87,7 @@ The exit status is 1 if some host has other passwords than this host, or does no
 		if err != nil || different == 0 {
 			return err
 		}
-		return fmt.Errorf("%d of %d peers have other passwords or did not respond", different, len(s.Peers))
+		return fmt.Errorf("%d of %d peers have other passwords or did not respond", different, members)
 	})
 }
 
@@ -100,7 +110,8 @@ password files, dial with it, and remove the old password. Each step waits until
 step before, so it is safe to interrupt the command and to run it again.
 
 Only the identities that you confirm get the password. Confirm them at the prompt, or pass the output of
-'weaver peers list' as --identities after you have reviewed it.`,
+'weaver peers list' as --identities after you have reviewed it. The command names the hosts that it would
+cut off, including the offline hosts, and then needs --force.`,
 		Example: "  weaver password rotate --key-file operator.pem --new-password-file new-password",
 		Args:    cobra.NoArgs,
 	}
@@ -190,19 +201,21 @@ func hasName(list []peer.Identity, name peer.Name) bool {
 }
 
 func (r *rotation) run(s *operatorSession) error {
-	known, err := s.knownPeers()
+	known, err := knownPeers(s.cmd.Context(), s.client)
 	if err != nil {
 		return err
 	}
 	candidates := slices.DeleteFunc(known.Peers, func(p keyring.Peer) bool { return hasName(known.Revoked, p.Identity.Name) })
 	recipients := slices.DeleteFunc(r.confirmed, func(id peer.Identity) bool { return hasName(known.Revoked, id.Name) })
 	var prompt, excluded []string
+	var lockedOut []peer.Name
 	for _, p := range candidates {
 		label := peerLabel(p.Identity.Name, p.Nickname)
 		switch responded := (p.Identity.Key != peer.Key{}); {
 		case hasName(recipients, p.Identity.Name):
 		case !responded:
 			excluded = append(excluded, label+": "+escape.Line(p.Problem))
+			lockedOut = append(lockedOut, p.Identity.Name)
 		case r.identitiesFile != "":
 			excluded = append(excluded, label+": not in --identities")
 		default:
@@ -223,5 +236,16 @@ func (r *rotation) run(s *operatorSession) error {
 			return errors.New("not confirmed; the password is unchanged")
 		}
 	}
-	return s.wait(func(ctx context.Context) error { return s.Rotate(ctx, []byte(r.password), recipients) })
+	if err := s.wait(func(ctx context.Context) error { return s.Rotate(ctx, []byte(r.password), recipients) }); err != nil {
+		return err
+	}
+	if len(lockedOut) == 0 {
+		return nil
+	}
+
+	// These hosts cannot return with their password any more, so they must not hold up the next rotation.
+	if err := s.client.Retire(s.cmd.Context(), lockedOut); err != nil {
+		return fmt.Errorf("the password was rotated, but the offline hosts are still listed: %w", err)
+	}
+	return nil
 }

@@ -28,8 +28,8 @@ func newPeersList() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "Print the name, identity key and nickname of each host",
-		Long: `Print the name, identity key and nickname of each host. Revoked hosts and hosts that do not respond are
-printed as comments.
+		Long: `Print the name, identity key and nickname of each host. Revoked hosts, offline hosts and hosts that do
+not respond are printed as comments.
 
 Any host that has the password can join under a new identity. To be sure that a key belongs to one of your
 hosts, compare it with the output of --self on that host.`,
@@ -39,7 +39,7 @@ hosts, compare it with the output of --self on that host.`,
 	self := cmd.Flags().Bool("self", false, "print only this host")
 	asJSON := addJSONFlag(cmd)
 	return withClient(cmd, func(ctx context.Context, client *api.Client, _ []string) error {
-		s, err := security.Client{API: client}.Survey(ctx)
+		s, err := knownPeers(ctx, security.Client{API: client})
 		if err != nil {
 			return err
 		}
@@ -116,7 +116,7 @@ password afterwards, as 'weaver password rotate' does.`,
 }
 
 func (s *operatorSession) revoke(text string) error {
-	known, err := s.knownPeers()
+	known, err := knownPeers(s.cmd.Context(), s.client)
 	if err != nil {
 		return err
 	}
@@ -186,7 +186,7 @@ func newPeersRestore() *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 	}
 	return withOperator(cmd, func(s *operatorSession, args []string) error {
-		known, err := s.knownPeers()
+		known, err := knownPeers(s.cmd.Context(), s.client)
 		if err != nil {
 			return err
 		}

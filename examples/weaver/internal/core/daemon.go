@@ -3,6 +3,7 @@ package core
 import (
 	"context"
 	"crypto/ed25519"
+	"iter"
 	"log/slog"
 	"net/http"
 
@@ -45,6 +46,7 @@ type Router interface {
 	gossip.Bus
 	keyring.Router
 	Status() mesh.Status
+	WatchPeers(context.Context) iter.Seq[mesh.PeerEvent]
 }
 
 // AttachmentTable is the part of [Attachments] that features use.

@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/engine/fdstore"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 // Feature is an optional part of the daemon, such as the integration with Docker. A feature owns its
@@ -149,4 +150,9 @@ type Hooks struct {
 	Control []func(addr net.Addr, next http.Handler) http.Handler
 	// HostExists is as in fastdp.Config. It may be nil.
 	HostExists func(netip.Addr) bool
+	// FindAbsent returns the absent hosts that have a name or a nickname, so that the operator can remove a host
+	// that owns no addresses. It may be nil.
+	FindAbsent func(ctx context.Context, text string) []peer.Name
+	// Removed is called with the hosts that the operator has declared gone for good.
+	Removed []func(...peer.Name)
 }

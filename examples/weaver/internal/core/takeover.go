@@ -20,8 +20,16 @@ import (
 var ErrUnknownPeer = errors.New("`weaver status ipam` shows who has addresses")
 
 // TakeOver takes over the address space of a peer, given by name or nickname, and returns the number of addresses.
+// It also removes an absent host that has no addresses.
 func (s *Services) TakeOver(ctx context.Context, text string) (total uint64, err error) {
+	text = canonicalPeer(text)
 	gone, err := s.findOwners(text)
+	if errors.Is(err, ErrUnknownPeer) && s.Hooks.FindAbsent != nil {
+		if absent := s.Hooks.FindAbsent(ctx, text); len(absent) > 0 {
+			s.noteRemoved(absent...)
+			return 0, nil
+		}
+	}
 	if err != nil {
 		return 0, err
 	}
@@ -32,8 +40,15 @@ func (s *Services) TakeOver(ctx context.Context, text string) (total uint64, err
 			return total, err
 		}
 		s.Log.Info("address space taken over", "peer", name, "addresses", n)
+		s.noteRemoved(name)
 	}
 	return total, nil
+}
+
+func (s *Services) noteRemoved(names ...peer.Name) {
+	for _, hook := range s.Hooks.Removed {
+		hook(names...)
+	}
 }
 
 // takeOverUnreachable takes over the address space of all unreachable peers, and responds with the number of addresses.
@@ -41,13 +56,25 @@ func (s controlAPI) takeOverUnreachable(w http.ResponseWriter, r *http.Request) 
 	if err := s.checkTakeOver(); err != nil {
 		return err
 	}
+
+	owners := s.IPAM.Status().Peers
 	var n uint64
 	var err error
 	httpapi.WhileWaiting(w, r, takeOverWaitsFor, func() { n, err = s.IPAM.TakeOverUnreachable(r.Context()) })
-	if err == nil {
-		httpapi.WriteJSON(w, n)
+	if err != nil {
+		return err
 	}
-	return err
+
+	var removed []peer.Name
+	for _, owner := range owners {
+		if _, member := s.Router.Member(owner.Peer); !member {
+			removed = append(removed, owner.Peer)
+		}
+	}
+	s.noteRemoved(removed...)
+
+	httpapi.WriteJSON(w, n)
+	return nil
 }
 
 // checkTakeOver returns an error if the host has no address ring.
@@ -65,13 +92,19 @@ func takeOverWaitsFor() string {
 	return "the dead peer to leave the mesh, and the other peers to report which ranges it had given them"
 }
 
-// findOwners returns the peer with a name or a nickname. It also accepts the form "name(nickname)", in which the
-// allocator prints peers. A nickname may stand for several stations, because a laptop runs one for each network.
-func (s *Services) findOwners(text string) ([]peer.Name, error) {
+// canonicalPeer returns the usual spelling of a peer name, and any other text as it is. It also accepts the form
+// "name(nickname)", in which the allocator prints peers.
+func canonicalPeer(text string) string {
 	nameText, _, _ := strings.Cut(text, "(")
 	if name, err := input.PeerName(nameText); err == nil {
-		text = name.String()
+		return name.String()
 	}
+	return text
+}
+
+// findOwners returns the peer with a name or a nickname. A nickname may stand for several stations, because a laptop
+// runs one for each network.
+func (s *Services) findOwners(text string) ([]peer.Name, error) {
 	name, known, err := s.IPAM.Find(text)
 	if errors.Is(err, ipam.ErrAmbiguous) {
 		if stations := absentStations(s.IPAM.Status().Entries, text); len(stations) > 0 {

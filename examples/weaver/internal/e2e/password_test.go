@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -121,6 +122,51 @@ func TestRevokeAndRotate(t *testing.T) {
 	a.printed("peers", "restore", "02::3", "--key-file", keyFile)
 	stolen.writeFile("password", "nëw\n")
 	stolen.awaitHandshakes(mesh.SecurityPAKE, mesh.SecurityPAKE)
+}
+
+// TestRotationNamesAbsentLeaf rotates the password while a leaf without addresses is off.
+func TestRotationNamesAbsentLeaf(t *testing.T) {
+	labtest.Heavy(t)
+	t.Parallel()
+	keyFile := filepath.Join(t.TempDir(), "operator.pem")
+	public, stderr, code := run(t, exec.Command(weaverPath(t), "operator-key", keyFile))
+	require.Zero(t, code, stderr)
+
+	members := securedHosts(t, 3, "old\n", "--operator-key", public)
+	a, b, laptop := members[0], members[1], members[2]
+	laptop.args = append(laptop.args, "--leaf")
+	lists := func(text string) bool { return strings.Contains(a.printed("peers", "list"), text) }
+	const away = "02:00:00:00:00:03 (host3): offline since"
+	visit := func() {
+		daemon := laptop.start(laptop.peers...)
+		waitFor(t, func() bool { return lists("  host3") })
+		end(t, daemon, syscall.SIGTERM)
+		waitFor(t, func() bool { return lists("# " + away) })
+	}
+
+	server := a.start()
+	visit()
+
+	t.Log("a restarted daemon remembers the leaf, and tells a host that has never seen it")
+	end(t, server, syscall.SIGTERM)
+	a.start()
+	b.start(b.peers...)
+	b.awaitHandshakes(mesh.SecurityPAKE)
+	require.Regexp(t, `host3 +offline`, b.printed("password", "status"))
+
+	identities := b.writeFile("identities", b.printed("peers", "list"))
+	rotate := []string{"password", "rotate", "--key-file", keyFile, "--new-password-file", b.writeFile("new", "new\n"), "--identities", identities}
+	_, stderr, _ = b.weaver(rotate...)
+	require.Contains(t, stderr, "would cut off "+away)
+
+	t.Log("a forced rotation or a removal ends the record")
+	require.Contains(t, b.printed(append(rotate, "--force")...), "will be cut off: "+away)
+	require.False(t, lists("host3"))
+
+	laptop.writeFile("password", "new\n")
+	visit()
+	b.printed("rmpeer", "host3")
+	require.False(t, lists("host3"))
 }
 
 // TestPasswordFileOfRelease checks that a file with several lines, which was one password, still

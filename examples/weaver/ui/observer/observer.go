@@ -13,6 +13,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/events"
 	"github.com/overweave/overweave/examples/weaver/rpc"
 	"github.com/overweave/overweave/examples/weaver/topology"
+	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -41,7 +42,7 @@ type Observer struct {
 
 // New returns an observer with a random name. It connects to the given peers only.
 func New(c Config) (*Observer, error) {
-	name := peer.Random()
+	name := compose.StationName(peer.Random()) // the other peers do not expect a station back
 	socket, err := sleeve.Listen(mesh.Config{}.Listen)
 	if err != nil {
 		return nil, err

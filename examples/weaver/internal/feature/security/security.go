@@ -1,10 +1,12 @@
 // Package security is the feature that follows the password file, and that carries out the operator's
-// orders to rotate the password or to revoke peers. It also keeps a restart from losing the password.
+// orders to rotate the password or to revoke peers. It also keeps a restart from losing the password, and
+// remembers the absent hosts that a rotation would lock out.
 package security
 
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -25,6 +27,8 @@ import (
 const (
 	surveyPath = "/keyring/survey"
 	ordersPath = "/keyring/orders"
+	absentPath = "/keyring/absent"
+	retirePath = "/keyring/retired"
 	stateKey   = "keyring"
 )
 
@@ -55,6 +59,9 @@ type Feature struct {
 	previous  protection // set by Prepare
 	passwords *passwords
 	manager   *keyring.Manager
+	router    core.Router
+	hosts     *hostLog
+	absent    *absentFinder
 }
 
 // New returns the feature. policies reports whether the daemon enforces network policies.
@@ -90,13 +97,48 @@ func (f *Feature) Init(s Daemon) (err error) {
 	s.Mux().HandleFunc("POST "+ordersPath, core.Handle(func(ctx context.Context, order []byte) (struct{}, error) {
 		return struct{}{}, f.manager.Submit(ctx, order)
 	}, func([]byte) string { return "the order to be stored" }))
+	if err := f.initHosts(s); err != nil {
+		return err
+	}
 	return f.recordProtection(s)
+}
+
+// initHosts loads the hosts of earlier runs, and offers the absent hosts to the commands.
+func (f *Feature) initHosts(s Daemon) (err error) {
+	f.router = s.Router()
+	f.hosts = loadHostLog(f.router.Self().Name, s, s.Log())
+	f.absent, err = newAbsentFinder(f.router, f.hosts)
+	if err != nil {
+		return err
+	}
+
+	s.Hooks().FindAbsent = f.absent.find
+	s.Hooks().Removed = append(s.Hooks().Removed, f.hosts.retire)
+
+	s.Mux().HandleFunc("GET "+absentPath, func(w http.ResponseWriter, r *http.Request) {
+		if hosts, err := f.absent.list(r.Context()); err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		} else {
+			httpapi.WriteJSON(w, hosts)
+		}
+	})
+	s.Mux().HandleFunc("POST "+retirePath, core.Handle(func(_ context.Context, names []peer.Name) (struct{}, error) {
+		f.hosts.retire(names...)
+		return struct{}{}, nil
+	}, func([]peer.Name) string { return "the list of hosts to be stored" }))
+	return nil
 }
 
 // Run implements [core.Feature].
 func (f *Feature) Run(ctx context.Context) error {
 	g := group.New(ctx)
 	g.Service("keyring", f.manager.Run)
+	g.Service("absent hosts", f.absent.calls.Run)
+	g.Service("list of hosts", f.hosts.keepStored)
+	g.Task("hosts in the mesh", func(ctx context.Context) error {
+		f.hosts.follow(f.router.WatchPeers(ctx))
+		return nil
+	})
 	if f.passwords.watched {
 		g.Every(pollInterval, f.passwords.poll)
 	}
@@ -115,4 +157,24 @@ func (c Client) Survey(ctx context.Context) (s keyring.Survey, err error) {
 // Submit implements [keyring.Cluster].
 func (c Client) Submit(ctx context.Context, order []byte) error {
 	return c.API.Call(ctx, http.MethodPost, ordersPath, order, nil)
+}
+
+// Absent returns the hosts that are away, according to all members of the mesh. It returns no hosts if the daemon
+// is too old to remember them.
+func (c Client) Absent(ctx context.Context) (hosts []AbsentHost, err error) {
+	err = c.API.Call(ctx, http.MethodGet, absentPath, nil, &hosts)
+	return hosts, unlessTooOld(err)
+}
+
+// Retire ends the records of absent hosts. A host that returns is remembered again.
+func (c Client) Retire(ctx context.Context, names []peer.Name) error {
+	return unlessTooOld(c.API.Call(ctx, http.MethodPost, retirePath, names, nil))
+}
+
+// unlessTooOld ignores the error of a daemon that does not know a path.
+func unlessTooOld(err error) error {
+	if e, ok := errors.AsType[*api.Error](err); ok && e.Status == http.StatusNotFound {
+		return nil
+	}
+	return err
 }
