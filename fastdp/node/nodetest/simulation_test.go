@@ -21,17 +21,20 @@ func TestSimulation(t *testing.T) {
 
 // TestRecovery runs random clusters through lost disks and long outages. With -v, it prints the
 // causes of the duplicate addresses. Each seed also separates a cluster with intact disks for less
-// than the reclaim delay, which must cause no duplicate.
+// than the reclaim delay, which by itself must cause no duplicate.
 func TestRecovery(t *testing.T) {
 	total := map[simulation.Cause]int{}
 	for _, seed := range labtest.Seeds(t, 4, 100) {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
-			report, duplicates := simulation.RunRecovery(t, seed)
-			checkReport(t, "TestRecovery", seed, report+simulation.RunSeparation(t, seed))
-
-			for cause, count := range duplicates {
-				total[cause] += count
+			count := func(report string, duplicates map[simulation.Cause]int) {
+				checkReport(t, "TestRecovery", seed, report)
+				for cause, n := range duplicates {
+					total[cause] += n
+				}
 			}
+
+			count(simulation.RunRecovery(t, seed))
+			count(simulation.RunSeparation(t, seed))
 		})
 	}
 

@@ -18,6 +18,7 @@ const (
 	removedPeer  Cause = "a host returned after rmpeer"
 	reclaimed    Cause = "a host returned after the reclaim delay"
 	sharedSubnet Cause = "a network was created on addresses in use"
+	forcedCopy   Cause = "a guest was forced away from a running host, and one copy was detached"
 	unexplained  Cause = "unexplained"
 )
 
@@ -145,12 +146,21 @@ func (r *recovery) countDuplicates() {
 			continue
 		}
 
-		r.duplicates[pair] = r.causeOf(pair[0], pair[1])
-		if r.duplicates[pair] == unexplained {
+		cause := r.causeOf(pair[0], pair[1])
+		if cause == unexplained && slices.ContainsFunc(pair[:], r.isDetachedCopy) {
+			cause = forcedCopy
+		}
+
+		r.duplicates[pair] = cause
+		if cause == unexplained {
 			r.history.violate(time.Now(), "no address has two owners without a cause", "%s belongs to %s and to %s", pair[0].addr, pair[0], pair[1])
 		}
 	}
 }
+
+// isDetachedCopy reports whether a user has forced a guest across a partition, and has freed its address by
+// detaching one of the two copies. See "Resuming elsewhere" in docs/guides/moving.md.
+func (r *recovery) isDetachedCopy(h holder) bool { return r.forcedApart[h.id] && r.removed[h.id] }
 
 // causeOf blames the latest event that has hit the host of either holder. It prefers the events
 // before the second allocation, but a later restore can also bring back a former holder.

@@ -113,6 +113,10 @@ func bringGuest(r *recovery, sc scene) {
 			r.removed[g.id] = true
 		}
 
+		if r.separated {
+			r.forcedApart[g.id] = true
+		}
+
 		request.Force = true
 		r.declare(sc.host, "force", request)
 		return

@@ -97,6 +97,7 @@ func (r *recovery) chooseSides(sc scene) (side, rest []*host) {
 // separate blocks all traffic between two groups of hosts until repair is called.
 func (r *recovery) separate(side, rest []*host) (repair func()) {
 	r.history.note("separate %v from %v", side, rest)
+	r.separated = true
 
 	var repairs []func()
 	for _, a := range side {
@@ -113,6 +114,7 @@ func (r *recovery) separate(side, rest []*host) (repair func()) {
 		for _, unblock := range repairs {
 			unblock()
 		}
+		r.separated = false
 		r.history.note("repair the network")
 	}
 }

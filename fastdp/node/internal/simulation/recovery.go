@@ -31,9 +31,11 @@ type recovery struct {
 	guests       []guest
 	networks     []network.Network
 	removed      map[string]bool // the IDs of guests and networks
+	forcedApart  map[string]bool // the IDs of guests that were forced to a host during a partition
 	listVersion  int
 	refusedLists map[int]bool // by version
 
+	separated  bool // the network is partitioned
 	mishaps    []mishap
 	firstSeen  map[holder]time.Time
 	duplicates map[[2]holder]Cause
@@ -45,17 +47,21 @@ func RunRecovery(t *testing.T, seed uint64) (report string, duplicates map[Cause
 	random := dice{rand.New(rand.NewPCG(seed, 1))}
 	l := recoveryLayout(random, reclaimDelay)
 
-	duplicates = map[Cause]int{}
 	synctest.Test(t, func(t *testing.T) {
 		r := newRecovery(t, l)
 		r.run(random)
 
-		report = r.history.report()
-		for _, cause := range r.duplicates {
-			duplicates[cause]++
-		}
+		report, duplicates = r.results()
 	})
 	return report, duplicates
+}
+
+func (r *recovery) results() (report string, duplicates map[Cause]int) {
+	duplicates = map[Cause]int{}
+	for _, cause := range r.duplicates {
+		duplicates[cause]++
+	}
+	return r.history.report(), duplicates
 }
 
 func recoveryLayout(random dice, reclaimAfter time.Duration) layout {
@@ -73,6 +79,7 @@ func newRecovery(t *testing.T, l layout) *recovery {
 		disks:        map[*host]disk{},
 		backups:      map[*host][]backup{},
 		removed:      map[string]bool{},
+		forcedApart:  map[string]bool{},
 		refusedLists: map[int]bool{},
 		firstSeen:    map[holder]time.Time{},
 		duplicates:   map[[2]holder]Cause{},

@@ -23,8 +23,9 @@ const (
 )
 
 // RunSeparation divides a cluster for almost the reclaim delay, while users work on both sides. All disks stay
-// intact, so nothing excuses a duplicate address. The report is as for [Run].
-func RunSeparation(t *testing.T, seed uint64) (report string) {
+// intact, so only a user who forces a running guest across the partition can cause a duplicate address.
+// The results are as for [RunRecovery], but include the duplicates during the partition.
+func RunSeparation(t *testing.T, seed uint64) (report string, duplicates map[Cause]int) {
 	random := dice{rand.New(rand.NewPCG(seed, 2))}
 	l := recoveryLayout(random, separationDelay)
 
@@ -37,9 +38,9 @@ func RunSeparation(t *testing.T, seed uint64) (report string) {
 		r.workApart(sc)
 		r.checkRound()
 
-		report = r.history.report()
+		report, duplicates = r.results()
 	})
-	return report
+	return report, duplicates
 }
 
 // workApart separates the hosts until their leases have expired. Some hosts may be off meanwhile,
