@@ -260,6 +260,9 @@ func (b *builder) buildAttachments() (err error) {
 		Pools: b.pools, Bus: b.engines.Router, Networks: b.engines.Networks, Names: b.dns.Table, Domain: s.Resolver.Domain, Grace: s.Grace,
 		Range: s.IPAM.Universe, Rules: b.rules, HostAddrs: b.hostAddrs, Expose: s.Expose, NoRoutes: s.NoRoutes, Hooks: b.attachHooks(), Terms: b.options.Terms, Log: b.log,
 		WeaveNetPeers: b.engines.WeaveNetPeers, Station: b.engines.Switch.Forwarder().Station,
+
+		// The bridge itself is a member of the default network, and so is any port that the operator adds.
+		OnNetworks: func(subnets []netip.Prefix) { b.engines.SetLocalNetworks(true, subnets) },
 	})
 	if err != nil {
 		return err

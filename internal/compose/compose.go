@@ -68,6 +68,8 @@ type Engines struct {
 	routes        sleeve.RoutedUplinks   // nil if the host routes nothing into the overlay
 	backups       optional.BackupUplinks // nil if the host cannot read its routing rules
 
+	leaf *leafNetworks // nil unless the peer is a leaf with IPv4
+
 	backends atomic.Pointer[map[netip.Addr]peer.Name] // see Backends
 }
 
@@ -167,6 +169,15 @@ func (e *Engines) buildRegistries(c Config) (err error) {
 		n := c.Networks
 		n.Bus, n.IPAM, n.IPAM6, n.Log = e.Router, e.IPAM, e.IPAM6, c.Log
 		presence.Use(&n, e.Presence)
+		if c.Mesh.Leaf {
+			e.leaf = &leafNetworks{universe: c.IPAM.Universe, changed: make(chan struct{}, 1)}
+			n.OnNetworks = func() {
+				chans.Wake(e.leaf.changed)
+				if c.Networks.OnNetworks != nil {
+					c.Networks.OnNetworks()
+				}
+			}
+		}
 		n.Probe = c.Sockets.host.ObserveProbe(e.Switch.Forwarder().KeepBusy)
 		if e.Networks, err = network.New(n); err != nil {
 			return err
@@ -197,6 +208,9 @@ func (e *Engines) Start(start func(name string, run func(context.Context) error)
 	start("presence", e.trackPresence)
 	start("multicast groups", e.followGroups)
 	start("names", e.Names.Run)
+	if e.leaf != nil {
+		start("flood filter", e.followNetworks)
+	}
 	if e.Distances != nil {
 		start("distances", e.Distances.Run)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/internal/link/paths"
 	"github.com/overweave/overweave/mesh/overlay/internal/bundle"
 	"github.com/overweave/overweave/mesh/overlay/internal/table"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 const (
@@ -42,8 +43,9 @@ var ErrNoCommonOverlay = errors.New("no overlays in common with peer")
 // a new probe. While no link works, the bundle is down: the connection stays open, and frames take a
 // relay or, failing that, the bundle's [FallbackLink].
 type Bundle struct {
-	sw    *Switch
-	links *bundle.Bundle
+	sw     *Switch
+	remote peer.Name
+	links  *bundle.Bundle
 	queueField
 }
 
@@ -99,7 +101,7 @@ func (s *Switch) Prepare(p Params, send func(tag byte, payload []byte) error, re
 		b.Close()
 		return nil, err
 	}
-	return &Bundle{sw: s, links: b, queueField: optional.NewQueue(b)}, nil
+	return &Bundle{sw: s, remote: p.Remote, links: b, queueField: optional.NewQueue(b)}, nil
 }
 
 func (e Event) internal() bundle.Event {
@@ -129,6 +131,7 @@ func fromTable(l *table.Link) Link {
 func (b *Bundle) Confirm() {
 	b.sw.run.Expect(func(err error) { b.sw.log.Warn("switch is not running", "err", err) })
 	b.links.Confirm()
+	b.sw.forwarder.filters.greet(b.remote)
 }
 
 // Control handles a control message that the bundle at the other end has passed to its send function;

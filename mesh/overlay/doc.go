@@ -41,7 +41,7 @@
 // A frame for an IP multicast group with known members goes only to neighbours that lead to a member.
 // Peers that relay the frame also deliver it locally. The following traffic is always flooded:
 //
-//   - groups without known members
+//   - groups without known members, except to the leaves of the mesh
 //   - 224.0.0.0/24, and every group that maps to the same MAC addresses
 //   - the IPv6 all-nodes group, and the solicited-node groups unless [Forwarder.Resolve] knows the target
 //

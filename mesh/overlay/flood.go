@@ -13,7 +13,7 @@ import (
 type floodsField = floodsplit.Carrier
 
 // addFlooded adds a copy of a flooded frame to a batch for each next hop that a kernel datapath has
-// not served.
+// not served. It leaves out the leaves that have no member in the frame's network.
 func (s *Switch) addFlooded(b *batch, d Decision, f *Frame) {
 	if b.fromPort {
 		hops, claimed := floodsplit.Of(&s.forwarder.floodsField).Lookup(MAC(f.Data))
@@ -25,6 +25,10 @@ func (s *Switch) addFlooded(b *batch, d Decision, f *Frame) {
 
 	tables := s.forwarder.tables.Load()
 	for _, hop := range d.Flood {
+		if !tables.Filter(hop).Passes(MAC(f.Data[6:])) {
+			continue
+		}
+
 		link := tables.Link(hop, d.Source, hop)
 		if !b.captured || !link.KernelFloods() {
 			b.links.Add(link, floodedCopy(f, d.Source, hop))
@@ -35,8 +39,11 @@ func (s *Switch) addFlooded(b *batch, d Decision, f *Frame) {
 // addForHops adds a copy of a flooded frame to a batch for each hop that a kernel datapath has left to
 // the switch, even if the hop has moved to a tunnel since.
 func (s *Switch) addForHops(b *batch, src peer.Name, hops floodsplit.Hops, f *Frame) {
+	tables := s.forwarder.tables.Load()
 	for hop := range hops.All() {
-		b.links.Add(s.floodLink(src, hop), floodedCopy(f, src, hop))
+		if tables.Filter(hop).Passes(MAC(f.Data[6:])) {
+			b.links.Add(s.floodLink(src, hop), floodedCopy(f, src, hop))
+		}
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/overweave/overweave/internal/link/floodfilter"
 	"github.com/overweave/overweave/internal/link/retained"
 	"github.com/overweave/overweave/mesh/overlay/internal/detour"
 	"github.com/overweave/overweave/mesh/overlay/internal/fdb"
@@ -92,11 +93,13 @@ type Forwarder struct {
 	evicted    atomic.Pointer[map[peer.Name]netip.Addr]
 	sessions   atomic.Value // see sessionsOf
 	watchers   watcherList
+	filters    floodFilters
 
 	observeClaims atomic.Pointer[func(Claim)]
 	floodRequests atomic.Bool // Resolve still learns and reports claims, but floods all requests
 
 	floodsField
+	filtersField
 	retainedField
 }
 
@@ -105,6 +108,8 @@ func NewForwarder(self peer.Name) *Forwarder {
 	f := &Forwarder{self: self}
 	f.tables = table.NewSet(self, func() { f.watchers.notify(Change{}) })
 	f.retainedField = retained.Carry(&retainedTunnels{forwarder: f})
+	f.filters.forwarder = f
+	f.filtersField = floodfilter.Carry(&f.filters)
 	f.detours = detour.New(f.tables)
 	f.fdb = fdb.New(self, func(m fdb.MAC) { f.watchers.notify(Change{Station: m}) })
 	f.snooper = multicast.New(f.tables, func(m multicast.MAC) { f.watchers.notify(Change{Station: MAC(m)}) })

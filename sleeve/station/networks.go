@@ -44,6 +44,7 @@ func (n *Node) joinNamed(ctx context.Context) error {
 		}
 	}
 	n.joined.Store(&joined)
+	n.engines.SetLocalNetworks(false, []netip.Prefix{joined.Subnet})
 	n.applyRoutes()
 	n.port.SetMAC(overlay.MAC(netmac.For(n.addr.Addr())))
 	return nil

@@ -242,6 +242,7 @@ func (n *Node) enter(ctx context.Context) (err error) {
 	if n.cfg.NamedNetwork != "" {
 		err = n.joinNamed(ctx)
 	} else if n.ipam != nil {
+		n.engines.SetLocalNetworks(true, nil)
 		n.addr, err = n.allocate(ctx)
 	}
 	if err == nil && n.ipam6 != nil && n.cfg.NamedNetwork == "" {

@@ -60,7 +60,7 @@ func (h *handler) sendFallback(f *translate.FrameKey, d overlay.Decision, hops f
 	}
 
 	if hops == "" { // an adopted flow names no hops
-		hops = t.UserspaceHops(d)
+		hops = t.UserspaceHops(d, f.Dst)
 	}
 	if src, known := t.Source(f); known {
 		h.floods().Send(src, hops, packet)

@@ -55,7 +55,7 @@ func (t *Translator) fromPort(k FlowKey) Result {
 
 // FloodFromPort translates a decision to flood frames that came from a local port.
 func (t *Translator) FloodFromPort(k FlowKey, d overlay.Decision) Result {
-	actions, unreachable := t.toNeighbours(d, fallbackPort)
+	actions, unreachable := t.toNeighbours(d, k.MAC, fallbackPort)
 	return flooded(k, append(t.Ports.Load().outputs(k.Port), actions...), unreachable)
 }
 

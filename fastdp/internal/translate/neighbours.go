@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/overweave/overweave/internal/link/floodfilter"
 	"github.com/overweave/overweave/internal/link/floodsplit"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -20,15 +21,20 @@ const (
 	fallbackUserspace fallback = true
 )
 
-// toNeighbours returns the actions that flood a frame to the neighbours in d: one for each tunnel, and
-// one for all the neighbours that use other overlays. unreachable is true if no neighbour can be reached.
-func (t *Translator) toNeighbours(d overlay.Decision, f fallback) (actions []Action, unreachable bool) {
+// toNeighbours returns the actions that flood a frame for dst to the neighbours in d: one for each tunnel, and
+// one for all the neighbours that user space serves. unreachable is true if no neighbour can be reached.
+func (t *Translator) toNeighbours(d overlay.Decision, dst overlay.MAC, f fallback) (actions []Action, unreachable bool) {
 	var toUserspace Action
 	var others []peer.Name
 	for _, hop := range d.Flood {
 		a, ok := t.toNeighbour(hop, d.Source, hop, f)
 		if !ok {
 			continue
+		}
+
+		// A flow for flooded frames does not match their source address, so it cannot tell their network.
+		if floodfilter.Of(t.Forwarder).LeavesToSwitch(hop, dst) {
+			a = t.toUserspace(f)
 		}
 
 		if a.Kind == OutputTunnel {
@@ -48,9 +54,9 @@ func (t *Translator) toNeighbours(d overlay.Decision, f fallback) (actions []Act
 	return actions, len(actions) == 0 && (len(d.Flood) > 0 || d.Drop == overlay.DropNobody)
 }
 
-// UserspaceHops returns the neighbours in d that only other overlays reach.
-func (t *Translator) UserspaceHops(d overlay.Decision) floodsplit.Hops {
-	actions, _ := t.toNeighbours(d, fallbackUserspace)
+// UserspaceHops returns the neighbours in d to which user space floods the frames for dst.
+func (t *Translator) UserspaceHops(d overlay.Decision, dst overlay.MAC) floodsplit.Hops {
+	actions, _ := t.toNeighbours(d, dst, fallbackUserspace)
 	for _, a := range actions {
 		if a.Kind == Userspace {
 			return a.Hops
@@ -71,10 +77,15 @@ func (t *Translator) toNeighbour(hop, src, dst peer.Name, f fallback) (a Action,
 		id, known := t.VNI(src, dst)
 		return Action{Kind: OutputTunnel, Port: port, VNI: id, Outer: tunnel.Outer, Hop: hop, Dst: dst}, exists && known
 	}
+	return t.toUserspace(f), true
+}
+
+// toUserspace returns the action that leaves a frame to user space.
+func (t *Translator) toUserspace(f fallback) Action {
 	if user := t.Ports.Load().user; user != 0 && f == fallbackPort {
-		return Action{Kind: Output, Port: user}, true
+		return Action{Kind: Output, Port: user}
 	}
-	return Action{Kind: Userspace, Port: t.UpcallPID.Load()}, true
+	return Action{Kind: Userspace, Port: t.UpcallPID.Load()}
 }
 
 // VNI returns the network identifier of frames between two peers; ok is false if one of them has no short ID.

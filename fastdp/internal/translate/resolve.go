@@ -63,6 +63,6 @@ func (t *Translator) resolveLocal(k FlowKey, packet []byte, d overlay.Decision, 
 	if routes, ok := t.Forwarder.Routes().(optional.LeafRoutes); ok && slices.ContainsFunc(d.Flood, routes.Leaf) {
 		via = fallbackUserspace
 	}
-	hops, _ := t.toNeighbours(resolved, via)
+	hops, _ := t.toNeighbours(resolved, k.MAC, via)
 	return resolved, append(t.Ports.Load().outputs(k.Port), hops...)
 }

@@ -138,7 +138,7 @@ func (t *Translator) FloodFromTunnel(k FlowKey, d overlay.Decision) Result {
 	if d.Local {
 		actions = t.Ports.Load().outputs(noPort)
 	}
-	hops, _ := t.toNeighbours(d, fallbackUserspace)
+	hops, _ := t.toNeighbours(d, k.MAC, fallbackUserspace)
 	return flooded(k, append(actions, hops...), false)
 }
 

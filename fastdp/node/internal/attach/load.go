@@ -31,6 +31,10 @@ func (m *Manager) load() error {
 		return err
 	}
 
+	if len(unjoined) == 0 && len(m.cfg.Strays.Addrs) == 0 {
+		m.observeNetworks(m.cfg.OnNetworks)
+	}
+
 	m.Gateways.Load(records)
 	m.Clients.Load(records)
 	for _, att := range records {

@@ -50,6 +50,10 @@ type Config struct {
 	WeaveNetPeers func() []peer.Name                  // as in movable.Config
 	Station       func(overlay.MAC) (peer.Name, bool) // as in movable.MoverConfig
 
+	// OnNetworks, if not nil, receives the IPv4 subnets of the named networks that have members here. It is
+	// never called if the host has members of unknown networks. It must not block or call the Manager.
+	OnNetworks func([]netip.Prefix)
+
 	// These fields are as in node.Settings.
 	Grace    time.Duration
 	Expose   bool

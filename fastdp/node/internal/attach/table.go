@@ -2,6 +2,7 @@ package attach
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -23,6 +24,7 @@ type Table struct {
 	rows     map[string]*row
 	busy     map[lockKey]chan struct{} // closed when the change in progress ends
 	observer func(id string)           // see Observe; may be nil
+	networks func([]netip.Prefix)      // see observeNetworks; may be nil
 
 	byPhase         index.Index[workload.Phase]
 	byKind          index.Index[workload.Kind] // it lacks the containers, whose kind is zero
@@ -100,6 +102,10 @@ func (t *Table) put(att workload.Record, d durability) error {
 	if r == nil {
 		r = new(row)
 	}
+	if r.record.NetworkSubnet() != att.NetworkSubnet() || r.record.Phase.Exists() != att.Phase.Exists() {
+		defer t.reportNetworks()
+	}
+
 	t.reindex(r.record, false)
 	delete(t.rows, att.ID)
 	if att.Phase == workload.Absent {
@@ -187,6 +193,22 @@ func (t *Table) Observe(changed func(id string)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.observer = changed
+}
+
+// observeNetworks makes the table call changed with the result of NetworkSubnets, at once and whenever that may
+// have changed. A new member's network is reported before its device is connected.
+func (t *Table) observeNetworks(changed func([]netip.Prefix)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.networks = changed
+	t.reportNetworks()
+}
+
+// reportNetworks must be called with t.mu held.
+func (t *Table) reportNetworks() {
+	if t.networks != nil {
+		t.networks(slices.Collect(maps.Keys(t.byNetworkSubnet)))
+	}
 }
 
 // notifyMembers tells the observer about the members of a named network.

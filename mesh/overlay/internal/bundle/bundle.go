@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/overweave/overweave/internal/link/floodfilter"
 	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/internal/link/paths"
 	"github.com/overweave/overweave/mesh/overlay/internal/table"
@@ -22,7 +23,9 @@ import (
 const (
 	// ControlTag is the tag of the mesh messages that carry the control messages of links.
 	ControlTag = 7
-	// ownIndex takes the place of a link's index in the messages of package detour. Older peers ignore it.
+	// TagFilter marks a message of package floodfilter. Package detour has the lower tags.
+	TagFilter = 3
+	// ownIndex takes the place of a link's index in the messages of those packages. Older peers ignore it.
 	ownIndex = 255
 	maxLinks = ownIndex // the index in a control message has one byte
 )
@@ -231,11 +234,26 @@ func (b *Bundle) Control(tag byte, payload []byte) {
 	} else if wrapped {
 		index, tag, payload = int(payload[0]), payload[1], payload[2:]
 	}
-	if index == ownIndex && b.cfg.Receive != nil {
+	switch {
+	case index != ownIndex:
+	case tag == TagFilter:
+		b.setFilter(floodfilter.Parse(payload))
+	case b.cfg.Receive != nil:
 		b.cfg.Receive(b.cfg.Remote, tag, payload)
 	}
 	if list := b.Entries().Paths; index < len(list) && list[index].State != paths.Failed && !b.closed.Load() {
 		list[index].Handle.Control(tag, payload)
+	}
+}
+
+// setFilter records which flooded frames the peer needs.
+func (b *Bundle) setFilter(f *floodfilter.Filter) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	if !b.closed.Load() && !f.Equal(b.entries.Filter) {
+		b.entries.Filter = f
+		b.publish(false)
 	}
 }
 

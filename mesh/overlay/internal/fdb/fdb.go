@@ -65,7 +65,7 @@ func (f *FDB) LearnRemote(now time.Time, src MAC, at peer.Name) {
 func (f *FDB) Expire(now time.Time, keep func(peer.Name) bool) {
 	f.limits.expire(now)
 	var kept []time.Duration
-	f.removeIf(func(e *entry) bool {
+	f.removeIf(func(_ MAC, e *entry) bool {
 		aged := e.silence(now) > MaxAge
 		if aged && keep(e.peer) {
 			kept = append(kept, e.silence(now))
@@ -74,9 +74,16 @@ func (f *FDB) Expire(now time.Time, keep func(peer.Name) bool) {
 		return aged
 	})
 	if slices.Sort(kept); len(kept) > maxKept {
-		f.removeIf(func(e *entry) bool { return e.silence(now) >= kept[maxKept] })
+		f.removeIf(func(_ MAC, e *entry) bool { return e.silence(now) >= kept[maxKept] })
 	}
 }
 
 // ForgetPeer removes the entries of a peer.
-func (f *FDB) ForgetPeer(name peer.Name) { f.removeIf(func(e *entry) bool { return e.peer == name }) }
+func (f *FDB) ForgetPeer(name peer.Name) {
+	f.removeIf(func(_ MAC, e *entry) bool { return e.peer == name })
+}
+
+// ForgetIf removes the entries for which drop returns true.
+func (f *FDB) ForgetIf(drop func(mac [6]byte, at peer.Name) bool) {
+	f.removeIf(func(m MAC, e *entry) bool { return drop(m, e.peer) })
+}

@@ -179,7 +179,7 @@ func (s *shard) replace(old map[MAC]*entry, change func(map[MAC]*entry)) {
 }
 
 // removeIf removes the entries for which drop returns true.
-func (t *table) removeIf(drop func(*entry) bool) {
+func (t *table) removeIf(drop func(MAC, *entry) bool) {
 	for i := range t.shards {
 		gone := t.shards[i].removeIf(drop)
 		for _, m := range gone {
@@ -190,12 +190,12 @@ func (t *table) removeIf(drop func(*entry) bool) {
 	}
 }
 
-func (s *shard) removeIf(drop func(*entry) bool) (gone []MAC) {
+func (s *shard) removeIf(drop func(MAC, *entry) bool) (gone []MAC) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	old := s.load()
 	for m, e := range old {
-		if drop(e) {
+		if drop(m, e) {
 			gone = append(gone, m)
 		}
 	}

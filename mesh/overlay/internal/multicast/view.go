@@ -65,10 +65,14 @@ func newView(g *groups, tables *table.Snapshot) *view {
 }
 
 // Flood returns the next hops of a frame that src floods to dst. These are all of this peer's children in
-// the broadcast tree, unless dst is a snooped group with known members.
+// the broadcast tree, unless dst is a snooped group.
 func (s *Snooper) Flood(src peer.Name, dst MAC) []peer.Name {
-	all := s.tables.Load().Flood(src)
-	if len(all) == 0 || !dst.snooped() || dst.solicitedNode() || len(s.groups.Load().members[dst]) == 0 {
+	tables := s.tables.Load()
+	all := tables.Flood(src)
+	if len(all) == 0 || !dst.snooped() || dst.solicitedNode() {
+		return all
+	}
+	if len(s.groups.Load().members[dst]) == 0 && !slices.ContainsFunc(all, tables.Leaf) {
 		return all
 	}
 	return s.view().set(floodKey{src, dst})
@@ -82,6 +86,11 @@ func (s *Snooper) FloodReport(src peer.Name) []peer.Name {
 		return nil
 	}
 	return v.set(floodKey{src: src})
+}
+
+// HasJoined reports whether a peer has announced a member of a group.
+func (s *Snooper) HasJoined(name peer.Name, group MAC) bool {
+	return slices.Contains(s.groups.Load().members[group], name)
 }
 
 // WantAll returns the other reachable peers that receive all groups, sorted by name.
@@ -128,7 +137,7 @@ func (v *view) compute(k floodKey) []peer.Name {
 	var wanted []peer.Name
 	if k.group != (MAC{}) {
 		if receivers = v.reachableMembers(k.group); len(receivers) == 0 {
-			return all
+			return v.spareLeaves(all)
 		}
 		wanted = slices.Clone(v.set(floodKey{src: k.src}))
 	}
@@ -142,4 +151,18 @@ func (v *view) compute(k floodKey) []peer.Name {
 		return v.bypassTree(hops, k.group)
 	}
 	return hops
+}
+
+// spareLeaves returns the next hops of a group without known members. It omits the leaves that announce their
+// groups, because a leaf would pay for a stream that nobody watches.
+func (v *view) spareLeaves(all []peer.Name) []peer.Name {
+	// A leaf learns of new members only in batches.
+	if v.tables.Leaf(v.tables.Self) {
+		return all
+	}
+
+	return slices.DeleteFunc(slices.Clone(all), func(hop peer.Name) bool {
+		a, announces := v.announced[hop]
+		return announces && !a.All && v.tables.Leaf(hop)
+	})
 }

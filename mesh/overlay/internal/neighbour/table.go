@@ -223,3 +223,15 @@ func (t *Table) ForgetPeer(name peer.Name) {
 		t.remove(l.Front().Value.(*entry))
 	}
 }
+
+// ForgetIf removes the bindings for which drop returns true.
+func (t *Table) ForgetIf(drop func(mac [6]byte, at peer.Name) bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	for _, e := range t.entries {
+		if drop(e.MAC, e.Peer) {
+			t.remove(e)
+		}
+	}
+}

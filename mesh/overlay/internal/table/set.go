@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/overweave/overweave/internal/link/floodfilter"
 	"github.com/overweave/overweave/internal/link/paths"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -87,6 +88,8 @@ type Connection struct {
 	Lossy         bool // the current link loses many probes
 	SetsUpKernel  bool // a kernel link that is preferred to Best has reported neither success nor failure yet
 	BPDUs         bool // the peer forwards spanning tree frames
+
+	Filter *floodfilter.Filter // as the peer has announced it; see [Snapshot.Filter]
 }
 
 // A Verifier probes its links on request.
@@ -243,7 +246,7 @@ func (s *Set) SetConnection(remote peer.Name, c *Connection, isNew bool) {
 			in.noteEnd(remote, old)
 		}
 		return isNew || c.Best != old.Best || c.Current != old.Current || *c.best() != *old.best() || c.Down() != old.Down() ||
-			c.SetsUpKernel != old.SetsUpKernel || c.Lossy != old.Lossy
+			c.SetsUpKernel != old.SetsUpKernel || c.Lossy != old.Lossy || (c.Filter == nil) != (old.Filter == nil)
 	})
 }
 

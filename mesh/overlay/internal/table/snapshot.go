@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/overweave/overweave/internal/link/floodfilter"
 	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/internal/link/paths"
 	"github.com/overweave/overweave/mesh/peer"
@@ -60,6 +61,9 @@ func (s *Snapshot) makeSlots() map[peer.Name]*atomic.Pointer[Table] {
 
 // Peers returns the other peers that have a route, a connection or a session, sorted by name.
 func (s *Snapshot) Peers() []peer.Name { return slices.Sorted(maps.Keys(s.tables())) }
+
+// Neighbours returns the peers that have a connection, sorted by name. The caller must not modify the result.
+func (s *Snapshot) Neighbours() []peer.Name { return s.neighbours() }
 
 // noPaths is the table of an unknown peer.
 var noPaths = &Table{Reason: paths.NothingWorks}
@@ -161,6 +165,15 @@ func (s *Snapshot) Flood(src peer.Name) []peer.Name {
 		return s.ownFlood()
 	}
 	return s.Routes.Flood(src)
+}
+
+// Filter returns the filter for the frames that are flooded to a next hop, or nil. Only a leaf can have a
+// filter, because any other peer may have to flood the frames onwards.
+func (s *Snapshot) Filter(hop peer.Name) *floodfilter.Filter {
+	if c := s.connections[hop]; c != nil && c.Filter != nil && s.Leaf(hop) {
+		return c.Filter
+	}
+	return nil
 }
 
 // FloodBPDU is like Flood, but omits the neighbours that do not forward spanning tree frames. They would
