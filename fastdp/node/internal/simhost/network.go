@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -45,6 +46,7 @@ type Network struct {
 	tcp      *meshtest.Network
 	udp      *udpsim.Network
 	storms   stormBreaker
+	meter    atomic.Pointer[Meter]
 
 	mu      sync.Mutex
 	hosts   []*Host
@@ -122,7 +124,9 @@ func (n *Network) hostAt(addr netip.Addr) *Host {
 }
 
 // shape implements [udpsim.Shaper].
-func (n *Network) shape(from, to netip.AddrPort, _ int) time.Duration {
+func (n *Network) shape(from, to netip.AddrPort, size int) time.Duration {
+	n.meter.Load().countUDP(from.Addr(), to.Addr(), size)
+
 	stormy, first := n.storms.count()
 	if first {
 		n.observer.Stormed(from, to)

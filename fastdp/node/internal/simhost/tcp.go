@@ -105,6 +105,7 @@ func (c *tcpConn) Read(b []byte) (int, error) {
 func (c *tcpConn) Write(b []byte) (int, error) {
 	host := c.process.kernel.host
 	host.net.observer.Exposed(host, b)
+	host.net.meter.Load().countTCP(host.addr, c.RemoteAddr().(*net.TCPAddr).AddrPort().Addr(), len(b))
 
 	data := slices.Clone(b)
 	err := c.write(func() {
