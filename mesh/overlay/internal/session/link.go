@@ -23,6 +23,9 @@ const (
 	// Some relay then drops envelopes, and frames are forwarded hop by hop until they pass again.
 	maxSilence = 5 * time.Second
 	linger     = 2 * time.Second // how long a link still receives after it has been retired
+	// handover is how long a direct path in use outlasts the opening of a connection. The routes of the other end may
+	// learn of the connection later, and would meanwhile send its frames to a relay, which may be dead.
+	handover = 2 * time.Second
 )
 
 // A link is a session's link together with the stream that controls it.
@@ -57,6 +60,7 @@ type link[F any] struct {
 	announced     bool          // the kernel flag that the peer has last been sent
 	idle, silence time.Duration
 	indirect      time.Duration // for how long the link has had no direct path
+	adjacent      time.Duration // for how long frames have taken the link of a connection instead
 }
 
 // handshake agrees on an overlay and a key, and prepares the link. It closes conn if it fails.
@@ -217,6 +221,10 @@ func (l *link[F]) tick() {
 	if l.entry.Direct {
 		l.indirect = 0
 	}
+	l.adjacent += tickInterval
+	if !s.cfg.Tables.Load().Table(s.remote).Adjacent {
+		l.adjacent = 0
+	}
 	if l.onDemand && l.idle == 0 {
 		s.cfg.Tables.Load().WakeRelays(s.remote)
 	}
@@ -266,7 +274,7 @@ func (l *link[F]) check(tables *table.Snapshot) error {
 	switch {
 	case last.Kind == bundle.Failed:
 		return cmp.Or(last.Err, errors.New("failed"))
-	case t.Adjacent && !l.servesDetour():
+	case t.Adjacent && !l.servesDetour() && !l.handsOver():
 		return errIdle
 	case l.outdated && t.Waiting: // the peer may still be sending its last frames
 		return nil
@@ -292,6 +300,13 @@ func (l *link[F]) check(tables *table.Snapshot) error {
 // servesDetour reports whether the peer may need the session although this end uses the link of their
 // connection. Each end measures its paths by itself, and the peer ends the session when it no longer needs it.
 func (l *link[F]) servesDetour() bool { return l.sealsOnly && l.streamErr == nil }
+
+// handsOver reports whether the peer may still be sending frames over the direct path, although this end uses
+// the link of a new connection.
+func (l *link[F]) handsOver() bool {
+	inUse := l.onDemand && l.entry.Direct && l.idle < table.AwakeTime
+	return inUse && l.streamErr == nil && l.adjacent < handover
+}
 
 // retire stops sending over the link, and closes it once the frames in flight have arrived.
 func (l *link[F]) retire(cause error) {
