@@ -122,7 +122,7 @@ type Config struct {
 	// listening peer has both a Switch and NoDiscovery. NoDeltas has the same effect.
 	FullMesh int
 	// Leaf is for a peer on a slow, metered or unreliable link, such as a branch office or a laptop. A leaf
-	// keeps two connections, one of them on standby, and other peers do not dial it. It relays no frames,
+	// keeps two connections, one of them on standby, and other peers dial it only if they are cut off at its site. It relays no frames,
 	// sends each broadcast once, and gets gossip that can wait in batches. Traffic still opens direct paths.
 	// ConnLimit is ignored, and the default of FailureTimeout becomes one minute. A mesh of more than two
 	// peers needs at least one peer that is not a leaf. Leaf cannot be combined with NoDeltas.

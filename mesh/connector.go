@@ -109,6 +109,10 @@ func (c *connector) connect(ctx context.Context, dialer *dial.Dialer, target dia
 
 // reportAttempt tells the planner how an attempt has ended. n is nil if no TCP connection was established.
 func (c *connector) reportAttempt(target dial.Target, n *neighbour, err error) {
+	if n != nil && n.Session != nil && errors.Is(err, reason.ErrUnknown) {
+		c.planner.FoundInstead(n.name(), n.Remote)
+	}
+
 	switch {
 	case target.IsSpeculative() && (n == nil || n.Session == nil || errors.Is(err, reason.ErrUnknown)):
 		c.planner.Ended(target.Key, netip.AddrPort{}, err)
@@ -193,8 +197,8 @@ func (c *connector) setUp(n *neighbour, attempt int) error {
 	return err
 }
 
-// mayBeStranger reports whether a connection was dialled at a peer's own address, which an unrelated host
-// may have on the local network, and whether that peer accepts the PAKE.
+// mayBeStranger reports whether a connection was dialled at a peer's own or former address, which an unrelated
+// host may have, and whether that peer accepts the PAKE.
 func (c *connector) mayBeStranger(n *neighbour, policy *auth.Policy) bool {
 	if n.target.Publisher != 0 || n.backup { // a backup uplink leads to another network
 		return true
@@ -202,14 +206,17 @@ func (c *connector) mayBeStranger(n *neighbour, policy *auth.Policy) bool {
 	if n.target.Direct || policy.Min == auth.None { // the peer may not have a password yet
 		return false
 	}
+	if n.target.OnlyPAKE {
+		return true
+	}
 
 	// Two peers that have connected on their LAN observe each other's private addresses, and all other
-	// peers discover those. Every peer that can take part in a sparse mesh, or has a filter, has the PAKE.
+	// peers discover those.
 	e := c.topo.Entry(n.target.Sought)
 	if e == nil || !slices.Contains(e.Details.Profile().Addrs, n.Remote) {
 		return false
 	}
-	return e.Details.Sparse() || e.Channels() != ""
+	return e.Details.SupportsPAKE()
 }
 
 // serve handles messages, unless setUp returned an error, and then releases everything that the
@@ -269,6 +276,7 @@ func (c *connector) introduction(own *topology.Entry, n *neighbour) topology.Det
 	p := own.Details.Profile()
 	p.Suspects, p.Fallbacks, p.Silent = nil, nil, nil
 	p.Channels = "" // a filter counts only together with the peer's connections
+	p.CutOff = n.target.CutOff
 	if len(p.Addrs) == 0 && n.Local.IsValid() {
 		p.Addrs = []netip.AddrPort{netip.AddrPortFrom(n.Local.Addr(), own.Port)}
 	}
@@ -280,8 +288,10 @@ func (c *connector) introduction(own *topology.Entry, n *neighbour) topology.Det
 func (c *connector) prepare(n *neighbour) (err error) {
 	n.membership = n.Delta && n.Session.Remote.Details != ""
 	if n.membership {
-		n.timeout = n.Session.Remote.Details.Profile().Timeout
-		n.leaf = n.Session.Remote.Details.Leaf()
+		profile := n.Session.Remote.Details.Profile()
+		n.timeout = profile.Timeout
+		n.leaf = profile.Leaf
+		n.cutOff = profile.CutOff || n.target.CutOff
 		c.slowDownForLeaf(n)
 	}
 	n.tree = plumtree.NewLink(&n.Session.Remote, &n.Out, n.Delta)

@@ -2,10 +2,8 @@ package mesh
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
-	"github.com/overweave/overweave/mesh/internal/dial"
 	"github.com/overweave/overweave/mesh/internal/loop"
 	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/internal/topology"
@@ -34,7 +32,7 @@ func (t *connTable) add(n *neighbour, now time.Time) error {
 		return err
 	}
 	restarted := known != nil && known.UID != n.Session.Remote.UID
-	fresh := restarted || !t.topo.Graph().Reaches(name)
+	fresh := restarted || n.cutOff || !t.topo.Graph().Reaches(name) // dead connections stay in the graph for a minute
 	if !replaces {
 		if err := t.checkLimit(n, fresh); err != nil {
 			return err
@@ -44,6 +42,12 @@ func (t *connTable) add(n *neighbour, now time.Time) error {
 		if err := t.addEntry(&n.Session.Remote); err != nil {
 			return err
 		}
+	}
+	if !t.cfg.NoDeltas {
+		t.topo.Introduce(name, n.Session.Remote.UID, n.Session.Remote.Details)
+	}
+	if t.cfg.Leaf && n.cutOff && !n.Outbound {
+		t.routing.testRelays(now)
 	}
 	t.topo.Hold(name)
 	t.neighbours[name] = n
@@ -90,15 +94,18 @@ func (t *connTable) addEntry(f *wire.Features) error {
 // exceed the limit only if it is fresh, which means that it has no other way into the mesh. A leaf
 // treats all peers like that, and so turns away the older peers that dial it.
 func (t *connTable) checkLimit(n *neighbour, fresh bool) error {
-	limit := t.cfg.ConnLimit
-	ceiling := max(2*limit, limit+64)
-	if (!n.Delta || t.cfg.Leaf) && !fresh {
-		ceiling = limit
+	exempt, count := fresh || n.Delta, len(t.neighbours)
+	if t.cfg.Leaf {
+		exempt = fresh || (n.Outbound && n.target.Direct) // the leaf returns to a configured target
 	}
-
-	count := len(t.neighbours)
 	if t.cfg.Leaf && !n.leaf { // the new neighbour takes the place of another leaf
 		count = t.planner.Relays()
+	}
+
+	limit := t.cfg.ConnLimit
+	ceiling := limit
+	if exempt {
+		ceiling = max(2*limit, limit+64)
 	}
 	if limit > 0 && count >= ceiling {
 		return fmt.Errorf("%w: %d connections", ErrLimit, len(t.neighbours))
@@ -173,86 +180,4 @@ func (t *connTable) remove(n *neighbour, cause error) {
 	t.routing.neighboursChanged()
 	t.routing.collecting.Schedule(time.Now())
 	t.cfg.Log.Info("connection ended", "peer", name, "addr", n.Remote, "reason", cause)
-}
-
-// A shedder enforces the connection limit by closing connections that the mesh can do without. It
-// belongs to the loop.
-type shedder struct {
-	*core
-	table *connTable
-	task  loop.Task
-}
-
-func newShedder(c *core, table *connTable) *shedder {
-	s := &shedder{core: c, table: table}
-	s.task.Run = s.shed
-	return s
-}
-
-// surplus returns by how many connections the limit is exceeded.
-func (s *shedder) surplus() int {
-	if s.cfg.ConnLimit <= 0 {
-		return 0
-	}
-	return max(0, len(s.neighbours)-s.cfg.ConnLimit)
-}
-
-// check schedules shedding if there are too many connections.
-func (s *shedder) check(now time.Time) {
-	if surplus := s.surplus(); surplus > 0 {
-		s.task.Schedule(now.Add(shedDelay(surplus)))
-	}
-}
-
-// shed closes one surplus connection.
-func (s *shedder) shed(now time.Time) {
-	if s.surplus() == 0 {
-		return
-	}
-	n := s.leastNeeded()
-	if n == nil { // the search is expensive, so do not repeat it at the faster rate of shedDelay
-		s.task.Schedule(now.Add(shedPause))
-		return
-	}
-	if n.Delta {
-		_ = n.Out.Send(wire.GoodbyeMessage(wire.GoodbyeLimit))
-	}
-	s.workers.Go(func() {
-		if loop.Sleep(n.Context(), goodbyeTimeout) {
-			n.Fail(ErrLimit)
-		}
-	})
-	s.table.remove(n, fmt.Errorf("%w: closed to make room", ErrLimit))
-	s.check(now)
-}
-
-// leastNeeded returns the best-connected neighbour that stays reachable without its direct
-// connection, or nil if every connection is needed. Neighbours on the rings come last,
-// and a leaf first closes its connections to other leaves.
-func (s *shedder) leastNeeded() (best *neighbour) {
-	g, adjacent, most := s.topo.Graph(), s.planner.Adjacent(), 0
-	for name, n := range s.neighbours {
-		score := g.Degree(name)
-		needed := score < dial.MinConnLimit
-		if n.leaf {
-			needed = score < dial.LeafConns
-		}
-		if s.cfg.Leaf {
-			needed = !n.standby
-		}
-		if needed {
-			continue
-		}
-
-		if !slices.Contains(adjacent, name) {
-			score += topology.MaxPeers
-		}
-		if s.cfg.Leaf && n.leaf {
-			score += 2 * topology.MaxPeers
-		}
-		if score > most && g.ReachesWithout(name, s.connected) {
-			best, most = n, score
-		}
-	}
-	return best
 }

@@ -48,6 +48,11 @@ func (r *routing) setStalled(name peer.Name, stalled bool) {
 
 // reroute announces that a connection has gone silent or has recovered, unless that is already announced.
 func (r *routing) reroute(n *neighbour) {
+	// A standby connection is silent in any case, but a leaf is cut off when that connection fails too.
+	if n.standby {
+		r.planner.Replan()
+	}
+
 	if n.silent() == n.listedSilent {
 		return
 	}

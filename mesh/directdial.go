@@ -68,6 +68,7 @@ func (r *routing) dialDirectPaths(now time.Time) {
 func (r *routing) startDirectDial(s overlay.SessionStatus, d *directDial) {
 	target := dial.Replacement(s.Link.Remote)
 	target.Direct = true // the peer may have been removed from the topology by the time it answers
+	target.CutOff = r.planner.CutOff()
 
 	d.running = true
 	r.workers.Go(func() {

@@ -32,6 +32,7 @@ const (
 	gradeTCP           // only the connection itself carries frames
 	gradeDeadEnd       // the neighbour reaches no further peers, apart from leaves
 	gradeCostly        // measurements have shown that another neighbour is much better
+	gradeUnnamed       // no configured target leads to the neighbour
 	gradeGood
 )
 
@@ -52,6 +53,8 @@ func (r *routing) grade(n *neighbour) grade {
 		return gradeDeadEnd
 	case r.isCostly(n):
 		return gradeCostly
+	case !r.planner.Named(n.name()):
+		return gradeUnnamed
 	}
 	return gradeGood
 }
@@ -125,11 +128,25 @@ func (r *routing) chooseUplink(now time.Time) {
 		r.testStandby(best, now)
 	}
 
+	// Leaves pass nothing on. Without a relay, the leaves of a site therefore use all their connections.
 	for _, n := range r.neighbours {
-		if standby := n != u.current; standby != n.standby {
-			n.standby = standby
+		used := n == u.current || (n.leaf && u.current.leaf)
+		if n.standby == used {
+			n.standby = !used
 			r.reroute(n)
 			r.neighboursChanged()
+		}
+	}
+}
+
+// testRelays makes an idle leaf test its connections, because a peer that is cut off has reached it. The two
+// probably share an uplink, whose failure the leaf would otherwise notice only after half a minute.
+func (r *routing) testRelays(now time.Time) {
+	r.detector.PingAll(now)
+
+	if sw := r.cfg.Switch; sw != nil {
+		for name := range r.neighbours {
+			sw.Forwarder().KeepBusy(name)
 		}
 	}
 }

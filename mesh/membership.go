@@ -131,9 +131,11 @@ func (m *membership) onAlive(n *neighbour, more bool) {
 // roster returns the current state of all peers.
 func (m *membership) roster() roster {
 	r := roster{graph: m.topo.Graph(), failed: m.detector.Failed(), port: m.cfg.DefaultPort}
-	if len(r.failed) == 0 && len(r.graph.Leaves()) == 0 {
+	doubtful := append(m.detector.Accused(), r.failed...)
+	if len(doubtful) == 0 && len(r.graph.Leaves()) == 0 {
 		return r
 	}
+
 	down := slices.Clone(r.failed)
 	for _, e := range r.graph.Entries() {
 		if e.Details.Left() {
@@ -141,7 +143,28 @@ func (m *membership) roster() roster {
 		}
 	}
 	r.reached = r.graph.ReachedAvoiding(down)
+
+	if len(doubtful) > 0 {
+		m.holdBack(r, append(doubtful, down...))
+	}
 	return r
+}
+
+// holdBack keeps peers from joining r while every path to them is doubtful. When two hosts of a site meet after
+// their uplink has failed, each still lists its dead connections. All lost peers would otherwise seem to
+// recover, until the other host's suspects have been declared failed here too.
+func (m *membership) holdBack(r roster, doubtful []peer.Name) {
+	var confirmed []bool
+	for i, e := range r.graph.Entries() {
+		if !r.reached[i] || m.published.isAlive(e.Name) {
+			continue
+		}
+
+		if confirmed == nil {
+			confirmed = r.graph.ConfirmedAvoiding(doubtful)
+		}
+		r.reached[i] = confirmed[i]
+	}
 }
 
 // checkSynced reports whether the graph has been complete at some point.
@@ -181,7 +204,13 @@ func (m *membership) publish() {
 	if m.departing() {
 		return
 	}
+
+	before := m.published
 	m.published = m.roster()
+	if !slices.Equal(before.reached, m.published.reached) {
+		m.planner.Replan()
+	}
+
 	for _, s := range m.subscriptions {
 		s.update(m.published)
 	}
@@ -191,7 +220,7 @@ func (m *membership) publish() {
 type roster struct {
 	graph   *topology.Graph
 	failed  []peer.Name
-	reached []bool // by index in graph.Entries; nil if no peer has failed, and there are no leaves
+	reached []bool // by index in graph.Entries; nil if no peer is suspected, and there are no leaves
 	port    uint16 // the default port
 }
 
@@ -208,6 +237,17 @@ func (r roster) state(i int) (alive bool, reason string) {
 		return false, reasonSilent
 	}
 	return false, reasonUnreachable
+}
+
+// isAlive reports whether [Router.Peers] lists a peer.
+func (r roster) isAlive(name peer.Name) bool {
+	i, known := r.graph.Index(name)
+	if !known {
+		return false
+	}
+
+	alive, _ := r.state(i)
+	return alive && r.connected(r.graph.Entries()[i])
 }
 
 // connected reports whether any connections lead to a peer. Anti-entropy can briefly bring back the

@@ -34,6 +34,7 @@ type neighbour struct {
 	timeout      time.Duration   // the neighbour's failure timeout; zero if it does not want to be watched
 	backup       bool            // the connection uses a backup uplink of this host
 	leaf         bool            // the neighbour is a leaf
+	cutOff       bool            // the end that dialled had lost most of the mesh
 	fastFailover bool            // both data planes support it
 	tree         *plumtree.Link  // carries topology updates
 	bundle       *overlay.Bundle // carries frames; nil if either end has no data plane

@@ -58,6 +58,7 @@ func New(c Config) (*Router, error) {
 		shedder:    newShedder(co, table),
 		history:    &history{log: c.Log, refusals: admit.Refusals{}},
 	}
+	routing.shed = r.connector.shedder.check
 	co.tree.OnChange = func(m topology.MergeResult, from peer.Name, now time.Time) {
 		if m.Foreign != nil {
 			r.clones.record(m.Foreign, from, now)

@@ -30,6 +30,7 @@ type routing struct {
 	restarts *restarts
 	uplink   uplink
 
+	shed        func(time.Time)   // looks for connections to close
 	dial        func(dial.Target) // runs a connection; nil before Run
 	directDials map[peer.Name]*directDial
 
@@ -39,6 +40,7 @@ type routing struct {
 func newRouting(c *core, channels *channelSet) *routing {
 	r := &routing{core: c, channels: channels}
 	r.members = newMembership(c, channels, r.announceNow, r.refresh, r.setStalled)
+	r.planner.Health = r.members
 	r.restarts = newRestarts(c, func() { r.updateDataPlane(false) })
 	r.advertising.Run, r.collecting.Run = r.advertise, r.collect
 	r.uplink.offering.Run = r.offerOnUplinks
@@ -148,6 +150,9 @@ func (r *routing) refresh() {
 	if r.topo.Graph() != prev {
 		r.planner.Replan()
 		r.redialling.Schedule(start)
+		if r.cfg.Leaf {
+			r.shed(start) // the new routes may make a connection unnecessary
+		}
 		for _, c := range r.channels.all() {
 			c.supplyMissed(prev)
 		}
@@ -188,13 +193,13 @@ func (r *routing) collect(now time.Time) {
 	if len(gone) == 0 {
 		return
 	}
+	r.planner.PeersRemoved(r.topo.Graph(), gone)
 	r.refresh()
 	names := make([]peer.Name, len(gone))
 	for i, e := range gone {
 		names[i] = e.Name
 		r.members.noteRemoved(e)
 		r.vanished.add(e)
-		r.planner.PeerRemoved(e)
 		if sw := r.cfg.Switch; sw != nil {
 			sw.Forwarder().ForgetPeer(e.Name)
 		}

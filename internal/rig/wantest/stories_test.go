@@ -85,7 +85,6 @@ func TestOrdinaryDayRoamingLaptops(t *testing.T) {
 func TestOrdinaryDayLostUplinkInSparseMesh(t *testing.T) {
 	labtest.Heavy(t)
 	day := ordinary.Begin(t, ordinary.LostUplink, "in a sparse mesh, for 90 s")
-	day.KnownFailure("in a sparse mesh, a host that loses its neighbours does not dial the hosts of its site first", ordinary.Wait)
 
 	const size, firstInOffice = 35, 12
 	sites := func(uplinkLoss float64) func(from, to int) line {
@@ -99,6 +98,18 @@ func TestOrdinaryDayLostUplinkInSparseMesh(t *testing.T) {
 	}
 
 	simulate(t, layout{size: size, lines: sites(0)}, func(_ *testing.T, c *cluster) {
+		// Every third office has a conversation, whose direct path is established before the failure.
+		var working sync.WaitGroup
+		isBusy := func(i int) bool { return i%3 == 0 }
+		for i := firstInOffice; i < size; i += 2 {
+			if isBusy(i) {
+				working.Go(func() {
+					c.hosts[i].ping(c.hosts[i+1], 200*ms, 2*time.Second)
+					recordStream(day, c.hosts[i], c.hosts[i+1], pingLength, 200*ms, 95*time.Second)
+				})
+			}
+		}
+		time.Sleep(10 * time.Second)
 		c.setLines(sites(1))
 
 		// The offices cannot tell whether the data centre is running, and it would cost CPU time.
@@ -106,8 +117,10 @@ func TestOrdinaryDayLostUplinkInSparseMesh(t *testing.T) {
 			h.stop()
 		}
 
-		var working sync.WaitGroup
 		for i := firstInOffice; i < size; i += 2 {
+			if isBusy(i) {
+				continue
+			}
 			working.Go(func() {
 				r := c.hosts[i].ping(c.hosts[i+1], time.Second, 90*time.Second)
 				day.Waited(fmt.Sprintf("host %d for host %d", i, i+1), r.longestGap)

@@ -285,6 +285,9 @@ func (d *Detector) checkHeartbeats(now time.Time) {
 	}
 }
 
+// PingAll tests all connections, because another peer at this site has lost its neighbours.
+func (d *Detector) PingAll(now time.Time) { d.sweep(now, heartbeatInterval(d.cfg.Timeout)) }
+
 // sweep pings all neighbours, at most once per pause.
 func (d *Detector) sweep(now time.Time, pause time.Duration) {
 	if now.Before(d.sweepAt) {

@@ -1,6 +1,7 @@
 package detector
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -189,6 +190,19 @@ func (d *Detector) Failed() (names []peer.Name) {
 	for s, state := range d.suspects {
 		if state.failed && d.current(s) {
 			names = append(names, s.Name)
+		}
+	}
+	return names
+}
+
+// Accused returns the peers that any peer suspects, and that have not refuted the suspicion yet. A peer may
+// appear more than once.
+func (d *Detector) Accused() (names []peer.Name) {
+	for _, list := range append(slices.Collect(maps.Values(d.accusers)), d.Suspects()) {
+		for _, s := range list {
+			if s.Name != d.self && d.current(s) {
+				names = append(names, s.Name)
+			}
 		}
 	}
 	return names

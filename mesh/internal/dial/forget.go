@@ -1,6 +1,7 @@
 package dial
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -24,7 +25,7 @@ func (p *Planner) Forget(targets []string) {
 	p.targetsChanged()
 }
 
-// forgetNeighbours keeps the peer at a configured target out of the list of former neighbours.
+// forgetNeighbours keeps the peer at a configured target out of the address book.
 func (p *Planner) forgetNeighbours(text string) {
 	e, known := p.targets.direct[text]
 	if !known {
@@ -43,7 +44,7 @@ func (p *Planner) forgetNeighbours(text string) {
 		}
 		return matches
 	}
-	p.lost = slices.DeleteFunc(p.lost, forget)
+	maps.DeleteFunc(p.book, func(name peer.Name, m *member) bool { return forget(candidate{name: name, addr: m.Addr}) })
 	for _, c := range p.conns {
 		forget(p.listener(c))
 	}
@@ -64,10 +65,8 @@ func (p *Planner) LastAddr(name peer.Name) netip.Addr {
 	if c, ok := p.conns[name]; ok {
 		return c.Addr.Addr()
 	}
-	for _, c := range p.lost {
-		if c.name == name {
-			return c.addr.Addr()
-		}
+	if m := p.book[name]; m != nil && m.Neighbour {
+		return m.Addr.Addr()
 	}
 	return netip.Addr{}
 }

@@ -1,20 +1,20 @@
 package dial
 
 import (
-	"net/netip"
+	"maps"
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
+// After an outage a host normally finds the mesh through its configured targets, but those may have left long
+// ago. It then falls back to its former neighbours.
+
 const (
-	// maxLost is how many former neighbours are remembered.
-	maxLost = 256
-	// maxLostAttempts is how many former neighbours are dialled at once.
+	// maxLostAttempts is how many addresses of one list of lost members are dialled at once.
 	maxLostAttempts = 8
-	// leftGrace is how long a peer that has called Leave is still dialled. It may only be restarting, and
+	// leftGrace is how long a neighbour that has called Leave is still dialled. It may only be restarting, and
 	// the first peer of a mesh has no targets through which it could return.
 	leftGrace = 2 * time.Minute
 	// Former neighbours that have been missing for longAbsence are dialled only every RetryMax, except for
@@ -23,117 +23,94 @@ const (
 	recentlyLost = 2
 )
 
-// lostPeers lists former neighbours, most recently lost last. After an outage a host normally finds
-// the mesh through its configured targets, but those may have left long ago. It then falls back to
-// this list. A peer that vanished stays listed however long it is away, because it may be running behind
-// a partition.
-type lostPeers []candidate
-
-func (l *lostPeers) add(c candidate, now time.Time) {
-	c.lostAt = now
-	*l = append(slices.DeleteFunc(*l, func(old candidate) bool { return old.name == c.name }), c)
-	if len(*l) > maxLost {
-		*l = (*l)[1:]
-	}
+// loseNeighbour lists a member as a former neighbour.
+func (p *Planner) loseNeighbour(m *member, now time.Time) {
+	m.former = true
+	m.Lost = now
+	p.book[m.Name] = m
+	p.book.trim(now)
 }
 
-// displace forgets the address of the peers whose address now belongs to c. All peers behind a proxy
-// share its address, so a peer stays listed if it has published other addresses.
-func (l *lostPeers) displace(c candidate) {
-	for i := range *l {
-		if old := &(*l)[i]; old.addr == c.addr && old.name != c.name {
-			old.addr = netip.AddrPort{}
-		}
-	}
-	*l = slices.DeleteFunc(*l, func(old candidate) bool { return !old.addr.IsValid() && len(old.others) == 0 })
-}
-
-func (l *lostPeers) contains(name peer.Name) bool {
-	return slices.ContainsFunc(*l, func(c candidate) bool { return c.name == name })
-}
-
-// unreachable returns the former neighbours that g has no route to, in random order. It forgets the
-// peers that have left for good.
-func (l *lostPeers) unreachable(g *topology.Graph, now time.Time) []candidate {
-	*l = slices.DeleteFunc(*l, func(c candidate) bool { return c.left && now.Sub(c.lostAt) > leftGrace })
-	list := slices.DeleteFunc(slices.Clone(*l), func(c candidate) bool { return g.Reaches(c.name) })
-	for i := range len(list) - recentlyLost {
-		list[i].rarely = now.Sub(list[i].lostAt) > longAbsence
-	}
-	shuffle(list)
-	return list
-}
-
-// lostAddresses returns the addresses at which to dial the unreachable former neighbours.
+// lostAddresses returns the addresses at which to dial the unreachable former neighbours, in random order of
+// the neighbours. It forgets the neighbours that have left for good.
 func (p *Planner) lostAddresses() (list []candidate) {
-	for _, c := range p.lost.unreachable(p.topo.Graph(), time.Now()) {
-		if c.addr.IsValid() {
-			list = append(list, c)
-			if len(c.others) == 0 || !p.misleads(c) {
-				continue
-			}
-		}
+	g, now := p.topo.Graph(), time.Now()
+	maps.DeleteFunc(p.book, func(_ peer.Name, m *member) bool { return m.left && now.Sub(m.Lost) > leftGrace })
 
-		for _, addr := range c.others {
-			if !p.isOccupied(addr) {
-				list = append(list, candidate{name: c.name, addr: addr, published: true, rarely: c.rarely})
-			}
+	isLost := func(m *member) bool { return m.former && !g.Reaches(m.Name) && !p.Revoked(m.Name) }
+	lost := p.book.sorted(isLost, lastLostFirst)
+	latest := slices.Clone(lost[:min(len(lost), recentlyLost)])
+	shuffle(lost)
+
+	for _, m := range lost {
+		for _, c := range p.addressesOf(m) {
+			c.rarely = m.isLongAbsent(now) && !slices.Contains(latest, m)
+			list = append(list, c)
 		}
 	}
 	return list
 }
 
-// rememberCandidates treats unconnected peers as former neighbours. If all neighbours fail at once, the topology
-// forgets these peers, although they are the way back into the mesh.
-func (p *Planner) rememberCandidates(g *topology.Graph, names []peer.Name, now time.Time) {
-	for _, name := range names {
-		if _, forgotten := p.forgotten[name]; forgotten || p.connected(name) {
-			continue
+// addressesOf returns the addresses at which to dial a lost member. Any of them may belong to a stranger by now.
+func (p *Planner) addressesOf(m *member) (list []candidate) {
+	if m.Addr.IsValid() {
+		c := candidate{name: m.Name, addr: m.Addr, published: m.published, onlyPAKE: !m.Legacy}
+
+		// A neighbour without the PAKE has to be dialled in the ordinary way, or a mesh of older peers
+		// could not recover from a reboot.
+		if !m.former {
+			c.published = !m.Legacy || !m.Neighbour
+			c.quiet = m.Neighbour
 		}
 
-		for _, c := range locate(g, name, p.cfg.Port) {
-			c.others = p.dialable(g.Entry(name).Details, c.addr)
-			p.lost.add(c, now)
-		}
-	}
-}
-
-// PeerRemoved records that the entry of a peer has been removed from the topology.
-func (p *Planner) PeerRemoved(e *topology.Entry) {
-	p.rememberChannels(e)
-
-	for i := range p.lost {
-		if c := &p.lost[i]; c.name == e.Name {
-			c.left = e.Details.Left()
+		list = append(list, c)
+		if m.former && (len(m.Published) == 0 || !p.misleads(c)) {
+			return list
 		}
 	}
+
+	for _, addr := range m.Published {
+		if !hasAddr(list, addr) && !p.isOccupied(addr) {
+			list = append(list, candidate{name: m.Name, addr: addr, published: true})
+		}
+	}
+	return list
 }
 
-// redial starts attempts to some former neighbours and adds all of them to known. Unless urgent is
-// set, retries back off as usual: if the host still has neighbours, the lost peers have probably
-// left the cluster.
+// redial starts attempts to the first addresses of lost members that are due, and adds all addresses to known.
+// Unless urgent is set, retries back off as usual: if the host still has neighbours, the lost peers have
+// probably left the cluster.
 func (d *targetSet) redial(lost []candidate, known map[string]bool, urgent bool, now time.Time) (dial []*Target) {
+	lost = slices.DeleteFunc(lost, func(c candidate) bool { return known[c.key()] })
+
 	free := maxLostAttempts
 	for _, c := range lost {
 		if t := d.targets[c.key()]; t != nil && t.state == targetAttempting {
 			free--
 		}
 	}
+
 	for _, c := range lost {
 		key := c.key()
 		if known[key] {
 			continue
 		}
 		known[key] = true
+
 		t := d.targets[key]
 		if t == nil {
 			t = newTarget(key, c, now)
 			d.targets[key] = t
 		}
 		t.lost = true
+		if !t.Direct {
+			t.OnlyPAKE = c.onlyPAKE
+			t.quiet = c.quiet
+		}
 		if urgent && !c.rarely {
 			t.interval = min(t.interval, RetryDirectMax) // there may be no other way back
 		}
+
 		if len(dial) < free && d.start(t, now) {
 			dial = append(dial, t)
 		}

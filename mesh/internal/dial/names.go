@@ -118,7 +118,12 @@ func (d *targetSet) resolved(name *Target, addrs []netip.AddrPort, err error, no
 		pause *= time.Duration(max(1, d.countNames()/namesPerInterval))
 	}
 	name.next = now.Add(d.jitter(pause))
-	name.interval = min(name.interval*3/2, lookupInterval)
+
+	longest := lookupInterval
+	if d.patient {
+		longest = RetryMax
+	}
+	name.interval = min(name.interval*3/2, longest)
 
 	if err != nil && !isNotFound(err) {
 		return // the last answer stays valid while DNS is down

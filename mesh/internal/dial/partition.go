@@ -27,8 +27,8 @@ const (
 // partitioned reports whether more neighbours have recently been cut off than remain.
 func (p *Planner) partitioned(now time.Time) bool {
 	cutOff := 0
-	for _, c := range p.lost {
-		if c.cutOff && now.Sub(c.lostAt) < eagerWindow && !p.topo.Graph().Reaches(c.name) {
+	for _, m := range p.book {
+		if m.cutOff && now.Sub(m.Lost) < eagerWindow && !p.topo.Graph().Reaches(m.Name) {
 			cutOff++
 		}
 	}

@@ -1,7 +1,7 @@
 // Package dial decides which addresses a peer dials and when, and opens the connections.
 //
 // Addresses come from three sources: targets that the operator configured, addresses discovered in
-// the topology, and former neighbours. Section numbers refer to docs/protocol/weavenet-mesh.md.
+// the topology, and the address book of lost members. Section numbers refer to docs/protocol/weavenet-mesh.md.
 package dial
 
 import (
@@ -34,6 +34,20 @@ type Config struct {
 	Changed   func()               // called after each pass, which may have changed the state of targets
 }
 
+// Health tells a Planner what its router knows about other peers. Call Replan when a result changes.
+type Health interface {
+	// Alive reports whether a peer is a member that has not failed, and is not behind failed peers.
+	Alive(peer.Name) bool
+	// LiveServers returns how many members are alive and are not leaves, including the local peer.
+	LiveServers() int
+	// Responds reports whether the connection to a neighbour works.
+	Responds(peer.Name) bool
+	// Standby reports whether the local peer is a leaf, and keeps the connection to a neighbour on standby.
+	Standby(peer.Name) bool
+	// Revoked reports whether a peer would be refused.
+	Revoked(peer.Name) bool
+}
+
 // A Planner schedules connection attempts. It does no I/O itself. Its methods must be called on the
 // loop.
 type Planner struct {
@@ -41,13 +55,18 @@ type Planner struct {
 	Task loop.Task
 	// Retire closes a connection that a sparse mesh does not need, and calls Disconnected.
 	Retire func(peer.Name)
+	Health
 
 	cfg       Config
 	self      peer.Name
 	topo      *topology.Topology
 	targets   *targetSet
 	conns     map[peer.Name]Conn
-	lost      lostPeers
+	book      book
+	unnamed   []netip.AddrPort // see addressbook.Book
+	place     ownPlace
+	cutOff    cutOffState
+	named     []peer.Name // for a leaf, the members that its configured targets lead to
 	forgotten map[peer.Name]forgottenPeer
 	members   memberCache
 	live      atomic.Int64
@@ -63,7 +82,7 @@ type Planner struct {
 func NewPlanner(c Config, topo *topology.Topology) *Planner {
 	p := &Planner{
 		cfg: c, self: topo.Own().Name, topo: topo, targets: newTargetSet(c.Port, rand.Int64N),
-		conns: map[peer.Name]Conn{}, forgotten: map[peer.Name]forgottenPeer{},
+		conns: map[peer.Name]Conn{}, forgotten: map[peer.Name]forgottenPeer{}, book: book{},
 	}
 	p.Task.Run = p.pass
 	return p
@@ -77,6 +96,7 @@ func (p *Planner) SetJitter(random func(n int64) int64) { p.targets.random = ran
 func (p *Planner) Start(ctx context.Context, start func(Target)) {
 	p.ctx, p.start = ctx, start
 	p.restore(time.Now())
+	p.startSearch(time.Now())
 	p.Task.Schedule(time.Now())
 }
 
@@ -100,7 +120,7 @@ func (p *Planner) targetsChanged() {
 // that is not part of this mesh, so that discovery never merges two meshes by accident.
 func (p *Planner) Answered(c Conn) error {
 	if c.Outbound {
-		if !c.Direct && p.topo.Entry(c.Name) == nil && !p.lost.contains(c.Name) && p.targets.expected[c.Name] == nil {
+		if !c.Direct && !p.knows(c) {
 			return fmt.Errorf("%w: %s at %s", reason.ErrUnknown, c.Name, c.Addr)
 		}
 		if t := p.targets.targets[c.Target]; t != nil {
@@ -110,8 +130,16 @@ func (p *Planner) Answered(c Conn) error {
 			}
 		}
 	}
-	p.lost.displace(p.listener(c))
+	p.book.displace(c.Name, p.listener(c).addr)
 	return nil
+}
+
+// knows reports whether the peer at the other end of a connection is a member, or has been a member.
+func (p *Planner) knows(c Conn) bool {
+	if p.topo.Entry(c.Name) != nil || p.book.contains(c.Name) {
+		return true
+	}
+	return p.targets.expected[c.Name] != nil || slices.Contains(p.unnamed, c.Addr)
 }
 
 // Connected records a new neighbour.
@@ -134,30 +162,21 @@ func (p *Planner) connList() []Conn { return slices.Collect(maps.Values(p.conns)
 
 // Disconnected records the loss of a neighbour. cutOff tells whether the network to it has failed.
 func (p *Planner) Disconnected(name peer.Name, cutOff bool) {
-	c := p.listener(p.conns[name])
-	c.cutOff = cutOff
-
-	details := p.conns[name].Details
-	if e := p.topo.Entry(name); e != nil {
-		details = cmp.Or(e.Details, details)
-	}
-	c.others = p.dialable(details, c.addr)
-
-	if g := p.topo.Graph(); p.cfg.Leaf && p.cfg.Discovery {
-		p.rememberCandidates(g, g.Ring(0).Successors, time.Now())
+	p.place.update(p.topo.Graph(), p.cfg.Port)
+	m := p.describeNeighbour(p.conns[name])
+	m.cutOff = cutOff
+	if p.wantsBack(name, m.Leaf) {
+		p.loseNeighbour(m, time.Now())
 	}
 
-	if p.wantsBack(name, details) {
-		p.lost.add(c, time.Now())
-	}
 	delete(p.conns, name)
 	p.restore(time.Now())
 }
 
 // wantsBack reports whether a neighbour has to be dialled if it is lost. A leaf finds its own way back.
-func (p *Planner) wantsBack(name peer.Name, details topology.Details) bool {
+func (p *Planner) wantsBack(name peer.Name, leaf bool) bool {
 	_, forgotten := p.forgotten[name]
-	return !forgotten && p.wasMember(name) && !details.Leaf()
+	return !forgotten && p.wasMember(name) && !leaf
 }
 
 // wasMember reports whether a neighbour has ever taken part in this mesh. A peer of another mesh, which has
@@ -165,7 +184,7 @@ func (p *Planner) wantsBack(name peer.Name, details topology.Details) bool {
 func (p *Planner) wasMember(name peer.Name) bool {
 	e := p.topo.Entry(name)
 	onlyHandshake := e != nil && e.Version == 0
-	return !onlyHandshake || p.lost.contains(name)
+	return !onlyHandshake || p.book.contains(name)
 }
 
 // listener returns the address at which the remote end of c can be dialled.
@@ -188,7 +207,7 @@ func (p *Planner) Ended(key string, remote netip.AddrPort, err error) {
 		p.cfg.Log.Info("peer unreachable", "addr", t.endpoint.addrPort(p.cfg.Port), "err", err) // only the first failure in a row
 	}
 	set.ended(key, err, now)
-	if len(p.conns) > MinConnLimit {
+	if len(p.conns) > MinConnLimit || (p.cfg.Leaf && p.WorkingRelays() > 0) {
 		set.postponeFull(key, now)
 	}
 	p.targetsChanged()
@@ -204,6 +223,11 @@ func (p *Planner) pass(now time.Time) {
 	if at := p.history.shrunkAt.Add(fullDelay); at.After(now) {
 		p.Task.Schedule(at)
 	}
+	p.checkCutOff(now)
+	if p.cfg.Leaf {
+		p.identifyTargets()
+		p.targets.setPatient(p.atLimit() && !p.cutOff.active(), now)
+	}
 	if p.cfg.Leaf && p.leafIsDone() {
 		p.targets.suspendAll()
 		p.recount()
@@ -214,6 +238,10 @@ func (p *Planner) pass(now time.Time) {
 	s := situation{paused: p.paused(now), reachable: p.topo.Graph().Reaches, isLeaf: p.topo.IsLeaf, members: p.directory()}
 	if p.cfg.Discovery {
 		p.discover(&s)
+		s.search = p.search(now)
+	}
+	if p.cfg.Leaf {
+		s.wanted = p.wantedTargets()
 	}
 	s.conns = p.connList()
 	s.satisfied = s.satisfied || p.atLimit()
@@ -222,6 +250,7 @@ func (p *Planner) pass(now time.Time) {
 		p.targets.eager = p.targets.spareEager()
 	}
 	for _, t := range p.targets.pass(s, now) {
+		t.CutOff = p.CutOff()
 		p.start(*t)
 	}
 	if at := p.targets.due(); !at.IsZero() {
@@ -259,7 +288,9 @@ func (p *Planner) paused(now time.Time) bool {
 
 // discover adds the addresses of the peers to connect to, and closes surplus connections.
 func (p *Planner) discover(s *situation) {
-	s.lost = p.lostAddresses
+	if !p.targets.patient {
+		s.lost = p.lostAddresses
+	}
 	if p.cfg.Leaf {
 		p.discoverForLeaf(s)
 		return

@@ -25,7 +25,7 @@ func TestForgottenPeerIsNotRedialled(t *testing.T) {
 		if !forgetFirst {
 			p.forgetNeighbours("10.0.0.1")
 		}
-		require.False(t, p.lost.contains(name(1)))
-		require.True(t, p.lost.contains(name(2)))
+		require.False(t, p.book.contains(name(1)))
+		require.True(t, p.book.contains(name(2)))
 	}
 }

@@ -125,5 +125,5 @@ func (t *Target) leadsToStranger() bool {
 	if t.Publisher == 0 || errors.Is(t.err, reason.ErrNotAdmitted) { // only the publisher gets as far as Admit
 		return false
 	}
-	return errors.Is(t.err, reason.ErrUnknown) || reason.Refused(t.err)
+	return errors.Is(t.err, reason.ErrUnknown) || (reason.Refused(t.err) && !t.quiet)
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/overweave/overweave/internal/format/addressbook"
 	"github.com/overweave/overweave/mesh/internal/loop"
 	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/peer"
@@ -43,7 +44,7 @@ type expectation struct {
 
 // FormerOf describes an open connection.
 func (p *Planner) FormerOf(c Conn) Former {
-	f := Former{Name: c.Name, Addr: p.listener(c).addr, Dials: !c.Outbound, Wanted: p.wantsBack(c.Name, c.Details)}
+	f := Former{Name: c.Name, Addr: p.listener(c).addr, Dials: !c.Outbound, Wanted: p.wantsBack(c.Name, c.Details.Leaf())}
 	if !c.Outbound {
 		f.Source = c.Addr.Addr()
 	}
@@ -84,7 +85,13 @@ func (p *Planner) Resume(f Former, until time.Time) {
 
 	// If this peer has a new address, the neighbour cannot restore the connection.
 	if f.Dials && f.Wanted {
-		p.lost.add(candidate{name: f.Name, addr: f.Addr}, now)
+		m := p.book[f.Name]
+		if m == nil {
+			m = &member{Member: addressbook.Member{Name: f.Name, Distance: maxDistance, Legacy: true}}
+		}
+		m.Addr = f.Addr
+		m.Neighbour = true
+		p.loseNeighbour(m, now)
 	}
 
 	p.Expect(f, until)

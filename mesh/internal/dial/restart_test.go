@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/mesh/internal/topology"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 // The neighbour has dialled from the first target, and has answered at the second. The other targets are
@@ -22,9 +23,15 @@ var (
 
 func plannerWith(t *testing.T, targets []string) *Planner {
 	p := NewPlanner(Config{Port: 6783, Discovery: true}, topology.New(&topology.Entry{Name: name(9)}, rand.IntN))
+	p.Health = noRevocations{}
 	require.NoError(t, p.targets.connect(false, targets, time.Now()))
 	return p
 }
+
+// noRevocations is the Health for tests that run no search.
+type noRevocations struct{ Health }
+
+func (noRevocations) Revoked(peer.Name) bool { return false }
 
 // inboundNeighbour returns the connection of a neighbour that advertises a further address.
 func inboundNeighbour() Conn {
@@ -48,6 +55,7 @@ func storedFormer(t *testing.T) (f Former) {
 
 // dialled runs a pass, and returns the keys of the targets that it starts.
 func dialled(p *Planner, s situation, now time.Time) (keys []string) {
+	s.reachable = p.topo.Graph().Reaches
 	for _, t := range p.targets.pass(s, now) {
 		keys = append(keys, t.Key)
 	}

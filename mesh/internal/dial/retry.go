@@ -23,7 +23,8 @@ func (d *targetSet) ended(key string, err error, now time.Time) {
 	if t == nil {
 		return
 	}
-	lived := t.state == targetConnected && now.Sub(t.next) > longLived
+	wasConnected := t.state == targetConnected
+	lived := wasConnected && now.Sub(t.next) > longLived
 	first := t.Direct && t.err == nil
 
 	metMember := errors.Is(err, reason.ErrSelf) || errors.Is(err, reason.ErrDuplicate)
@@ -34,7 +35,7 @@ func (d *targetSet) ended(key string, err error, now time.Time) {
 	t.state, t.err = targetWaiting, err
 	t.tried = true
 	switch {
-	case t.leadsToStranger():
+	case t.leadsToStranger(), t.once && !wasConnected:
 		t.next = now.Add(d.jitter(retryStranger))
 	case errors.Is(err, reason.ErrSelf), errors.Is(err, reason.ErrOurName):
 		t.never, t.interval, t.next = true, RetryMax, time.Time{}
@@ -62,7 +63,7 @@ func (d *targetSet) later(t *Target, now time.Time) {
 	lasting := reason.Refused(t.err) && !errors.Is(t.err, reason.ErrNotAdmittedThere)
 
 	longest := RetryMax
-	if t.Direct && !lasting {
+	if t.Direct && !lasting && !d.patient {
 		longest = RetryDirectMax
 	}
 	t.interval = min(t.interval, longest)
@@ -73,6 +74,15 @@ func (d *targetSet) later(t *Target, now time.Time) {
 // jitter returns a random duration from half to one and a half times the given mean.
 func (d *targetSet) jitter(mean time.Duration) time.Duration {
 	return mean/2 + time.Duration(d.random(int64(mean)))
+}
+
+// resumeFull undoes postponeFull, because this peer has lost its other connections.
+func (d *targetSet) resumeFull(now time.Time) {
+	for _, t := range d.targets {
+		if !t.busy() && errors.Is(t.err, reason.ErrLimit) && t.next.Sub(now) > RetryDirectMax {
+			t.next = now
+		}
+	}
 }
 
 // postponeFull postpones a discovered target that is at its connection limit by retryFull.

@@ -29,9 +29,7 @@ type sizeHistory struct {
 	stepSize int       // after the last step of growth, or after peers have left
 	grownAt  time.Time // of the last step of growth
 	shrunkAt time.Time // when the size last fell to Config.FullMesh
-
-	// large is the latest graph while the size exceeds Config.FullMesh, and nil otherwise.
-	large *topology.Graph
+	large    bool      // the size exceeds Config.FullMesh
 }
 
 // Observe follows the size of the mesh. It must be called before the results of Sparse or GrowingUntil
@@ -44,16 +42,15 @@ func (p *Planner) Observe(now time.Time) {
 	h.stepSize = min(h.stepSize, size)
 	switch {
 	case p.cfg.FullMesh > 0 && size > p.cfg.FullMesh:
-		h.large = p.topo.Graph()
-	case h.large != nil:
-		p.rememberCandidates(h.large, p.successors(h.large), now)
-		h.large, h.shrunkAt = nil, now
+		h.large = true
+	case h.large:
+		h.large, h.shrunkAt = false, now
 	}
 }
 
 // Sparse reports whether the mesh exceeds Config.FullMesh, or did so less than fullDelay ago.
 func (p *Planner) Sparse() bool {
-	return p.history.large != nil || time.Since(p.history.shrunkAt) < fullDelay
+	return p.history.large || time.Since(p.history.shrunkAt) < fullDelay
 }
 
 // GrowingUntil returns when the topology can be taken as complete, unless it grows further. Until

@@ -34,7 +34,9 @@ func (p *Planner) Status() (list []Status) {
 		case t.IsName():
 			list = append(list, p.summarize(t).status(t.Key))
 			list = append(list, p.refusals(t.listing)...)
-		case t.address != nil, t.Publisher != 0:
+		case t.quiet && reason.Refused(t.err): // the password may have been changed while this host was off
+			list = append(list, t.status(t.endpoint.addrPort(p.cfg.Port).String()))
+		case t.address != nil, t.Publisher != 0, t.quiet:
 		case t.inquiry == nil || t.state != targetSuspended:
 			list = append(list, t.status(t.Key))
 		case connectedTo(p.connList(), t.endpoint.addrPort(p.cfg.Port)): // by its inquiry

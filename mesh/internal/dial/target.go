@@ -24,6 +24,11 @@ type Target struct {
 	Publisher peer.Name
 	// Sought is the peer for which a discovered address is dialled. Any member may be accepted there.
 	Sought peer.Name
+	// OnlyPAKE is set for the address of a lost neighbour that supports the PAKE. A stranger may have the
+	// address by now.
+	OnlyPAKE bool
+	// CutOff tells the other end that this peer has lost most of the mesh.
+	CutOff bool
 
 	endpoint endpoint
 	state    targetState
@@ -35,6 +40,8 @@ type Target struct {
 	interval time.Duration
 	eager    bool // the current attempt repeats its SYN quickly; see partition.go
 	lost     bool // the address was last dialled as the address of an unreachable peer
+	quiet    bool // the address was a neighbour's in an earlier run; only a refusal is reported
+	once     bool // a failed attempt is repeated only after hours
 
 	// lastChannels is the filter of the last member that has gone from the address; see missing.go. The zero
 	// value matches every channel.
@@ -50,7 +57,7 @@ type Target struct {
 
 // IsSpeculative reports whether attempts may well fail in a healthy mesh, and should not be reported.
 func (t *Target) IsSpeculative() bool {
-	return t.Publisher != 0 || (t.address != nil && t.address.configured != nil)
+	return t.Publisher != 0 || t.quiet || (t.address != nil && t.address.configured != nil)
 }
 
 // IsName reports whether the target is a host name. An attempt is then a lookup, whose result must be

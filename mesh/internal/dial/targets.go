@@ -25,6 +25,9 @@ type targetSet struct {
 	serial  int // makes the keys of the addresses of host names unique
 	eager   int // how many more targets the current pass may dial eagerly
 
+	// patient is set while the peer has the connections that it needs, and merely prefers its configured targets.
+	patient bool
+
 	expected map[peer.Name]*expectation // see restart.go
 }
 
@@ -109,13 +112,12 @@ type candidate struct {
 	wait time.Duration // before a first attempt
 
 	published bool // the address may be a stranger's; see published.go
+	once      bool // a failed attempt is repeated only after hours
 
-	// These fields describe a former neighbour.
-	others []netip.AddrPort // the further addresses that it published
-	lostAt time.Time
-	cutOff bool // its path had gone down
-	left   bool // it has called Leave
-	rarely bool // it is one of many that have been missing for long
+	// These fields describe the address of a lost member.
+	onlyPAKE bool // see Target.OnlyPAKE
+	quiet    bool // see Target.quiet
+	rarely   bool // retries back off to RetryMax in any case
 }
 
 // situation is the input of a pass.
@@ -130,6 +132,7 @@ type situation struct {
 	sparse        bool               // targets whose connections were closed as surplus are unnecessary
 	entryPoints   bool               // there are too many configured targets to dial all of them at once
 	lost          func() []candidate // returns unreachable former neighbours; nil disables redialling them
+	search        search             // empty unless the peer is cut off
 	reachable     func(peer.Name) bool
 	isLeaf        func(peer.Name) bool // may be nil
 	members       directory            // needed only for host names
@@ -175,6 +178,8 @@ func (d *targetSet) pass(s situation, now time.Time) (dial []*Target) {
 				d.targets[t.Key] = t
 			}
 			t.Direct = true
+			t.OnlyPAKE = false
+			t.quiet = false
 			valid = append(valid, t)
 		default:
 			t.suspend()
@@ -212,9 +217,9 @@ func (d *targetSet) pass(s situation, now time.Time) (dial []*Target) {
 	unconnected := len(valid) + uncovered
 	dial = append(dial, plan.dial...)
 	// A connected target leads back to the mesh after a partition. See healsPartitions for the exceptions.
-	if s.lost != nil && unconnected+unreliable+balancers == len(configured) {
-		dial = append(dial, d.redial(s.lost(), learned, unconnected > 0 || len(s.conns) == 0, now)...)
-	}
+	noTarget := unconnected+unreliable+balancers == len(configured)
+	urgent := unconnected > 0 || len(s.conns) == 0
+	dial = append(dial, d.dialLost(s, learned, noTarget, urgent, now)...)
 	for key, t := range d.targets {
 		if _, direct := configured[key]; direct || learned[key] || t.busy() {
 			continue
@@ -233,13 +238,25 @@ func (d *targetSet) needsConnection(t *Target, s situation) bool {
 	if d.neighbourAt(t, s.conns) != 0 {
 		return false
 	}
+
+	// Without another way to its peer, the target may be the only link to a part of the mesh.
+	if t.answered == 0 || !s.reachable(t.answered) || slices.Contains(s.wanted, t.answered) {
+		return true
+	}
+
 	// A leaf keeps its own connections.
-	if s.isLeaf != nil && s.isLeaf(t.answered) && s.reachable(t.answered) {
+	if s.isLeaf != nil && s.isLeaf(t.answered) {
 		return false
 	}
-	// A target that is full or surplus is unnecessary while other peers lead to it.
-	satisfied := s.satisfied || errors.Is(t.err, reason.ErrLimit) || s.sparse && errors.Is(t.err, reason.ErrSurplus)
-	return !satisfied || t.answered == 0 || !s.reachable(t.answered) || slices.Contains(s.wanted, t.answered)
+
+	// The peer has turned us away, and would do so again.
+	full := errors.Is(t.err, reason.ErrLimit)
+	surplus := s.sparse && errors.Is(t.err, reason.ErrSurplus)
+	if full || surplus {
+		return false
+	}
+
+	return !s.satisfied
 }
 
 // neighbourAt returns the neighbour that a configured address leads to, or 0.
@@ -281,7 +298,10 @@ func (d *targetSet) consider(key string, c candidate, s *situation, now time.Tim
 	}
 	if t.lost { // the peer is back, so the failures during its absence say nothing
 		t.lost, t.next, t.interval = false, now.Add(c.wait), retryFirst
+		t.OnlyPAKE = false
+		t.quiet = false
 	}
+	t.once = c.once
 	t.Direct = false
 	t.Sought = c.name
 	if *want <= 0 && (t.state == targetWaiting || t.state == targetSuspended) {

@@ -44,6 +44,8 @@ type Profile struct {
 	Channels ChannelFilter
 	// Leaf is true if the peer keeps few connections, and does not relay.
 	Leaf bool
+	// CutOff is true if the peer dials because it has lost most of the mesh. It is set only in a handshake.
+	CutOff bool
 }
 
 // Details is an encoded Profile. It is empty for peers that do not support membership. Every peer
@@ -61,7 +63,8 @@ const (
 	detailsChannels   = 1 << 7
 
 	// The first byte has no free bit, so further flags are in an optional byte behind the filter.
-	extraLeaf = 1 << 0
+	extraLeaf   = 1 << 0
+	extraCutOff = 1 << 1
 )
 
 // Encode returns the profile in the format of section 14.3 of docs/protocol/weavenet-mesh.md.
@@ -96,8 +99,16 @@ func (p Profile) Encode() Details {
 	b = appendNames(b, detailsFallbacks, p.Fallbacks)
 	b = appendNames(b, detailsSilent, p.Silent)
 	b = appendFilter(b, p.Channels)
+
+	var extra byte
 	if p.Leaf {
-		b = append(b, extraLeaf)
+		extra |= extraLeaf
+	}
+	if p.CutOff {
+		extra |= extraCutOff
+	}
+	if extra != 0 {
+		b = append(b, extra)
 	}
 	return Details(b)
 }
@@ -135,6 +146,10 @@ func (d Details) Left() bool { return d.has(detailsLeft) }
 // Sparse returns Profile.Sparse.
 func (d Details) Sparse() bool { return d.has(detailsSparse) }
 
+// SupportsPAKE reports whether the peer is known to support the PAKE. That holds for every peer that can take
+// part in a sparse mesh, or publishes a filter.
+func (d Details) SupportsPAKE() bool { return d.has(detailsSparse | detailsChannels) }
+
 // Leaf returns Profile.Leaf.
 func (d Details) Leaf() bool {
 	t, _ := d.decode(nil)
@@ -161,6 +176,7 @@ func (d Details) Profile() (p Profile) {
 	t, _ := d.decode(&p)
 	p.Channels = t.filter
 	p.Leaf = t.extra&extraLeaf != 0
+	p.CutOff = t.extra&extraCutOff != 0
 	return p
 }
 
@@ -267,6 +283,19 @@ func (e *Entry) inherit(old *Entry) {
 	if e.Details == "" && old.Details != "" && e.UID == old.UID {
 		e.Details, e.Inherited = old.Details, true
 	}
+}
+
+// Introduce adds the details from a handshake to an entry that only older peers have relayed so far.
+func (t *Topology) Introduce(name peer.Name, uid peer.UID, details Details) {
+	old := t.lookup(name)
+	if details == "" || old == nil || old.UID != uid || old.Details != "" {
+		return
+	}
+
+	e := old.clone()
+	e.Details = details
+	e.Inherited = true
+	t.Put(e)
 }
 
 // Stamp returns the stamp of the entry.

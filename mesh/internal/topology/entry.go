@@ -54,6 +54,14 @@ type Entry struct {
 	Gob atomic.Pointer[[]byte] // caches the entry in Weave Net's encoding
 }
 
+// clone returns a copy without the cached encoding, which may be modified until it is shared.
+func (e *Entry) clone() *Entry {
+	return &Entry{
+		Name: e.Name, UID: e.UID, Version: e.Version, Nickname: e.Nickname, ShortID: e.ShortID, HasShortID: e.HasShortID,
+		Port: e.Port, Inherited: e.Inherited, Conns: e.Conns, Details: e.Details,
+	}
+}
+
 // hash returns the entry's contribution to the digest of a topology.
 func (e *Entry) hash() uint64 {
 	h := mix(uint64(e.Name)) ^ mix(e.Version+0x9e3779b97f4a7c15)*3 ^ mix(uint64(e.UID)+0x7f4a7c159e3779b9)*5

@@ -75,6 +75,9 @@ func (g *Graph) number(name peer.Name) (n number, known bool) {
 	return number(i), known
 }
 
+// Index returns the position of a peer in Entries.
+func (g *Graph) Index(name peer.Name) (i int, known bool) { return find(g.names, name) }
+
 // lists reports whether p lists q as established.
 func (l *edges) lists(p, q number) bool {
 	i, ok := slices.BinarySearch(l.of(p), q)

@@ -1,6 +1,7 @@
 package topology
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/overweave/overweave/mesh/peer"
@@ -40,6 +41,30 @@ func (g *Graph) Carries(neighbour peer.Name) (toSelf, onwards bool) {
 		return all.lists(p, q) && all.lists(q, p) && !g.IsLeaf(g.names[q])
 	})
 	return all.lists(p, g.self), onwards
+}
+
+// Hubs returns the other peers that are not leaves, in the order in which a leaf should try them. The peers that
+// another leaf has reached come first. The order of the first ring spreads the leaves over them.
+func (g *Graph) Hubs() []peer.Name {
+	proven := map[peer.Name]bool{}
+	for _, leaf := range g.leaves {
+		for e := range g.Neighbours(leaf) {
+			proven[e.Name] = true
+		}
+	}
+
+	self := g.names[g.self]
+	rank := func(name peer.Name) uint64 {
+		ahead := (Position(name, 0) - Position(self, 0)) >> 1
+		if !proven[name] {
+			ahead |= 1 << 63
+		}
+		return ahead
+	}
+
+	hubs := slices.DeleteFunc(slices.Clone(g.names), func(name peer.Name) bool { return name == self || g.IsLeaf(name) })
+	slices.SortFunc(hubs, func(a, b peer.Name) int { return cmp.Compare(rank(a), rank(b)) })
+	return hubs
 }
 
 func withoutLeaves(names, leaves []peer.Name) []peer.Name {

@@ -82,6 +82,9 @@ func (g *Graph) Redundant(name peer.Name, connected func(peer.Name) bool) bool {
 		if span(g.names[p], g.names[q]) >= limit || p == g.self && !connected(g.names[q]) {
 			return false
 		}
+		if g.IsLeaf(g.names[p]) || g.IsLeaf(g.names[q]) {
+			return false
+		}
 		return !carriesFrames || all.lists(p, q) && all.lists(q, p)
 	})
 	dist := network{self: g.self, edges: shorter}.search(g.self).dist

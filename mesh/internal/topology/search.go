@@ -214,13 +214,39 @@ func (g *Graph) searchWith(keep func(p, q number) bool) *tree {
 // connected tells which connections are still open, because the graph may lag behind.
 func (g *Graph) ReachesWithout(name peer.Name, connected func(peer.Name) bool) bool {
 	neighbour, known := g.number(name)
-	keep := func(p, q number) bool { return p != g.self || q != neighbour && connected(g.names[q]) }
+	keep := func(p, q number) bool {
+		if p == g.self {
+			return q != neighbour && connected(g.names[q])
+		}
+		return !g.IsLeaf(g.names[p]) // a leaf passes nothing on
+	}
 	return known && g.searchWith(keep).dist[neighbour] >= 0
 }
 
 // ReachedAvoiding reports for each peer, in the order of Entries, whether a path leads to it that
 // includes none of the peers to avoid, and does not pass through a leaf.
 func (g *Graph) ReachedAvoiding(avoid []peer.Name) []bool {
+	return g.searchWith(g.avoiding(avoid)).reached()
+}
+
+// ConfirmedAvoiding is like ReachedAvoiding, but passes through a peer only if that peer lists the connection by
+// which the path arrives. Otherwise its entry is older than that connection, and may list dead connections.
+func (g *Graph) ConfirmedAvoiding(avoid []peer.Name) []bool {
+	usable := g.avoiding(avoid)
+	mutual := func(p, q number) bool {
+		_, listed := slices.BinarySearch(g.edges().of(q), p)
+		return listed && usable(p, q)
+	}
+
+	reached := g.searchWith(mutual).reached()
+	for _, q := range g.edges().of(g.self) {
+		reached[q] = reached[q] || usable(g.self, q)
+	}
+	return reached
+}
+
+// avoiding returns a test for the edges that neither lead to a peer to avoid, nor leave another leaf.
+func (g *Graph) avoiding(avoid []peer.Name) func(p, q number) bool {
 	avoided := make([]bool, len(g.names))
 	for _, name := range avoid {
 		if p, known := g.number(name); known {
@@ -229,5 +255,5 @@ func (g *Graph) ReachedAvoiding(avoid []peer.Name) []bool {
 	}
 
 	relays := func(p number) bool { return p == g.self || !g.IsLeaf(g.names[p]) }
-	return g.searchWith(func(p, q number) bool { return !avoided[q] && relays(p) }).reached()
+	return func(p, q number) bool { return !avoided[q] && relays(p) }
 }

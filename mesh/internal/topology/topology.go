@@ -234,11 +234,8 @@ func (t *Topology) drop(e *Entry) {
 // SetOwn replaces the local peer's entry with a copy that has the next version and was modified by
 // change.
 func (t *Topology) SetOwn(change func(e *Entry)) {
-	old := t.Own()
-	e := &Entry{
-		Name: old.Name, UID: old.UID, Version: old.Version + 1, Nickname: old.Nickname,
-		ShortID: old.ShortID, HasShortID: old.HasShortID, Port: old.Port, Conns: old.Conns, Details: old.Details,
-	}
+	e := t.Own().clone()
+	e.Version++
 	change(e)
 	t.Put(e)
 }

@@ -35,14 +35,28 @@ func TestOrdinaryDayLostUplink(t *testing.T) {
 	})
 
 	playDay(t, ordinary.LostUplink, "two idle leaves", func(d *day) {
-		d.KnownFailure("leaves find each other only through a hub", ordinary.Wait, ordinary.FailedCalls)
-
 		hub := d.found("hub", 1)
 		site := openSite(d, d.addLeaves("shop", 2, hub...))
 		time.Sleep(5 * time.Minute)
 
 		d.disconnect(site.hosts, hub)
 		site.work(d, time.Hour)
+	})
+
+	playDay(t, ordinary.LostUplink, "four idle leaves, for ten minutes", func(d *day) {
+		hub := d.found("hub", 1)
+		site := openSite(d, d.addLeaves("shop", 4, hub...))
+		remote := d.run(d.newContainer(hub[0], ""))
+		time.Sleep(5 * time.Minute)
+
+		reconnect := d.disconnect(site.hosts, hub)
+		site.work(d, 5*time.Minute)
+		d.converse(site.apps[0], site.apps[2])
+		site.work(d, 5*time.Minute)
+
+		reconnect()
+		time.Sleep(time.Minute)
+		useTogether(d, []*app{site.apps[0], remote})
 	})
 
 	for name, firewall := range map[string]bool{"two busy leaves": false, "two busy leaves that cannot connect": true} {
