@@ -24,7 +24,6 @@ func (n *Node) problems(st *Status, attachments []workload.Record, routeConflict
 		DiskTrouble: n.store.Trouble(),
 		Faults:      slices.Concat(st.Host.Problems, st.Host.Faults), Firewall: blocking, FirewallWarnings: firewallWarnings,
 	}
-	s.Mesh.Targets = n.targets.WorthReporting(st.Mesh.Targets)
 	for _, att := range attachments {
 		s.Workloads = append(s.Workloads, diagnose.Workload{
 			Name: cmp.Or(podName(att), att.ID), Network: att.Network, Addresses: att.Addresses, Missing: slices.Contains(st.Missing, att.ID),

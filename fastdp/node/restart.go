@@ -83,8 +83,13 @@ func (n *Node) saveForRestart(state []byte) {
 	}
 }
 
-// resume reconnects to the neighbours of the previous run, if that run has just stopped in order, in this boot.
+// resume restores the members of the previous run. It reconnects to that run's neighbours at once, if the run has
+// just stopped in order, in this boot.
 func (n *Node) resume() {
+	if err := n.targets.RestoreAddressBook(); err != nil {
+		n.log.Warn("stored peer addresses ignored", "err", err)
+	}
+
 	var last restartRecord
 	n.store.Get(store.KeyRestart, &last)
 	if last.Mesh == nil || last.Boot != n.machine.BootID() {

@@ -88,7 +88,6 @@ func (n *Node) Status() Status {
 		Names:       statusOf(n.dns.Table, (*dns.Table).Status),
 		Resolver:    statusOf(n.dns.Server, (*dnsserver.Server).Status),
 	}
-	st.Mesh.Targets = n.targets.WithoutSilentLeaves(st.Mesh.Targets)
 	for _, c := range n.attachments.Extras.Conflicts() {
 		st.Conflicts = append(st.Conflicts, Conflict(c))
 	}

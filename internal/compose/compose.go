@@ -206,6 +206,7 @@ func (e *Engines) Start(start func(name string, run func(context.Context) error)
 	start("frames", e.Sleeve.Run)
 	start("mesh", e.runMesh)
 	start("presence", e.trackPresence)
+	start("removed peers", e.forgetRemoved)
 	start("multicast groups", e.followGroups)
 	start("names", e.Names.Run)
 	if e.leaf != nil {

@@ -2,7 +2,9 @@ package compose
 
 import (
 	"context"
+	"time"
 
+	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/internal/link/retained"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -29,6 +31,32 @@ func (e *Engines) memberNames() []peer.Name {
 		names[i] = m.Name
 	}
 	return names
+}
+
+// forgetPause paces forgetRemoved, which reads the presence of all peers.
+const forgetPause = 5 * time.Second
+
+// forgetRemoved keeps the router from dialling the hosts that have been removed from the cluster. It returns
+// when ctx is done.
+func (e *Engines) forgetRemoved(ctx context.Context) error {
+	for {
+		changed := e.Presence.Changed()
+
+		var gone []peer.Name
+		for name, p := range e.Presence.All() {
+			if p.State == presence.Gone {
+				gone = append(gone, name)
+			}
+		}
+		e.Router.ForgetPeers(gone...)
+
+		_ = backoff.Sleep(ctx, forgetPause) // the select notices the end of ctx
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return nil
+		}
+	}
 }
 
 // trackPresence runs the tracker until ctx is done. Watching the switch is enough, because the mesh gives

@@ -46,6 +46,8 @@ func (s *Services) TakeOver(ctx context.Context, text string) (total uint64, err
 }
 
 func (s *Services) noteRemoved(names ...peer.Name) {
+	s.Router.ForgetPeers(names...) // other hosts notice a removal only if the host had addresses
+
 	for _, hook := range s.Hooks.Removed {
 		hook(names...)
 	}

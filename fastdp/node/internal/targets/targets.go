@@ -20,8 +20,6 @@ type List struct {
 
 	mu sync.Mutex // not held while the disk is written, because the status and the DNS server read the list
 	targetsRecord
-	forgotten map[string]bool // targets removed by Forget
-	former    formerPeers     // the stored peers that KeepFormerPeers has dialled
 }
 
 // Open returns the list of the previous run, including its changes, if the configured peers and the launch ID are
@@ -35,11 +33,11 @@ func Open(s *store.Store, peers []string, resume bool, launchID string) (*List, 
 		last.Now = given
 	}
 	if !resume && last.Launch != launchID { // a new "weave launch" dials only the peers it names
-		if err := s.Set(store.KeyFormerPeers, formerPeers{}); err != nil {
+		if err := s.Set(store.KeyFormerPeers, bookRecord{}); err != nil {
 			return nil, err
 		}
 	}
-	l := &List{store: s, forgotten: map[string]bool{}, targetsRecord: targetsRecord{Given: given, Launch: launchID, Now: last.Now}}
+	l := &List{store: s, targetsRecord: targetsRecord{Given: given, Launch: launchID, Now: last.Now}}
 	return l, s.Set(store.KeyTargets, l.targetsRecord)
 }
 
@@ -122,11 +120,6 @@ func (l *List) forget(peers []string) {
 	defer l.mu.Unlock()
 	gone := canonical(input.List(peers...))
 	l.Router.Forget(gone...)
-	for _, p := range gone {
-		if slices.Contains(l.Now, p) {
-			l.forgotten[p] = true
-		}
-	}
 	l.Now = slices.DeleteFunc(slices.Clone(l.Now), func(p string) bool { return slices.Contains(gone, p) })
 	l.store.SetLater(store.KeyTargets, l.targetsRecord)
 }

@@ -1,0 +1,111 @@
+package targets
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/format/addressbook"
+)
+
+// The address book is stored soon after the first connection, because a new host may lose power at any time,
+// and then ever more rarely. A host that joins later has this host in its own book.
+const (
+	firstSave = time.Second
+	lastSave  = 10 * time.Minute
+)
+
+// bookRecord is the stored form of the router's address book.
+type bookRecord struct {
+	Book json.RawMessage `json:",omitempty"`
+
+	// Release 0.8 reads and writes only these fields.
+	Targets   []string // the list at that time; with another list, the host may belong to another cluster
+	Addresses []string // of some neighbours
+	Leaves    []string `json:",omitempty"` // the Addresses that belong to leaves
+}
+
+// HasFormerPeers reports whether a previous run has stored the addresses of other peers.
+func HasFormerPeers(s *store.Store) bool {
+	var last bookRecord
+	return s.Get(store.KeyFormerPeers, &last) && len(last.Addresses) > 0
+}
+
+// RestoreAddressBook passes the stored members to the router, which must not be running yet. Without them, a host
+// that boots while its configured peers are unreachable would stay alone.
+func (l *List) RestoreAddressBook() error {
+	var last bookRecord
+	l.store.Get(store.KeyFormerPeers, &last)
+	if last.Book != nil {
+		return l.Router.RestoreAddressBook(last.Book)
+	}
+	if len(last.Addresses) == 0 {
+		return nil
+	}
+
+	book := addressbook.Book{Owner: l.Router.Self().Name, Targets: last.Targets}
+	for _, text := range last.Addresses {
+		addr, err := netip.ParseAddrPort(text)
+		if err != nil {
+			return err
+		}
+		book.Unnamed = append(book.Unnamed, addr)
+	}
+	return l.Router.RestoreAddressBook(book.Encode())
+}
+
+// KeepAddressBook stores the router's address book whenever it has changed, and once more when ctx is done.
+func (l *List) KeepAddressBook(ctx context.Context, log *slog.Logger) error {
+	var last bookRecord
+	l.store.Get(store.KeyFormerPeers, &last)
+
+	// A host that meets nobody learns nothing. It keeps its record, in case its targets were only mistyped.
+	if l.Router.WaitPeers(ctx, 1) != nil {
+		return nil
+	}
+
+	pause := backoff.Delay{Min: firstSave, Max: lastSave}
+	for running := true; running; {
+		running = backoff.Sleep(ctx, pause.Next()) == nil
+
+		book := l.Router.AddressBook()
+		if bytes.Equal(book, last.Book) {
+			continue
+		}
+
+		record := l.recordOf(book)
+		if err := l.store.Set(store.KeyFormerPeers, record); err != nil {
+			log.Warn("peer addresses not stored", "err", err)
+			continue
+		}
+		last = record
+	}
+	return nil
+}
+
+// recordOf returns the record for an address book, with the neighbours that release 0.8 dials after a rollback.
+func (l *List) recordOf(data []byte) bookRecord {
+	record := bookRecord{Book: data, Targets: l.Current()}
+
+	book, _ := addressbook.Parse(data) // the router has just encoded it
+	presentFirst := func(a, b addressbook.Member) int { return a.Lost.Compare(b.Lost) }
+	slices.SortStableFunc(book.Members, presentFirst)
+
+	for _, m := range book.Members {
+		if !m.Neighbour || !m.Addr.IsValid() || len(record.Addresses) == addressbook.MaxAddrs {
+			continue
+		}
+
+		record.Addresses = append(record.Addresses, m.Addr.String())
+		if m.Leaf {
+			record.Leaves = append(record.Leaves, m.Addr.String())
+		}
+	}
+	return record
+}
