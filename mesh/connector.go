@@ -167,6 +167,7 @@ func (c *connector) setUp(n *neighbour, attempt int) error {
 	if err := c.keys.admit(n); err != nil {
 		return err
 	}
+	defer c.beginReplacing(n)()
 	if err := c.askApplication(n); err != nil {
 		return err
 	}
@@ -195,6 +196,16 @@ func (c *connector) setUp(n *neighbour, attempt int) error {
 		n.Refuse(wire.GoodbyeMessage(wire.GoodbyeLimit)) // tells the peer that it may retry soon
 	}
 	return err
+}
+
+// beginReplacing keeps the connection that n supersedes in the table until end is called. The other end may add n
+// first, and close that connection. The peer would then leave the mesh for a moment, and lose its names here.
+func (c *connector) beginReplacing(n *neighbour) (end func()) {
+	decided := make(chan struct{})
+	if old := c.view.Load().neighbours[n.name()]; old != nil && n.supersedes(old) {
+		old.replacement.Store(&decided)
+	}
+	return func() { close(decided) }
 }
 
 // mayBeStranger reports whether a connection was dialled at a peer's own or former address, which an unrelated
@@ -229,6 +240,10 @@ func (c *connector) serve(ctx context.Context, n *neighbour, err error) error {
 		err = n.Serve(c.tree.Encoder(n.tree), func(tag byte, body []byte) error {
 			return c.dispatcher.dispatch(n, tag, body)
 		})
+		if decided := n.replacement.Load(); decided != nil {
+			<-*decided
+		}
+
 		// The links close before the routes change. A kernel datapath would otherwise conclude from an open
 		// link without a route that the path has failed, and give up a tunnel that still works.
 		if n.bundle != nil {

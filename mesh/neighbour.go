@@ -43,6 +43,9 @@ type neighbour struct {
 	busyAt     atomic.Int64 // when markBusy last told the failure detector, as the time since Started
 	encrypting atomic.Bool  // an encrypted connection is being dialled to replace this one
 
+	// replacement is closed when the handshake of a connection that supersedes this connection has ended.
+	replacement atomic.Pointer[chan struct{}]
+
 	// These fields belong to the loop.
 	established  bool  // the data plane has had a working link
 	failure      error // why all paths to the peer are down; nil unless an outage has been detected
