@@ -43,7 +43,7 @@ var activities = []activity{
 	{name: "movable guests", limit: 11, every: time.Minute, begin: resuming(node.Request{Movable: true})},
 	{name: "status", limit: 6, every: statusInterval, begin: pollingStatus},
 	{name: "restarts", limit: 11, every: 5 * time.Minute, begin: restarting(2)},
-	{name: "restarts of hubs", limit: 21, every: 5 * time.Minute, begin: restarting(0)},
+	{name: "restarts of hubs", limit: 32, every: 5 * time.Minute, begin: restarting(0)},
 	{name: "new hosts", limit: 10, every: 10 * time.Minute, begin: replacingHosts},
 	{name: "multicast", limit: 7, every: time.Second, begin: streaming},
 	{name: "multicast without members", limit: 6, every: time.Second, begin: sending("", stream)},

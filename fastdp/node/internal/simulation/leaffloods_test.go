@@ -68,6 +68,7 @@ func testLeafFloods(t *testing.T, mode hostnet.Mode) {
 	// No other workload can know of a new member before its first frame has crossed the uplink.
 	member := c.run(c.leaf, node.Request{Network: "media", NoResolver: true})
 	time.Sleep(siteDelay)
+	synctest.Wait() // the filter arrives in this very instant
 	requireCopies(1, players, "with a new member")
 
 	require.NoError(t, c.leaf.Stop())
