@@ -122,10 +122,10 @@ type Config struct {
 	// listening peer has both a Switch and NoDiscovery. NoDeltas has the same effect.
 	FullMesh int
 	// Leaf is for a peer on a slow, metered or unreliable link, such as a branch office or a laptop. A leaf
-	// keeps two connections, one of them on standby, and other peers dial it only if they are cut off at its site. It relays no frames,
-	// sends each broadcast once, and gets gossip that can wait in batches. Traffic still opens direct paths.
-	// ConnLimit is ignored, and the default of FailureTimeout becomes one minute. A mesh of more than two
-	// peers needs at least one peer that is not a leaf. Leaf cannot be combined with NoDeltas.
+	// keeps two connections, one of them on standby, and other peers dial it only while its site is cut off.
+	// It relays no frames, sends each broadcast once, and gets gossip that can wait in batches. Traffic still
+	// opens direct paths. ConnLimit is ignored, and the default of FailureTimeout becomes one minute. A mesh of
+	// more than two peers needs at least one peer that is not a leaf. Leaf cannot be combined with NoDeltas.
 	Leaf bool
 	// NoDiscovery makes the peer dial only its targets. By default it also dials the peers that it
 	// learns about through the mesh.

@@ -319,11 +319,53 @@ func TestSearchIsBounded(t *testing.T) {
 		co.boot(size, book)
 
 		require.Len(t, co.dialsDuring(time.Second)[size], 1, "the target comes first")
-		require.LessOrEqual(t, len(co.dialsDuring(2 * time.Second)[size]), 16)
+		require.LessOrEqual(t, len(co.dialsDuring(10 * time.Second)[size]), 3*8*4, "three lists, with eight attempts of 2.5 s each")
 
 		time.Sleep(time.Hour)
 		require.Less(t, len(co.dialsDuring(time.Hour)[size]), 17*200+size*12, "the target and 16 members every 20 s, the others every six minutes")
 		require.Len(t, co.routers[size].Status().Targets, 1, "the guesses are not reported")
+	})
+}
+
+func TestScaleDownEndsTheSearch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		co := newCompany(t, 6)
+		co.configure = func(_ int, c *Config) { c.FailureTimeout = time.Hour; c.GossipInterval = time.Hour } // saves CPU time
+		co.open()
+
+		co.shutDown([]int{3, 4, 5, 6})
+		require.NotEmpty(t, co.dialsDuring(11 * time.Minute)[2])
+		require.Empty(t, co.dialsDuring(time.Hour)[2])
+
+		co.boot(2, co.shutDown([]int{2})[2])
+		require.Equal(t, []netip.Addr{co.addrs[1]}, co.dialsDuring(time.Hour)[2], "a restart dials only the target")
+
+		time.Sleep(7 * 24 * time.Hour)
+		require.NotContains(t, string(co.routers[2].AddressBook()), name(3).String())
+	})
+}
+
+// Two hosts reboot, and the peer that they were told to dial has left for good. Only they can dial across the partition.
+func TestRebootedSiteHealsPartition(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		site := []int{2, 3, 4}
+		co := newCompany(t, 5)
+		co.configure = func(_ int, c *Config) { c.FailureTimeout = time.Minute }
+		co.open()
+
+		co.shutDown([]int{1})
+		time.Sleep(time.Hour)
+		co.uplink(site, co.Cut)
+		co.shutDown([]int{5})
+		for i, book := range co.shutDown(site) {
+			co.boot(i, book)
+		}
+		co.boot(5, nil)
+		time.Sleep(time.Hour)
+
+		co.uplink(site, co.Heal)
+		time.Sleep(time.Minute)
+		require.Len(t, co.routers[5].Peers(), 4)
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/internal/format/addressbook"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -48,6 +49,34 @@ func TestLeavesOfOneSiteMeetWithoutHubs(t *testing.T) {
 			require.Equal(t, []peer.Name{name(1), name(2)}, neighboursOf(co.routers[i]))
 		}
 		require.Empty(t, co.dialsDuring(10*time.Minute))
+	})
+}
+
+// The laptops of an office are asleep, and their addresses lie between the addresses of its two remaining leaves.
+func TestSleepingLaptopsDoNotHideASite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		shop := []int{2, 3}
+		co := newCompany(t, 3)
+		co.configure = leavesFrom(2)
+		co.shareSubnet(shop)
+		co.open()
+
+		books := co.shutDown(shop)
+		co.uplink(shop, co.Cut)
+		for i, data := range books {
+			book, err := addressbook.Parse(data)
+			require.NoError(t, err)
+
+			for laptop := range 40 {
+				addr := netip.AddrFrom4([4]byte{192, 168, 7, byte(100 + laptop)})
+				co.Cut(co.addrs[i], addr)
+				book.Members = append(book.Members, addressbook.Member{
+					Name: name(100 + laptop), Addr: netip.AddrPortFrom(addr, DefaultPort), Distance: 1, Leaf: true, Lost: time.Now().Add(-12 * time.Hour),
+				})
+			}
+			co.boot(i, book.Encode())
+		}
+		co.requireWhole(6*time.Second, shop)
 	})
 }
 

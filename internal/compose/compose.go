@@ -4,12 +4,14 @@
 package compose
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
 	"net/netip"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/internal/compose/distance"
@@ -68,14 +70,15 @@ type Engines struct {
 	routes        sleeve.RoutedUplinks   // nil if the host routes nothing into the overlay
 	backups       optional.BackupUplinks // nil if the host cannot read its routing rules
 
-	leaf *leafNetworks // nil unless the peer is a leaf with IPv4
+	reclaimAfter time.Duration // as in ipam.Config, but never zero
+	leaf         *leafNetworks // nil unless the peer is a leaf with IPv4
 
 	backends atomic.Pointer[map[netip.Addr]peer.Name] // see Backends
 }
 
 // Build creates the engines without starting them.
 func Build(c Config) (*Engines, error) {
-	e := new(Engines)
+	e := &Engines{reclaimAfter: cmp.Or(c.IPAM.ReclaimAfter, ipam.DefaultReclaimAfter)}
 	for _, step := range []func(Config) error{e.buildPresence, e.buildSwitch, e.buildMesh, e.buildAllocators, e.buildRegistries} {
 		if err := step(c); err != nil {
 			return nil, err

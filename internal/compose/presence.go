@@ -36,19 +36,23 @@ func (e *Engines) memberNames() []peer.Name {
 // forgetPause paces forgetRemoved, which reads the presence of all peers.
 const forgetPause = 5 * time.Second
 
-// forgetRemoved keeps the router from dialling the hosts that have been removed from the cluster. It returns
-// when ctx is done.
+// forgetRemoved keeps the router from dialling the hosts that an operator has removed from the cluster. It
+// returns when ctx is done.
 func (e *Engines) forgetRemoved(ctx context.Context) error {
+	var before map[peer.Name]presence.Presence
 	for {
 		changed := e.Presence.Changed()
+		current := e.Presence.All()
 
-		var gone []peer.Name
-		for name, p := range e.Presence.All() {
-			if p.State == presence.Gone {
-				gone = append(gone, name)
+		var removed []peer.Name
+		for name, p := range current {
+			last, known := before[name]
+			if p.State == presence.Gone && known && e.isTooEarlyForReclaim(last) {
+				removed = append(removed, name)
 			}
 		}
-		e.Router.ForgetPeers(gone...)
+		e.Router.ForgetPeers(removed...)
+		before = current
 
 		_ = backoff.Sleep(ctx, forgetPause) // the select notices the end of ctx
 		select {
@@ -57,6 +61,20 @@ func (e *Engines) forgetRemoved(ctx context.Context) error {
 			return nil
 		}
 	}
+}
+
+// isTooEarlyForReclaim reports whether only an operator can have taken the ranges of a peer with this presence. An
+// automatic reclaim is no evidence that the peer is gone: it may be running behind a partition.
+func (e *Engines) isTooEarlyForReclaim(p presence.Presence) bool {
+	switch {
+	case p.State == presence.Gone: // it has been judged already
+		return false
+	case e.reclaimAfter < 0, p.State.Answers():
+		return true
+	}
+
+	// The peer that reclaims may have noticed the absence somewhat earlier.
+	return time.Since(p.Since) < e.reclaimAfter-e.reclaimAfter/8
 }
 
 // trackPresence runs the tracker until ctx is done. Watching the switch is enough, because the mesh gives

@@ -78,6 +78,19 @@ func TestSiteOfLeavesWorksAfterOfflineBoot(t *testing.T) {
 	})
 }
 
+// Only an operator can tell that a host is gone. After a reclaim, it may still be running behind a partition.
+func TestReclaimedHostStaysInAddressBooks(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		c.attach("c", node.Request{ID: "job"})
+		absent := c.nodes["c"].Parts().Router.Self().Name
+		c.Host("c").Crash()
+		time.Sleep(15 * time.Minute)
+
+		require.Len(t, c.nodes["a"].Status().IPAM.Peers, 2, "the ranges have been reclaimed")
+		require.Contains(t, string(c.nodes["a"].Parts().Router.AddressBook()), absent.String())
+	})
+}
+
 func TestRemovedHostLeavesAllAddressBooks(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		c.attach("c", node.Request{ID: "job"})

@@ -38,7 +38,7 @@ type Member struct {
 	Neighbour bool             `json:"neighbour,omitempty"` // the owner has had a connection to it, at Addr
 	Leaf      bool             `json:"leaf,omitempty"`
 	Legacy    bool             `json:"legacy,omitempty"` // it may not support the PAKE
-	Lost      time.Time        `json:"lost,omitzero"`    // zero if it was still in the mesh
+	Lost      time.Time        `json:"lost,omitzero"`    // zero if it was in the mesh, or had only just been lost
 }
 
 // Encode returns the stored form of the book.

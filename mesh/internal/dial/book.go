@@ -92,18 +92,35 @@ func (b book) trim(now time.Time) {
 		return
 	}
 
-	// Hosts are replaced for years, so the nearest addresses may all belong to hosts that are long gone.
+	b.keepFirst(maxOthers, b.likeliestFirst(func(m *member) bool { return !m.former }, now))
+	b.keepFirst(maxFormer, b.sorted(isFormer, lastLostFirst))
+}
+
+// likeliestFirst is like sorted with nearestFirst, but ends with the members that were long absent at the given
+// time. Hosts are replaced and laptops leave, so the nearest addresses may all belong to members that are gone.
+func (b book) likeliestFirst(keep func(*member) bool, at time.Time) []*member {
 	var recent, old []*member
-	for _, m := range b.sorted(func(m *member) bool { return !m.former }, nearestFirst) {
-		if m.isLongAbsent(now) {
+	for _, m := range b.sorted(keep, nearestFirst) {
+		if m.isLongAbsent(at) {
 			old = append(old, m)
 		} else {
 			recent = append(recent, m)
 		}
 	}
+	return append(recent, old...)
+}
 
-	b.keepFirst(maxOthers, append(recent, old...))
-	b.keepFirst(maxFormer, b.sorted(isFormer, lastLostFirst))
+// expire removes the members that have been lost for longer than the horizon. A peer that is alone learns
+// nothing, and may have a wrong clock. A peer that is adrift needs its neighbours to find its way back.
+func (p *Planner) expire(now time.Time) {
+	if len(p.conns) == 0 {
+		return
+	}
+
+	maps.DeleteFunc(p.book, func(_ peer.Name, m *member) bool {
+		needed := m.former || (m.Neighbour && p.targets.adrift)
+		return !needed && now.Sub(m.Lost) > horizon
+	})
 }
 
 // keepFirst removes the members of a list, except for its first n members.
@@ -250,11 +267,10 @@ func (p *Planner) AddressBook() addressbook.Book {
 	g, now := p.topo.Graph(), time.Now()
 	p.place.update(g, p.cfg.Port)
 
-	// A peer that is cut off does not know whether the lost members still exist, and may have a wrong clock.
+	p.expire(now)
+
 	all := maps.Clone(p.book)
-	maps.DeleteFunc(all, func(_ peer.Name, m *member) bool {
-		return m.left || (now.Sub(m.Lost) > horizon && !p.cutOff.active())
-	})
+	maps.DeleteFunc(all, func(_ peer.Name, m *member) bool { return m.left })
 
 	for _, e := range g.Entries() {
 		if e.Details.Left() {
@@ -264,9 +280,19 @@ func (p *Planner) AddressBook() addressbook.Book {
 	}
 	all.trim(now)
 
+	// A member counts as present if it may have been shut down together with this host, or is behind the cut.
+	presentAt := now
+	if p.cutOff.active() && p.cutOff.since.Before(now) {
+		presentAt = p.cutOff.since
+	}
+
 	b := addressbook.Book{Owner: p.self, Targets: p.Configured(), Unnamed: p.unnamed}
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		b.Members = append(b.Members, all[name].Member)
+		stored := all[name].Member
+		if !all[name].isLongAbsent(presentAt) {
+			stored.Lost = time.Time{}
+		}
+		b.Members = append(b.Members, stored)
 	}
 	return b
 }
@@ -276,18 +302,10 @@ func (p *Planner) AddressBook() addressbook.Book {
 func (p *Planner) RestoreAddressBook(b addressbook.Book) {
 	now := time.Now()
 
-	// The members that were lost last may have been shut down together with this host.
-	var lastLost time.Time
-	for _, m := range b.Members {
-		if m.Lost.After(lastLost) {
-			lastLost = m.Lost
-		}
-	}
-
 	servers := 1
 	for _, stored := range b.Members {
 		m := &member{Member: stored}
-		if !m.Leaf && !m.isLongAbsent(lastLost) {
+		if !m.Leaf && m.Lost.IsZero() {
 			servers++
 		}
 
@@ -302,5 +320,7 @@ func (p *Planner) RestoreAddressBook(b addressbook.Book) {
 	p.unnamed = b.Unnamed
 
 	// A hub whose other members are all leaves has to look for them too.
-	p.cutOff.before = max(servers, 2)
+	if len(b.Members)+len(b.Unnamed) > 0 {
+		p.cutOff.before = max(servers, 2)
+	}
 }

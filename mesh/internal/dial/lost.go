@@ -37,7 +37,11 @@ func (p *Planner) lostAddresses() (list []candidate) {
 	g, now := p.topo.Graph(), time.Now()
 	maps.DeleteFunc(p.book, func(_ peer.Name, m *member) bool { return m.left && now.Sub(m.Lost) > leftGrace })
 
-	isLost := func(m *member) bool { return m.former && !g.Reaches(m.Name) && !p.Revoked(m.Name) }
+	// The neighbours of the previous run count too, once the targets have had their turn.
+	isLost := func(m *member) bool {
+		restored := m.Neighbour && !m.Leaf && !now.Before(p.cutOff.since) && !p.connected(m.Name)
+		return (m.former || restored) && !g.Reaches(m.Name) && !p.Revoked(m.Name)
+	}
 	lost := p.book.sorted(isLost, lastLostFirst)
 	latest := slices.Clone(lost[:min(len(lost), recentlyLost)])
 	shuffle(lost)
@@ -78,12 +82,12 @@ func (p *Planner) addressesOf(m *member) (list []candidate) {
 }
 
 // redial starts attempts to the first addresses of lost members that are due, and adds all addresses to known.
-// Unless urgent is set, retries back off as usual: if the host still has neighbours, the lost peers have
+// limit is the number of concurrent attempts. Unless urgent is set, retries back off as usual: if the host still has neighbours, the lost peers have
 // probably left the cluster.
-func (d *targetSet) redial(lost []candidate, known map[string]bool, urgent bool, now time.Time) (dial []*Target) {
+func (d *targetSet) redial(lost []candidate, limit int, known map[string]bool, urgent bool, now time.Time) (dial []*Target) {
 	lost = slices.DeleteFunc(lost, func(c candidate) bool { return known[c.key()] })
 
-	free := maxLostAttempts
+	free := limit
 	for _, c := range lost {
 		if t := d.targets[c.key()]; t != nil && t.state == targetAttempting {
 			free--

@@ -253,6 +253,7 @@ func (p *Planner) pass(now time.Time) {
 		t.CutOff = p.CutOff()
 		p.start(*t)
 	}
+	p.endSearch(now)
 	if at := p.targets.due(); !at.IsZero() {
 		p.Task.Schedule(now.Add(max(at.Sub(now), passPause)))
 	}

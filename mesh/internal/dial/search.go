@@ -15,6 +15,14 @@ const (
 	shrinkWindow = 2 * time.Minute
 	// searchDelay is how long a peer is cut off before it searches. Its targets normally answer by then.
 	searchDelay = 2 * time.Second
+	// startJitter spreads the searches of hosts that boot together. Once some of them have met, the rest find
+	// few members missing.
+	startJitter = 3 * time.Second
+	// sweepDelay is the head start of the nearest members, which are usually enough.
+	sweepDelay = 2 * time.Second
+	// leafSweepAttempts replaces maxLostAttempts for the members that a leaf dials at other sites. When its line
+	// returns, all attempts succeed at once, and the leaf pays for each handshake.
+	leafSweepAttempts = 2
 	// searchWindow is how long a search lasts if the peer has other neighbours, and all its targets are
 	// connected. The missing members have then probably been shut down.
 	searchWindow = 10 * time.Minute
@@ -98,13 +106,28 @@ func (p *Planner) checkCutOff(now time.Time) {
 	if len(p.conns) > 0 {
 		p.unnamed = nil
 	}
+	p.expire(now)
 }
 
 // startSearch prepares the search of a peer that starts. Without targets, there is no attempt to wait for.
 func (p *Planner) startSearch(now time.Time) {
 	p.cutOff.since = now
 	if len(p.targets.direct) > 0 {
-		p.cutOff.since = now.Add(searchDelay)
+		p.cutOff.since = now.Add(searchDelay + time.Duration(p.targets.random(int64(startJitter))))
+	}
+}
+
+// endSearch takes the missing members for shut down if the search has lasted for long, and the peer is not adrift.
+// It must follow a pass. A leaf keeps searching until it has a relay.
+func (p *Planner) endSearch(now time.Time) {
+	if p.cfg.Leaf || !p.cutOff.active() {
+		return
+	}
+
+	if end := p.cutOff.since.Add(searchWindow); end.After(now) {
+		p.Task.Schedule(end)
+	} else if !p.targets.adrift {
+		p.cutOff.before = 0
 	}
 }
 
@@ -112,6 +135,7 @@ func (p *Planner) startSearch(now time.Time) {
 type search struct {
 	nearest []candidate
 	others  []candidate // in the order in which to dial them
+	sweeps  int         // how many of the others to dial at once
 	fresh   bool        // the search has lasted for less than searchWindow
 }
 
@@ -135,16 +159,26 @@ func (p *Planner) search(now time.Time) (s search) {
 
 	s.fresh = now.Sub(p.cutOff.since) < searchWindow
 	isSought := func(m *member) bool { return p.isSought(m, s.fresh) }
-	for i, m := range p.book.sorted(isSought, nearestFirst) {
+	for i, m := range p.book.likeliestFirst(isSought, p.cutOff.since) {
 		switch {
 		case i < maxNearest && p.deservesPriority(m):
 			s.nearest = append(s.nearest, p.addressesOf(m)...)
-		case p.maySweep(m):
+		case isNear(m) || p.maySweep(m):
 			s.others = append(s.others, p.addressesOf(m)...)
 		}
 	}
 	for _, addr := range p.unnamed {
 		s.nearest = append(s.nearest, candidate{addr: addr, quiet: true})
+	}
+
+	switch sweepAt := start.Add(sweepDelay); {
+	case len(s.nearest) > 0 && sweepAt.After(now):
+		p.Task.Schedule(sweepAt)
+		s.others = nil
+	case p.cfg.Leaf:
+		s.sweeps = leafSweepAttempts
+	default:
+		s.sweeps = maxLostAttempts
 	}
 
 	p.targets.pace(&s)
@@ -174,11 +208,11 @@ func (p *Planner) deservesPriority(m *member) bool {
 	return isNear(m) || (m.Neighbour && !m.former && p.maySweep(m))
 }
 
-// maySweep reports whether a member may be dialled although it is not among the nearest. The line of a leaf
+// maySweep reports whether a member may be dialled although it is at another site. The line of a leaf
 // often stalls, and every new connection would cost it the whole state. A leaf therefore looks beyond its site
 // only once its connections to relays have closed.
 func (p *Planner) maySweep(m *member) bool {
-	return !p.cfg.Leaf || (!m.Leaf && p.Relays() == 0)
+	return !p.cfg.Leaf || p.Relays() == 0
 }
 
 // pace orders the addresses of a search, and selects the addresses that are retried often.
@@ -203,15 +237,16 @@ func (d *targetSet) pace(s *search) {
 // dialLost starts the attempts to lost members. noTarget tells that no configured target leads back to the mesh
 // after a partition, and urgent that a target is unconnected or the peer is alone.
 func (d *targetSet) dialLost(s situation, known map[string]bool, noTarget, urgent bool, now time.Time) (dial []*Target) {
-	searches := s.search.fresh || (noTarget && urgent)
+	d.adrift = noTarget && urgent
+	searches := s.search.fresh || d.adrift
 	if searches {
-		dial = d.redial(s.search.nearest, known, true, now)
+		dial = d.redial(s.search.nearest, maxLostAttempts, known, true, now)
 	}
 	if s.lost != nil && noTarget {
-		dial = append(dial, d.redial(s.lost(), known, urgent, now)...)
+		dial = append(dial, d.redial(s.lost(), maxLostAttempts, known, urgent, now)...)
 	}
 	if searches {
-		dial = append(dial, d.redial(s.search.others, known, false, now)...)
+		dial = append(dial, d.redial(s.search.others, s.search.sweeps, known, false, now)...)
 	}
 	return dial
 }

@@ -27,6 +27,8 @@ type targetSet struct {
 
 	// patient is set while the peer has the connections that it needs, and merely prefers its configured targets.
 	patient bool
+	// adrift is set if the last pass has found that only lost members can lead back to the mesh.
+	adrift bool
 
 	expected map[peer.Name]*expectation // see restart.go
 }

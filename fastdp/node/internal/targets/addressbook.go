@@ -65,8 +65,10 @@ func (l *List) KeepAddressBook(ctx context.Context, log *slog.Logger) error {
 	var last bookRecord
 	l.store.Get(store.KeyFormerPeers, &last)
 
-	// A host that meets nobody learns nothing. It keeps its record, in case its targets were only mistyped.
-	if l.Router.WaitPeers(ctx, 1) != nil {
+	// The router has ignored a record with other targets. They may only be mistyped, so the record stays until
+	// they have led to a peer.
+	isCurrent := last.Book != nil && slices.Equal(last.Targets, l.Current())
+	if !isCurrent && l.Router.WaitPeers(ctx, 1) != nil {
 		return nil
 	}
 
