@@ -119,7 +119,7 @@ func TestLeafReturnsToItsTarget(t *testing.T) {
 				}
 				co.open()
 
-				for outage, limit := range map[time.Duration]time.Duration{20 * time.Second: time.Minute, 3 * time.Hour: 20 * time.Minute} {
+				for outage, limit := range map[time.Duration]time.Duration{20 * time.Second: time.Minute, 3 * time.Hour: 10 * time.Minute} {
 					co.routers[hub].stop()
 					dials := co.dialsDuring(outage)[leaf]
 					require.Less(t, len(dials), 60, "the leaf pays for each attempt")

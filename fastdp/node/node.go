@@ -176,7 +176,7 @@ func (n *Node) start() {
 	front.Task("handover", n.dropUnclaimed)
 	front.Task("leftover interfaces", n.settleLeftovers)
 	front.Service("host address", func(ctx context.Context) error { return keeper.Run(ctx, former) })
-	front.Service("address book", func(ctx context.Context) error { return n.targets.KeepAddressBook(ctx, n.log) })
+	front.Task("address book", func(ctx context.Context) error { return n.targets.KeepAddressBook(ctx, n.log) })
 	go func() {
 		defer close(n.done)
 		err := front.Wait()
