@@ -52,6 +52,29 @@ func TestLeavesOfOneSiteMeetWithoutHubs(t *testing.T) {
 	})
 }
 
+// The addresses do not reveal the site, but its leaves name its first leaf. The last leaf is installed during the outage.
+func TestLeavesMeetThroughAnotherLeaf(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const first = 2
+		co := newCompany(t, 4)
+		co.configure = func(i int, c *Config) {
+			c.Leaf = i >= first
+			if i > first {
+				c.Targets = append(c.Targets, co.addrs[first].String())
+			}
+		}
+		co.open()
+
+		co.addrs[5] = netip.MustParseAddr("172.16.0.1")
+		co.uplink([]int{2, 3, 4, 5}, co.Cut)
+		co.requireWhole(time.Minute, []int{2, 3, 4})
+
+		time.Sleep(5 * time.Minute)
+		co.boot(5, nil)
+		co.requireWhole(10*time.Second, []int{2, 3, 4, 5})
+	})
+}
+
 // The laptops of an office are asleep, and their addresses lie between the addresses of its two remaining leaves.
 func TestSleepingLaptopsDoNotHideASite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

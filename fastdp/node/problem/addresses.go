@@ -49,11 +49,11 @@ var addressKinds = []Kind{{
 }, {
 	Code:    MajorityLost,
 	Meaning: "Most voters have become unreachable at once, so no addresses are reclaimed",
-	Remedy:  "reconnect those hosts; if they are gone for good, run Allocator.TakeOverUnreachable on one of the remaining hosts",
+	Remedy:  "reconnect those hosts, or wait if an uplink is down; only if they are gone for good, run Allocator.TakeOverUnreachable on one of the remaining hosts",
 }, {
 	Code:    SubnetFull,
 	Meaning: "A request on this host found no free address in a subnet, and no address has been freed since",
-	Remedy:  "remove workloads, remove the hosts that are gone for good with Allocator.TakeOver, or use a larger subnet",
+	Remedy:  "wait for absent hosts, remove workloads, remove the hosts that are gone for good with Allocator.TakeOver, or use a larger subnet",
 }, {
 	Code:    StoreFailed,
 	Meaning: "The disk is full, failing or stalled, so the host cannot store addresses, workloads or networks",

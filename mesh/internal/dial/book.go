@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/format/addressbook"
-	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -134,112 +133,6 @@ func (m *member) isLongAbsent(now time.Time) bool {
 	return !m.Lost.IsZero() && now.Sub(m.Lost) > longAbsence
 }
 
-// describe returns the entry for a peer. seen lists the addresses at which connections to the peer were
-// observed, and its first address is dialled.
-func (p *Planner) describe(name peer.Name, details topology.Details, seen []candidate) *member {
-	m := &member{Member: addressbook.Member{Name: name, Leaf: details.Leaf(), Legacy: !details.SupportsPAKE()}}
-	if len(seen) > 0 {
-		m.Addr = seen[0].addr
-	}
-
-	m.Published = p.dialable(details, m.Addr)
-	m.Distance = p.place.distance(placeOf(details, seen))
-	return m
-}
-
-// describeNeighbour returns the entry for the peer at the other end of a connection.
-func (p *Planner) describeNeighbour(c Conn) *member {
-	g, details := p.topo.Graph(), c.Details
-	if e := p.topo.Entry(c.Name); e != nil {
-		details = cmp.Or(e.Details, details)
-	}
-
-	seen := []candidate{p.listener(c)}
-	if g.Entry(c.Name) != nil {
-		seen = append(seen, locate(g, c.Name, p.cfg.Port)...)
-	}
-
-	m := p.describe(c.Name, details, seen)
-	m.Neighbour = true
-	m.published = c.Published
-	return m
-}
-
-// record adds a peer of g to b, unless the peer must not be dialled. lost is zero for a current member.
-func (p *Planner) record(b book, g *topology.Graph, e *topology.Entry, lost time.Time) {
-	_, forgotten := p.forgotten[e.Name]
-	if forgotten || e.Name == p.self || e.Details.Left() || e.Version == 0 {
-		return
-	}
-
-	var m *member
-	if c, connected := p.conns[e.Name]; connected {
-		m = p.describeNeighbour(c)
-	} else {
-		m = p.describe(e.Name, e.Details, locate(g, e.Name, p.cfg.Port))
-	}
-
-	// The neighbours of a peer that has vanished no longer list its address, but an earlier entry may have it.
-	if old := b[e.Name]; old != nil && !m.Addr.IsValid() {
-		m.Addr = old.Addr
-		m.Published = p.dialable(e.Details, old.Addr)
-		m.Distance = old.Distance
-	}
-
-	m.Lost = lost
-	if m.Addr.IsValid() || len(m.Published) > 0 {
-		b[e.Name] = m
-	}
-}
-
-// remember adds peers of g to the address book.
-func (p *Planner) remember(g *topology.Graph, entries []*topology.Entry, now time.Time) {
-	p.place.update(g, p.cfg.Port)
-
-	for _, e := range entries {
-		old := p.book[e.Name]
-		p.record(p.book, g, e, now)
-		if old != nil && old.former {
-			p.book[e.Name] = old.updatedFrom(p.book[e.Name])
-		}
-	}
-	p.book.trim(now)
-}
-
-// updatedFrom returns the entry of a former neighbour, with the addresses of a later entry. The address of the
-// connection stays, because it is known to have worked.
-func (m *member) updatedFrom(later *member) *member {
-	if later == m {
-		return m
-	}
-
-	m.Published = slices.Clone(later.Published)
-	if later.Addr.IsValid() {
-		m.Published = append(m.Published, later.Addr)
-	}
-	m.Published = slices.DeleteFunc(m.Published, func(a netip.AddrPort) bool { return a == m.Addr })
-	m.left = false
-	return m
-}
-
-// PeersRemoved records that entries have been removed from the topology. g is the last graph that has them.
-func (p *Planner) PeersRemoved(g *topology.Graph, gone []*topology.Entry) {
-	now := time.Now()
-	p.remember(g, gone, now)
-
-	for _, e := range gone {
-		p.rememberChannels(e)
-
-		switch m := p.book[e.Name]; {
-		case m == nil:
-		case m.former:
-			m.left = e.Details.Left()
-		case e.Details.Left():
-			delete(p.book, e.Name)
-		}
-	}
-}
-
 // ForgetPeers removes members from the address book. A neighbour that has just called Leave keeps its grace.
 func (p *Planner) ForgetPeers(names []peer.Name) {
 	for _, name := range names {
@@ -260,67 +153,4 @@ func (p *Planner) FoundInstead(name peer.Name, addr netip.AddrPort) {
 
 	kept := m.Published[:min(len(m.Published), maxPublished)]
 	m.Published = slices.Concat([]netip.AddrPort{addr}, kept)
-}
-
-// AddressBook returns the current members, and the lost members that are worth dialling.
-func (p *Planner) AddressBook() addressbook.Book {
-	g, now := p.topo.Graph(), time.Now()
-	p.place.update(g, p.cfg.Port)
-
-	p.expire(now)
-
-	all := maps.Clone(p.book)
-	maps.DeleteFunc(all, func(_ peer.Name, m *member) bool { return m.left })
-
-	for _, e := range g.Entries() {
-		if e.Details.Left() {
-			delete(all, e.Name)
-		}
-		p.record(all, g, e, time.Time{})
-	}
-	all.trim(now)
-
-	// A member counts as present if it may have been shut down together with this host, or is behind the cut.
-	presentAt := now
-	if p.cutOff.active() && p.cutOff.since.Before(now) {
-		presentAt = p.cutOff.since
-	}
-
-	b := addressbook.Book{Owner: p.self, Targets: p.Configured(), Unnamed: p.unnamed}
-	for _, name := range slices.Sorted(maps.Keys(all)) {
-		stored := all[name].Member
-		if !all[name].isLongAbsent(presentAt) {
-			stored.Lost = time.Time{}
-		}
-		b.Members = append(b.Members, stored)
-	}
-	return b
-}
-
-// RestoreAddressBook adds the members that a previous run knew. The peer counts as cut off until it has
-// found most of them.
-func (p *Planner) RestoreAddressBook(b addressbook.Book) {
-	now := time.Now()
-
-	servers := 1
-	for _, stored := range b.Members {
-		m := &member{Member: stored}
-		if !m.Leaf && m.Lost.IsZero() {
-			servers++
-		}
-
-		if m.Lost.IsZero() || m.Lost.After(now) {
-			m.Lost = now
-		}
-		if m.Name != p.self && !p.book.contains(m.Name) {
-			p.book[m.Name] = m
-		}
-	}
-	p.book.trim(now)
-	p.unnamed = b.Unnamed
-
-	// A hub whose other members are all leaves has to look for them too.
-	if len(b.Members)+len(b.Unnamed) > 0 {
-		p.cutOff.before = max(servers, 2)
-	}
 }

@@ -169,6 +169,33 @@ func (p *Planner) discoverForLeaf(s *situation) {
 	}
 }
 
+// behindLeaves returns the addresses of the peers that only other leaves connect to. Those leaves pass nothing on,
+// so a leaf that is cut off needs connections of its own, whether or not the addresses reveal a common site.
+func (p *Planner) behindLeaves() (list []candidate) {
+	if len(p.conns) > maxNearest {
+		return nil
+	}
+
+	for name := range p.conns {
+		witness := p.topo.Entry(name)
+		if witness == nil || !p.topo.IsLeaf(name) || !p.Responds(name) {
+			continue
+		}
+
+		for c := range witness.Conns.All() {
+			e := p.topo.Entry(c.Remote)
+			if e == nil || !c.Established || c.Remote == p.self || p.connected(c.Remote) || p.Revoked(c.Remote) {
+				continue
+			}
+
+			if addr := dialAddr(e, c, p.cfg.Port); addr.IsValid() {
+				list = append(list, candidate{name: c.Remote, addr: addr, published: true})
+			}
+		}
+	}
+	return list
+}
+
 // awaitsConfigured reports whether a configured address is being dialled for the first time. A leaf prefers
 // such an address, because its operator knows which peers are near.
 func (d *targetSet) awaitsConfigured() bool {

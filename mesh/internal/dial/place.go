@@ -74,13 +74,14 @@ func (p place) distance(other place) int {
 		}
 	}
 
-	// A site may have several subnets behind one NAT, and many sites use the same private subnet.
+	// A site may have several subnets behind one NAT. Many sites use the same private subnet, but one site may
+	// also have several NAT addresses, so those peers come last within the site.
 	sameNAT := slices.ContainsFunc(p.nat, func(a netip.Addr) bool { return slices.Contains(other.nat, a) })
 	switch {
 	case sameNAT:
-		return min(shortest, siteDistance)
+		return min(shortest, siteDistance-1)
 	case len(p.nat) > 0 && len(other.nat) > 0:
-		return max(shortest, siteDistance+1)
+		return max(shortest, siteDistance)
 	}
 	return shortest
 }

@@ -167,6 +167,9 @@ func (p *Planner) search(now time.Time) (s search) {
 			s.others = append(s.others, p.addressesOf(m)...)
 		}
 	}
+	if p.cfg.Leaf {
+		s.nearest = append(p.behindLeaves(), s.nearest...)
+	}
 	for _, addr := range p.unnamed {
 		s.nearest = append(s.nearest, candidate{addr: addr, quiet: true})
 	}

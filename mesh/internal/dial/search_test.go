@@ -59,18 +59,34 @@ func TestSameSite(t *testing.T) {
 		a, b place
 		near bool
 	}{
-		"one /22":                    {at("10.1.0.1"), at("10.1.3.200"), true},
-		"the next /22":               {at("10.1.3.200"), at("10.1.4.1"), false},
-		"one /56":                    {at("2001:db8:0:100::1"), at("2001:db8:0:1ff:8000::1"), true},
-		"the next /56":               {at("2001:db8:0:1ff::1"), at("2001:db8:0:200::1"), false},
-		"two families":               {at("10.1.0.1"), at("::a01:1"), false},
-		"two subnets behind a NAT":   {at("10.1.0.1", "203.0.113.1"), at("192.168.1.2", "203.0.113.1"), true},
-		"one subnet behind two NATs": {at("192.168.1.2", "203.0.113.1"), at("192.168.1.3", "203.0.113.2"), false},
-		"only local neighbours":      {at("192.168.1.2"), at("192.168.1.3", "203.0.113.2"), true},
+		"one /22":                     {at("10.1.0.1"), at("10.1.3.200"), true},
+		"the next /22":                {at("10.1.3.200"), at("10.1.4.1"), false},
+		"one /56":                     {at("2001:db8:0:100::1"), at("2001:db8:0:1ff:8000::1"), true},
+		"the next /56":                {at("2001:db8:0:1ff::1"), at("2001:db8:0:200::1"), false},
+		"two families":                {at("10.1.0.1"), at("::a01:1"), false},
+		"two subnets behind a NAT":    {at("10.1.0.1", "203.0.113.1"), at("192.168.1.2", "203.0.113.1"), true},
+		"one subnet behind two NATs":  {at("192.168.1.2", "203.0.113.1"), at("192.168.1.3", "203.0.113.2"), true},
+		"two subnets behind two NATs": {at("192.168.1.2", "203.0.113.1"), at("192.168.8.3", "203.0.113.2"), false},
+		"only local neighbours":       {at("192.168.1.2"), at("192.168.1.3", "203.0.113.2"), true},
 	} {
 		require.Equal(t, c.near, c.a.distance(c.b) <= siteDistance, name)
 		require.Equal(t, c.a.distance(c.b), c.b.distance(c.a), name)
 	}
+
+	till := at("192.168.1.2", "203.0.113.1")
+	sameShop, otherShop := at("10.1.0.1", "203.0.113.1"), at("192.168.1.3", "203.0.113.2")
+	require.Less(t, till.distance(sameShop), till.distance(otherShop))
+}
+
+// Two hosts of a site may have been neighbours long ago, when the rings were different.
+func TestEarlierNeighbourIsSoughtFirst(t *testing.T) {
+	now := time.Now()
+	former := &member{Member: addressbook.Member{Name: name(1), Distance: 1, Lost: now.Add(-time.Hour)}, former: true}
+	faraway := &member{Member: addressbook.Member{Name: name(2), Distance: 30, Lost: now}}
+
+	atCut := &member{Member: addressbook.Member{Name: name(1), Distance: 1, Lost: now}}
+	b := book{name(1): former.updatedFrom(atCut), name(2): faraway}
+	require.Equal(t, []*member{former, faraway}, b.likeliestFirst(func(*member) bool { return true }, now))
 }
 
 // Years of replaced hosts in the local subnet must not push out the members that have just been lost.
