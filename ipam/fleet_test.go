@@ -23,11 +23,12 @@ func randomOrder(r *rand.Rand, n int) int { return r.IntN(n) }
 
 // A fleet replaces its hosts one at a time, all within one reclaim delay.
 type fleet struct {
-	universe string
-	hosts    int
-	order    lossOrder
-	end      func(*world, peer.Name)
-	run      int // seeds the random choices
+	universe  string
+	bootstrap ipam.Bootstrap // of all hosts, old and new
+	hosts     int
+	order     lossOrder
+	end       func(*world, peer.Name)
+	run       int // seeds the random choices
 }
 
 // replacements returns how many new hosts get their addresses, up to limit.
@@ -35,6 +36,7 @@ func (f fleet) replacements(t *testing.T, limit int) (count int) {
 	inWorld(t, f.universe, gossiptest.Config{Seed: 1, Gone: time.Second}, func(t *testing.T, w *world) {
 		start := func(i int) *node {
 			return w.start(i, func(c *ipam.Config) {
+				c.Bootstrap = f.bootstrap
 				c.Targets = func() int { return f.hosts - 1 }
 				seededRand(f.run, i)(c)
 			})
@@ -106,4 +108,18 @@ func TestFleetWithoutPermanentHosts(t *testing.T) {
 			require.Equal(t, c.want, f.replacements(t, c.want))
 		})
 	}
+}
+
+// Each new host builds the first ring from its configuration, and must still see that it is the youngest host.
+func TestFleetWithSeeds(t *testing.T) {
+	f := fleet{
+		universe:  "10.32.0.0/12",
+		bootstrap: ipam.Seed(name(1), name(2), name(3)),
+		hosts:     3,
+		order:     oldestFirst,
+		end:       (*world).kill,
+	}
+
+	want := labtest.Size(t, 40, 90)
+	require.Equal(t, want, f.replacements(t, want))
 }

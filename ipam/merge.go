@@ -86,6 +86,9 @@ func (m *merging) merge(from peer.Name, offer conflict.Offer, now time.Time) err
 			res, _ = m.ring.Merge(offer.Ring, m.self, m.used)
 		}
 	}
+	if !m.merged && !res.Ring.HasOwner(m.self) {
+		m.elders = res.Ring.Owners() // a ring built from configured seeds lacks the hosts that have joined since
+	}
 	m.merged = true
 	m.noteConflicts(res.Conflicts, offer, now)
 	if first && !res.Ring.Empty() {
