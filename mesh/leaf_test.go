@@ -75,6 +75,28 @@ func TestLeavesMeetThroughAnotherLeaf(t *testing.T) {
 	})
 }
 
+// The leaf that the other leaves have as a target boots long after their search has begun.
+func TestLeavesMeetThroughALateLeaf(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const late = 2
+		co := newCompany(t, 4)
+		co.configure = func(i int, c *Config) {
+			c.Leaf = i >= late
+			if i > late {
+				c.Targets = append(c.Targets, co.addrs[late].String())
+			}
+		}
+		co.open()
+
+		co.shutDown([]int{late})
+		co.uplink([]int{2, 3, 4}, co.Cut)
+		time.Sleep(time.Hour)
+
+		co.boot(late, nil)
+		co.requireWhole(time.Minute, []int{2, 3, 4})
+	})
+}
+
 // The laptops of an office are asleep, and their addresses lie between the addresses of its two remaining leaves.
 func TestSleepingLaptopsDoNotHideASite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

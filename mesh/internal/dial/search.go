@@ -133,6 +133,7 @@ func (p *Planner) endSearch(now time.Time) {
 
 // A search lists the addresses of missing members.
 type search struct {
+	behind  []candidate // known to be running, so they are dialled however long the search has lasted
 	nearest []candidate
 	others  []candidate // in the order in which to dial them
 	sweeps  int         // how many of the others to dial at once
@@ -168,7 +169,7 @@ func (p *Planner) search(now time.Time) (s search) {
 		}
 	}
 	if p.cfg.Leaf {
-		s.nearest = append(p.behindLeaves(), s.nearest...)
+		s.behind = p.behindLeaves()
 	}
 	for _, addr := range p.unnamed {
 		s.nearest = append(s.nearest, candidate{addr: addr, quiet: true})
@@ -242,9 +243,13 @@ func (d *targetSet) pace(s *search) {
 func (d *targetSet) dialLost(s situation, known map[string]bool, noTarget, urgent bool, now time.Time) (dial []*Target) {
 	d.adrift = noTarget && urgent
 	searches := s.search.fresh || d.adrift
+
+	first := s.search.behind
 	if searches {
-		dial = d.redial(s.search.nearest, maxLostAttempts, known, true, now)
+		first = append(first, s.search.nearest...)
 	}
+	dial = d.redial(first, maxLostAttempts, known, true, now)
+
 	if s.lost != nil && noTarget {
 		dial = append(dial, d.redial(s.lost(), maxLostAttempts, known, urgent, now)...)
 	}
