@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/events"
 	dockerclient "github.com/moby/moby/client"
 	"golang.org/x/sync/errgroup"
@@ -134,11 +135,10 @@ func (s *starter) dockerRuns(ctx context.Context) bool {
 // round updates the waiters, and starts the waiters that are due. It waits while Docker is starting, and fails
 // if Docker does not describe its containers.
 func (s *starter) round(ctx context.Context) error {
-	failed, err := listFailed(ctx, s.docker.API())
+	failed, err := s.stops.filter(func() ([]container.InspectResponse, error) { return listFailed(ctx, s.docker.API()) })
 	if err != nil {
 		return err
 	}
-	failed = s.stops.filter(failed)
 
 	var starts errgroup.Group
 	starts.SetLimit(parallelStarts)

@@ -243,7 +243,7 @@ func TestStarterRetries(t *testing.T) {
 		"brief refusal":  {[]string{refusal, refusal}, 3, nil},
 		"driver refuses": {slices.Repeat([]string{refusal}, 100), maxRefusals, abandoned},
 		"rules refused":  {[]string{"NetworkDriver.Join: the network side would bypass the rules"}, 1, abandoned},
-		"other failure":  {[]string{refusal, "port is already allocated"}, 2, nil},
+		"other failure":  {[]string{refusal, "port is already allocated"}, 2, abandoned},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -378,6 +378,13 @@ func TestStarterHonoursStops(t *testing.T) {
 		s.stops.beginSession()
 		fail("restarted", events.ActionKill, events.ActionDie, events.ActionStop)
 		stopped := fail("stopped", events.ActionDie, events.ActionStop)
+
+		// This container has survived a signal, and has crashed later. Its restart has waited for the driver.
+		s.noteEvent("id-reloaded", events.ActionKill)
+		s.noteEvent("id-reloaded", events.ActionDie)
+		time.Sleep(30 * time.Second)
+		fail("reloaded", events.ActionStop)
+
 		time.Sleep(time.Hour)
 		require.ElementsMatch(t, []string{"shutdown", "restarted"}, e.takeAttempts())
 		require.Empty(t, listed(s))
@@ -390,6 +397,22 @@ func TestStarterHonoursStops(t *testing.T) {
 		stopped.State.StartedAt = "2030-01-01T00:00:00Z"
 		require.Equal(t, []string{"stopped"}, e.attemptsAfter(t), "the container has run since its stop")
 	})
+}
+
+// The listing has passed a container before its restart fails and its stop arrives.
+func TestStopDuringAListingIsKept(t *testing.T) {
+	s := loadStops(memoryRecords{}, slog.New(slog.DiscardHandler))
+	app := new(fakeEngine).add("app", container.RestartPolicyAlways, paused)
+
+	_, err := s.filter(func() ([]container.InspectResponse, error) {
+		s.noteEvent(app.ID, events.ActionStop)
+		return nil, nil
+	})
+	require.NoError(t, err)
+
+	rest, err := s.filter(func() ([]container.InspectResponse, error) { return []container.InspectResponse{*app}, nil })
+	require.NoError(t, err)
+	require.Empty(t, rest)
 }
 
 // A request to the socket of a stopped Docker would make systemd start it.

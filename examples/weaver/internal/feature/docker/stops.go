@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"maps"
 	"sync"
+	"time"
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/events"
@@ -11,7 +12,12 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 )
 
-const stopsKey = "docker/stops"
+const (
+	stopsKey = "docker/stops"
+
+	// maxStopLag is how soon Docker reports a stop after the exit that the stop has caused.
+	maxStopLag = 10 * time.Second
+)
 
 // stops remembers the containers that the user has stopped although their start has failed. It is safe
 // for concurrent use.
@@ -24,16 +30,19 @@ type stops struct {
 	records core.Records
 	log     *slog.Logger
 
-	mu        sync.Mutex
-	signalled map[string]bool // containers that were sent a signal since their start, by ID
-	recent    map[string]bool // stopped containers that filter has not checked for an error yet, by ID
+	mu sync.Mutex
+	// signalled has the containers that were sent a signal since their start, by ID. The value is the time
+	// of the container's exit, or zero while it is running.
+	signalled map[string]time.Time
+	// recent has the stopped containers that filter has not checked for an error yet, by ID.
+	recent map[string]bool
 	// stored has the containers that stay down, by ID. The value is the time of the container's last
 	// start, which tells whether the user has started the container again while the daemon was down.
 	stored map[string]string
 }
 
 func loadStops(records core.Records, log *slog.Logger) *stops {
-	s := &stops{records: records, log: log, signalled: map[string]bool{}, recent: map[string]bool{}}
+	s := &stops{records: records, log: log, signalled: map[string]time.Time{}, recent: map[string]bool{}}
 	_, _ = records.Load(stopsKey, &s.stored) // an invalid record counts as missing
 	return s
 }
@@ -52,16 +61,23 @@ func (s *stops) noteEvent(id string, action events.Action) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
+	exited, signalled := s.signalled[id]
+
 	switch action {
 	case events.ActionKill:
-		s.signalled[id] = true
+		s.signalled[id] = time.Time{}
+	case events.ActionDie:
+		if signalled {
+			s.signalled[id] = time.Now()
+		}
 	case events.ActionStart, events.ActionDestroy:
 		delete(s.signalled, id)
 		delete(s.recent, id)
 	case events.ActionStop:
-		// A container that got a signal was running. If it has an error now, the error comes from a
-		// later start, as in `docker restart`.
-		if !s.signalled[id] {
+		// If this stop has sent the signal, the container was running. An error then comes from a later
+		// start, as in `docker restart`.
+		wasRunning := signalled && (exited.IsZero() || time.Since(exited) < maxStopLag)
+		if !wasRunning {
 			s.recent[id] = true
 			return true
 		}
@@ -81,9 +97,18 @@ func (s *stops) hasLocked(c container.InspectResponse) bool {
 	return s.recent[c.ID] || (isStored && started == c.State.StartedAt)
 }
 
-// filter takes the list of all failed containers, and returns it without the stopped containers. It
-// stores the stops of these containers, and forgets all other stops.
-func (s *stops) filter(failed []container.InspectResponse) (rest []container.InspectResponse) {
+// filter calls list for all failed containers, and returns them without the stopped containers. It
+// stores the stops of these containers, and forgets all other stops that it knew before the call.
+func (s *stops) filter(list func() ([]container.InspectResponse, error)) (rest []container.InspectResponse, err error) {
+	s.mu.Lock()
+	checked := maps.Clone(s.recent)
+	s.mu.Unlock()
+
+	failed, err := list()
+	if err != nil {
+		return nil, err
+	}
+
 	s.mu.Lock()
 	next := map[string]string{}
 	for _, c := range failed {
@@ -95,14 +120,14 @@ func (s *stops) filter(failed []container.InspectResponse) (rest []container.Ins
 	}
 	changed := !maps.Equal(next, s.stored)
 	s.stored = next
-	clear(s.recent)
+	maps.DeleteFunc(s.recent, func(id string, _ bool) bool { return checked[id] })
 	s.mu.Unlock()
 
 	if !changed {
-		return rest
+		return rest, nil
 	}
 	if err := s.records.Save(stopsKey, next); err != nil {
 		s.log.Warn("stopped containers not stored; they may start after a restart of the daemon", "err", err)
 	}
-	return rest
+	return rest, nil
 }

@@ -37,6 +37,8 @@ type waiter struct {
 	needs string
 	// unsafe is set if Docker may have removed one of the container's networks.
 	unsafe bool
+	// broken is set if the starter's own attempt has failed outside the driver, for example because a port is in use.
+	broken bool
 	// refusals counts the starter's own attempts that the driver has refused. The error of such an attempt has
 	// replaced the error that waitError matched.
 	refusals int
@@ -50,13 +52,13 @@ func newWaiter(c container.InspectResponse) *waiter {
 	return &waiter{name: nameOf(c), reason: c.State.Error, delay: backoff.Delay{Min: minRetryDelay, Max: maxRetryDelay}}
 }
 
-// hasOwnError reports whether the container still has an error that waitError does not match, but that is known to
-// result from its wait.
+// hasOwnError reports whether the container still has an error that is known to result from its wait, or from
+// the starter's last attempt. waitError need not match such an error.
 func (w *waiter) hasOwnError(c container.InspectResponse) bool {
-	return (w.dependent || w.refusals > 0) && strings.Contains(w.reason, c.State.Error)
+	return (w.dependent || !w.tried.IsZero()) && strings.Contains(w.reason, c.State.Error)
 }
 
-func (w *waiter) isAbandoned() bool { return w.unsafe || w.refusals >= maxRefusals }
+func (w *waiter) isAbandoned() bool { return w.unsafe || w.broken || w.refusals >= maxRefusals }
 
 func (w *waiter) isScheduled() bool { return w.needs == "" && !w.isAbandoned() }
 
@@ -115,6 +117,7 @@ func (l *waitList) update(failed []container.InspectResponse) (due []container.I
 		w.name = nameOf(c)
 		w.reason = c.State.Error
 		w.unsafe = mayLackNetwork(c)
+		w.broken = !w.dependent && w.refusals == 0 && !waitError.MatchString(w.reason)
 		w.needs = ""
 		l.byID[c.ID] = w
 	}
