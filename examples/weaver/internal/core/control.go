@@ -199,11 +199,8 @@ func (s controlAPI) leave(w http.ResponseWriter, r *http.Request) error {
 }
 
 // takeOver transfers the address space of a permanently removed peer to this host. Unlike Weave Net, it fails for unknown peers
-// and without a range.
+// and without a range, unless the peer is an absent host.
 func (s controlAPI) takeOver(w http.ResponseWriter, r *http.Request) error {
-	if err := s.checkTakeOver(); err != nil {
-		return err
-	}
 	text := input.Trim(r.PathValue("peer"))
 	var n uint64
 	var err error

@@ -24,7 +24,9 @@ var ErrUnknownPeer = errors.New("`weaver status ipam` shows who has addresses")
 func (s *Services) TakeOver(ctx context.Context, text string) (total uint64, err error) {
 	text = canonicalPeer(text)
 	gone, err := s.findOwners(text)
-	if errors.Is(err, ErrUnknownPeer) && s.Hooks.FindAbsent != nil {
+
+	ownsNothing := s.IPAM == nil || errors.Is(err, ErrUnknownPeer)
+	if ownsNothing && s.Hooks.FindAbsent != nil {
 		if absent := s.Hooks.FindAbsent(ctx, text); len(absent) > 0 {
 			s.noteRemoved(absent...)
 			return 0, nil
@@ -107,6 +109,10 @@ func canonicalPeer(text string) string {
 // findOwners returns the peer with a name or a nickname. A nickname may stand for several stations, because a laptop
 // runs one for each network.
 func (s *Services) findOwners(text string) ([]peer.Name, error) {
+	if err := s.checkTakeOver(); err != nil {
+		return nil, err
+	}
+
 	name, known, err := s.IPAM.Find(text)
 	if errors.Is(err, ipam.ErrAmbiguous) {
 		if stations := absentStations(s.IPAM.Status().Entries, text); len(stations) > 0 {

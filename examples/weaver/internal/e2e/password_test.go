@@ -169,6 +169,24 @@ func TestRotationNamesAbsentLeaf(t *testing.T) {
 	require.False(t, lists("host3"))
 }
 
+// TestRemoveAbsentHostWithoutARange removes a host from a cluster that allocates no addresses.
+func TestRemoveAbsentHostWithoutARange(t *testing.T) {
+	labtest.Heavy(t)
+	t.Parallel()
+	members := securedHosts(t, 2, "old\n", "--ipalloc-range=")
+	a, b := members[0], members[1]
+	lists := func(text string) bool { return strings.Contains(a.printed("peers", "list"), text) }
+
+	a.start()
+	daemon := b.start(b.peers...)
+	waitFor(t, func() bool { return lists("  host2") })
+	end(t, daemon, syscall.SIGTERM)
+	waitFor(t, func() bool { return lists("(host2): offline since") })
+
+	a.printed("rmpeer", "host2")
+	require.False(t, lists("host2"))
+}
+
 // TestPasswordFileOfRelease checks that a file with several lines, which was one password, still
 // connects a released daemon and a current daemon in both directions.
 func TestPasswordFileOfRelease(t *testing.T) {

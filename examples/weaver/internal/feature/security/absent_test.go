@@ -62,7 +62,7 @@ func (h *testHost) start() {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { hosts.follow(router.WatchPeers(ctx)) })
-	for _, run := range []func(context.Context) error{router.Run, finder.calls.Run, hosts.keepStored} {
+	for _, run := range []func(context.Context) error{router.Run, finder.calls.Run, hosts.keepStored, hosts.watchClock} {
 		running.Go(func() { _ = run(ctx) })
 	}
 
@@ -122,22 +122,57 @@ func TestAbsentHosts(t *testing.T) {
 	})
 }
 
+// noteEvent passes an event to a log, and lets a minute pass.
+func noteEvent(l *hostLog, kind mesh.PeerEventKind, name peer.Name, leaf bool) {
+	e := mesh.PeerEvent{Kind: kind}
+	e.Peer.Name = name
+	e.Peer.Leaf = leaf
+	l.follow(func(yield func(mesh.PeerEvent) bool) { yield(e) })
+	time.Sleep(time.Minute)
+}
+
+// A laptop notices only after its night that a host has gone. A record with that time would overrule the
+// records of the peers that have seen the host leave.
+func TestFailuresAfterSleepAreDatedBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const first, second, visitor, server = peer.Name(2), peer.Name(3), peer.Name(4), peer.Name(5)
+		l := loadHostLog(1, &testHost{}, slog.New(slog.DiscardHandler))
+		for _, name := range []peer.Name{first, second, server} {
+			noteEvent(l, mesh.PeerJoined, name, false)
+		}
+
+		evening := time.Now()
+		time.Sleep(12 * time.Hour) // watchClock is not running, as in a suspended process
+		morning := time.Now()
+		go func() { _ = l.watchClock(t.Context()) }()
+
+		noteEvent(l, mesh.PeerJoined, visitor, false)
+		for _, name := range []peer.Name{first, second, visitor} {
+			noteEvent(l, mesh.PeerFailed, name, false)
+			l.save()
+		}
+
+		time.Sleep(time.Hour)
+		later := time.Now()
+		noteEvent(l, mesh.PeerFailed, server, false)
+
+		hosts := l.snapshot()
+		require.WithinDuration(t, evening, hosts[first].Seen, clockInterval)
+		require.WithinDuration(t, evening, hosts[second].Seen, clockInterval)
+		require.WithinDuration(t, morning, hosts[visitor].Seen, 0)
+		require.WithinDuration(t, later, hosts[server].Seen, 0)
+	})
+}
+
 func TestHostLogIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := loadHostLog(1, &testHost{}, slog.New(slog.DiscardHandler))
-		note := func(kind mesh.PeerEventKind, name peer.Name, leaf bool) {
-			e := mesh.PeerEvent{Kind: kind}
-			e.Peer.Name = name
-			e.Peer.Leaf = leaf
-			l.follow(func(yield func(mesh.PeerEvent) bool) { yield(e) })
-			time.Sleep(time.Minute)
-		}
 
 		const server, laptop, replaced = peer.Name(2), peer.Name(3), peer.Name(4)
-		note(mesh.PeerJoined, server, false)
-		note(mesh.PeerFailed, laptop, true)
+		noteEvent(l, mesh.PeerJoined, server, false)
+		noteEvent(l, mesh.PeerFailed, laptop, true)
 		for i := range peer.Name(maxAbsent) {
-			note(mesh.PeerFailed, replaced+i, false)
+			noteEvent(l, mesh.PeerFailed, replaced+i, false)
 		}
 		hosts := l.snapshot()
 		require.Len(t, hosts, maxAbsent+1)

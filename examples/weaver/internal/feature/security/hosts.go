@@ -57,6 +57,7 @@ type hostLog struct {
 
 	mu    sync.Mutex
 	hosts map[peer.Name]hostRecord
+	sleep sleepTracker
 }
 
 func loadHostLog(self peer.Name, records core.Records, log *slog.Logger) *hostLog {
@@ -79,15 +80,33 @@ func (l *hostLog) follow(events iter.Seq[mesh.PeerEvent]) {
 		}
 
 		l.mu.Lock()
+		seen := l.sleep.lastSeen(l.hosts[e.Peer.Name].Seen)
+		if e.Kind != mesh.PeerFailed { // only silence can be older than its event
+			seen = time.Now()
+		}
 		l.hosts[e.Peer.Name] = hostRecord{
 			Nickname: e.Peer.Nickname,
 			Leaf:     e.Peer.Leaf,
 			Retired:  e.Kind == mesh.PeerLeft,
-			Seen:     time.Now(),
+			Seen:     seen,
 			present:  e.Kind == mesh.PeerJoined,
 		}
 		l.mu.Unlock()
 		chans.Wake(l.changed)
+	}
+}
+
+// watchClock lets the log notice when this host sleeps, until ctx is done. A waking laptop would otherwise claim to
+// have just seen the hosts that have left during its night.
+func (l *hostLog) watchClock(ctx context.Context) error {
+	for {
+		l.mu.Lock()
+		l.sleep.observe()
+		l.mu.Unlock()
+
+		if backoff.Sleep(ctx, clockInterval) != nil {
+			return nil
+		}
 	}
 }
 
@@ -114,7 +133,7 @@ func (l *hostLog) snapshot() map[peer.Name]hostRecord {
 	for name, h := range l.hosts {
 		switch {
 		case h.present:
-			h.Seen = time.Now()
+			h.Seen = l.sleep.lastSeen(h.Seen)
 			l.hosts[name] = h
 		case age(h.Seen) > hostHorizon:
 			delete(l.hosts, name)
