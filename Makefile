@@ -185,7 +185,7 @@ else
 endif
 
 test-docker: ## test the network driver and the proxy with three Docker engines, and Podman; needs root
-	@$(FETCH) nft $(DOCKER_TOOLS) weaver-33b41f34 weaver-13f03ddf weaver-$(PREVIOUS)
+	@$(FETCH) nft keepalived $(DOCKER_TOOLS) weaver-33b41f34 weaver-13f03ddf weaver-$(PREVIOUS)
 	@$(NAMED) -tags=docker -timeout=25m -parallel=16 -run='^(TestDocker|TestEngine|TestPodman)' ./internal/lab/docker $(E2E)
 
 # One package runs at a time, so that the simulations take no CPU time from the real hosts.
