@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/internal/compose"
+	"github.com/overweave/overweave/internal/engine/group"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/meshtest"
 	"github.com/overweave/overweave/mesh/peer"
@@ -62,9 +63,10 @@ func (h *testHost) start() {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { hosts.follow(router.WatchPeers(ctx)) })
-	for _, run := range []func(context.Context) error{router.Run, finder.calls.Run, hosts.keepStored, hosts.watchClock} {
+	for _, run := range []func(context.Context) error{router.Run, finder.calls.Run, hosts.keepStored} {
 		running.Go(func() { _ = run(ctx) })
 	}
+	group.New(ctx).Every(clockInterval, hosts.readClock)
 
 	h.router = router
 	h.finder = finder
@@ -142,9 +144,9 @@ func TestFailuresAfterSleepAreDatedBack(t *testing.T) {
 		}
 
 		evening := time.Now()
-		time.Sleep(12 * time.Hour) // watchClock is not running, as in a suspended process
+		time.Sleep(12 * time.Hour) // nothing reads the clock, as in a suspended process
 		morning := time.Now()
-		go func() { _ = l.watchClock(t.Context()) }()
+		group.New(t.Context()).Every(clockInterval, l.readClock)
 
 		noteEvent(l, mesh.PeerJoined, visitor, false)
 		for _, name := range []peer.Name{first, second, visitor} {

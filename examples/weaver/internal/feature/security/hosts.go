@@ -96,18 +96,13 @@ func (l *hostLog) follow(events iter.Seq[mesh.PeerEvent]) {
 	}
 }
 
-// watchClock lets the log notice when this host sleeps, until ctx is done. A waking laptop would otherwise claim to
-// have just seen the hosts that have left during its night.
-func (l *hostLog) watchClock(ctx context.Context) error {
-	for {
-		l.mu.Lock()
-		l.sleep.observe()
-		l.mu.Unlock()
+// readClock lets the log notice when this host sleeps. It must be called after each clockInterval. A waking laptop
+// would otherwise claim to have just seen the hosts that have left during its night.
+func (l *hostLog) readClock() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 
-		if backoff.Sleep(ctx, clockInterval) != nil {
-			return nil
-		}
-	}
+	l.sleep.observe()
 }
 
 // retire records that the operator does not expect some hosts back. It ignores the hosts that are present. A retired

@@ -135,7 +135,7 @@ func (f *Feature) Run(ctx context.Context) error {
 	g.Service("keyring", f.manager.Run)
 	g.Service("absent hosts", f.absent.calls.Run)
 	g.Service("list of hosts", f.hosts.keepStored)
-	g.Service("sleep detection", f.hosts.watchClock)
+	g.Every(clockInterval, f.hosts.readClock)
 	g.Task("hosts in the mesh", func(ctx context.Context) error {
 		f.hosts.follow(f.router.WatchPeers(ctx))
 		return nil
