@@ -67,6 +67,25 @@ func TestFindPeer(t *testing.T) {
 	}
 }
 
+func TestFindRevoked(t *testing.T) {
+	away := func(name peer.Name, nickname string) keyring.Peer {
+		return keyring.Peer{Identity: peer.Identity{Name: name}, Nickname: nickname, Problem: offline}
+	}
+	known := keyring.Survey{
+		Peers:   []keyring.Peer{away(1, "web"), away(2, "web"), away(3, "db"), away(4, "db"), away(5, "mail")},
+		Revoked: []peer.Identity{{Name: 2}, {Name: 3}, {Name: 4}},
+	}
+
+	got, err := findRevoked(known, "web")
+	require.NoError(t, err)
+	require.Equal(t, peer.Name(2), got)
+
+	for text, want := range map[string]string{"db": "2 peers have the nickname", "mail": "is not revoked", "shop": "unknown peer"} {
+		_, err := findRevoked(known, text)
+		require.ErrorContains(t, err, want)
+	}
+}
+
 func FuzzIdentities(f *testing.F) {
 	f.Add("# comment\n\n02::1  " + someKey + "  host 1\n02::1 " + someKey)
 	f.Add("02::1 " + someKey + "\n02::1 " + strings.Repeat("cd", 32))

@@ -177,6 +177,28 @@ func findPeer(known keyring.Survey, text string) (peer.Identity, error) {
 	return id, nil
 }
 
+// findRevoked resolves the name or the nickname of a revoked peer. Offline peers that are not revoked do not make
+// a nickname ambiguous.
+func findRevoked(known keyring.Survey, text string) (peer.Name, error) {
+	candidates := known
+	candidates.Peers = slices.DeleteFunc(slices.Clone(known.Peers), func(p keyring.Peer) bool {
+		return isOffline(p) && !hasName(known.Revoked, p.Identity.Name)
+	})
+
+	id, err := findPeer(candidates, text)
+	if err != nil {
+		id, err = findPeer(known, text) // the text may name one of those peers
+	}
+	if err != nil {
+		return 0, err
+	}
+
+	if !hasName(known.Revoked, id.Name) {
+		return 0, errors.New(id.Name.String() + " is not revoked")
+	}
+	return id.Name, nil
+}
+
 func newPeersRestore() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "restore PEER",
@@ -190,13 +212,10 @@ func newPeersRestore() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		id, err := findPeer(known, args[0])
+		name, err := findRevoked(known, args[0])
 		if err != nil {
 			return err
 		}
-		if !hasName(known.Revoked, id.Name) {
-			return errors.New(id.Name.String() + " is not revoked")
-		}
-		return s.wait(func(ctx context.Context) error { return s.Restore(ctx, id.Name) })
+		return s.wait(func(ctx context.Context) error { return s.Restore(ctx, name) })
 	})
 }
