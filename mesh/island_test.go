@@ -66,19 +66,21 @@ func (h recordedHost) Dial(ctx context.Context, from netip.Addr, to netip.AddrPo
 	return h.Host.Dial(ctx, from, to)
 }
 
+// takeDials returns the destinations of each host's attempts since the last call.
+func (co *company) takeDials() map[int][]netip.Addr {
+	co.mu.Lock()
+	defer co.mu.Unlock()
+
+	dials := co.dials
+	co.dials = map[int][]netip.Addr{}
+	return dials
+}
+
 // dialsDuring returns the destinations of each host's attempts in the next period.
 func (co *company) dialsDuring(period time.Duration) map[int][]netip.Addr {
-	take := func() map[int][]netip.Addr {
-		co.mu.Lock()
-		defer co.mu.Unlock()
-		dials := co.dials
-		co.dials = map[int][]netip.Addr{}
-		return dials
-	}
-
-	take()
+	co.takeDials()
 	time.Sleep(period)
-	return take()
+	return co.takeDials()
 }
 
 // boot starts a host with an address book, which may be nil.

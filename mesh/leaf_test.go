@@ -227,7 +227,7 @@ func TestLeafTriesFirewalledServersRarely(t *testing.T) {
 		co.open()
 
 		tried := map[netip.Addr]bool{}
-		for _, addr := range co.dials[leaf] {
+		for _, addr := range co.takeDials()[leaf] {
 			tried[addr] = true
 		}
 		require.Len(t, tried, leaf-1, "any server might have accepted the leaf")
