@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -162,6 +163,7 @@ func requireGreeting(t *testing.T, n *Node, addr netip.Addr) {
 
 // TestStoredFounderGivesBackFreeAddresses closes the program that has founded a small network, after a host has joined.
 func TestStoredFounderGivesBackFreeAddresses(t *testing.T) {
+	t.Parallel()
 	universe := netip.MustParsePrefix("10.32.0.0/24")
 	n := found(t, Config{Password: "secret", Network: universe, Dir: t.TempDir()})
 
@@ -181,6 +183,11 @@ func TestStoredFounderGivesBackFreeAddresses(t *testing.T) {
 
 	_, err = host.Allocate(ctx, "container", netip.Prefix{})
 	require.NoError(t, err)
+
+	// The station gives nothing to a peer whose role it has not learned yet, and a voter's role is known.
+	isVoter := func() bool { return slices.Contains(n.ipam.Status().Voters, router.Self().Name) }
+	require.Eventually(t, isVoter, time.Minute, 5*time.Millisecond)
+
 	require.NoError(t, n.Close())
 	require.EqualValues(t, 256-4-1, host.Status().FreeIPs)
 }
