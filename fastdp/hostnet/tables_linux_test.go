@@ -83,7 +83,10 @@ func TestEveryTableIsRepaired(t *testing.T) {
 	}
 	h := startBusyHost(t)
 	want := nfttest.List(t, nil)
-	repairs := func() int { st := h.Status(); return st.Repairs + st.Firewall.Repairs }
+
+	// Firewall.Repairs counts some of the same repairs again, and later.
+	repairs := func() int { return h.Status().Repairs }
+
 	tables := strings.Split(strings.TrimSpace(nfttest.Run(t, nil, "list tables")), "\n")
 	require.Len(t, tables, 6)
 	for _, table := range tables {
@@ -106,5 +109,7 @@ func TestEveryTableIsRepaired(t *testing.T) {
 			require.Equal(t, want, nfttest.List(t, nil), damage)
 		}
 	}
+
+	require.Positive(t, h.Status().Firewall.Repairs)
 	require.Empty(t, h.Status().Faults)
 }
