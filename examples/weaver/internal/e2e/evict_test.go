@@ -69,6 +69,15 @@ func TestReusedAddressAndForgottenHost(t *testing.T) {
 	members := tunnelHosts(t, "10.99.0.%d", flags, flags)
 	a, b := members[0], members[1]
 	awaitOverlay(t, "fastdp2", a, b)
+
+	reuseAddress := func(container string) {
+		b.printed("detach", "--id", "c")
+		b.container = b.host.container(container)
+		b.attach(api.AttachRequest{NetNS: b.container.Path(), ID: "c", Addresses: []netip.Prefix{b.addr}})
+	}
+
+	// Host a must have seen the previous owner, but the first container may have announced itself before the link was up.
+	reuseAddress("predecessor")
 	requireReach(t, b.container, a.container, a.addr.Addr())
 
 	client, server := a.addr.Addr().AsSlice(), b.addr.Addr().AsSlice()
@@ -81,9 +90,8 @@ func TestReusedAddressAndForgottenHost(t *testing.T) {
 			})
 		}))
 	}
-	b.printed("detach", "--id", "c")
-	b.container = b.host.container("successor")
-	b.attach(api.AttachRequest{NetNS: b.container.Path(), Addresses: []netip.Prefix{b.addr}})
+
+	reuseAddress("successor")
 	for _, m := range members {
 		waitFor(t, func() bool {
 			var flows []*netlink.ConntrackFlow
