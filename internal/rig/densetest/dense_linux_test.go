@@ -2,6 +2,7 @@ package densetest
 
 import (
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"os"
@@ -144,19 +145,27 @@ func TestCostIsIndependentOfOtherWorkloads(t *testing.T) {
 	for n := 1; n < networks; n++ {
 		h.addNetwork(n)
 	}
-	for range 3 {
-		h.round(many)
-	}
-	// Periodic work adds to some rounds, so the cheapest round counts. A netlink request takes three system calls,
-	// and the description of a device takes 10 KiB.
+
+	// A netlink request takes three system calls, and the description of a device takes 10 KiB.
 	const added = 10 * (networks - 1)
-	for name := range few {
-		t.Logf("%s: %v with 10 workloads, %v with %d", name, few[name], many[name], 10+added)
-		fits := func(c cost) bool {
-			return slices.ContainsFunc(few[name], func(base cost) bool {
+	hasGrown := func(step string) bool {
+		return !slices.ContainsFunc(many[step], func(c cost) bool {
+			return slices.ContainsFunc(few[step], func(base cost) bool {
 				return c.requests < base.requests+added && c.kibibytes < base.kibibytes+2*added
 			})
-		}
-		assert.True(t, slices.ContainsFunc(many[name], fits), "%s: the cost has grown", name)
+		})
+	}
+
+	// The node's sweeps add their work to about a quarter of the samples, whereas a cost that grows with
+	// the workloads is in all of them. Each step therefore needs one sample without a sweep.
+	const maxRounds = 10
+	steps := slices.Sorted(maps.Keys(few))
+	for round := 0; round < maxRounds && slices.ContainsFunc(steps, hasGrown); round++ {
+		h.round(many)
+	}
+
+	for _, step := range steps {
+		t.Logf("%s: %v with 10 workloads, %v with %d", step, few[step], many[step], 10+added)
+		assert.False(t, hasGrown(step), "%s: the cost has grown", step)
 	}
 }
