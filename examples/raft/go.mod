@@ -5,7 +5,7 @@ go 1.26.0
 require (
 	github.com/hashicorp/raft v1.7.3
 	github.com/hashicorp/raft-boltdb/v2 v2.3.1
-	github.com/overweave/overweave v0.0.0-20270104123735-b848b3f6e9d0
+	github.com/overweave/overweave v0.0.0-20270104131852-69aae5bceffc
 	github.com/stretchr/testify v1.10.0
 	go.etcd.io/bbolt v1.4.0
 	golang.org/x/sync v0.10.0
