@@ -7,10 +7,10 @@ import (
 	"net/netip"
 	"sync/atomic"
 
+	"github.com/overweave/overweave/internal/engine/ratelimit"
 	"github.com/overweave/overweave/internal/format/bitrate"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
-	"github.com/overweave/overweave/sleeve/internal/control"
 	"github.com/overweave/overweave/sleeve/internal/link"
 	"github.com/overweave/overweave/sleeve/internal/udp"
 	v1 "github.com/overweave/overweave/sleeve/internal/v1"
@@ -83,7 +83,7 @@ type Overlay struct {
 	v2    *v2.Overlay
 
 	stopped chan struct{} // closed when Run returns
-	guesses *control.Guesses
+	guesses *ratelimit.Guesses
 
 	short      atomic.Uint64
 	unknown    atomic.Uint64
@@ -138,7 +138,7 @@ func New(c Config) (*Overlay, error) {
 	}
 	return &Overlay{
 		conn: c.Socket, local: local, v1: v1.New(local), v2: v2.New(local),
-		stopped: make(chan struct{}), guesses: new(control.Guesses),
+		stopped: make(chan struct{}), guesses: new(ratelimit.Guesses),
 	}, nil
 }
 

@@ -1,4 +1,5 @@
-// Package ratelimit provides a token bucket for state machines, which have no clock of their own.
+// Package ratelimit provides a token bucket for state machines, which have no clock of their own,
+// and a limit on password guessing that is built from such buckets.
 package ratelimit
 
 import "time"

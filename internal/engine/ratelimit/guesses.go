@@ -1,4 +1,4 @@
-package control
+package ratelimit
 
 import (
 	"context"
@@ -7,8 +7,6 @@ import (
 	"net/netip"
 	"sync"
 	"time"
-
-	"github.com/overweave/overweave/internal/engine/ratelimit"
 )
 
 const (
@@ -25,7 +23,7 @@ const (
 // password. A source is an IPv4 address or an IPv6 /64. The zero value is ready for concurrent use.
 type Guesses struct {
 	mu      sync.Mutex
-	sources map[netip.Prefix]*ratelimit.Limiter // the zero Prefix has the shared limit
+	sources map[netip.Prefix]*Limiter // the zero Prefix has the shared limit
 }
 
 // Begin waits until addr may start a key exchange. The exchange counts as a failure from the start, so
@@ -49,19 +47,19 @@ func (g *Guesses) Begin(ctx context.Context, addr netip.Addr) (succeeded func(),
 }
 
 // take takes a token for a source. It returns the limiter that gave the token, or nil.
-func (g *Guesses) take(source netip.Prefix, now time.Time) *ratelimit.Limiter {
+func (g *Guesses) take(source netip.Prefix, now time.Time) *Limiter {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	maps.DeleteFunc(g.sources, func(_ netip.Prefix, l *ratelimit.Limiter) bool { return l.Full(now) })
+	maps.DeleteFunc(g.sources, func(_ netip.Prefix, l *Limiter) bool { return l.Full(now) })
 	if g.sources[source] == nil && len(g.sources) >= maxSources {
 		source = netip.Prefix{}
 	}
 	limit := g.sources[source]
 	if limit == nil {
 		if g.sources == nil {
-			g.sources = map[netip.Prefix]*ratelimit.Limiter{}
+			g.sources = map[netip.Prefix]*Limiter{}
 		}
-		limit = &ratelimit.Limiter{Burst: guessBurst, Interval: guessInterval}
+		limit = &Limiter{Burst: guessBurst, Interval: guessInterval}
 		g.sources[source] = limit
 	}
 	if !limit.Allow(now) {
