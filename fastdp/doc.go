@@ -2,6 +2,52 @@
 // datapath acts as the host's switch, and VXLAN tunnels lead to the other peers. User space sees
 // only the frames that match no flow.
 //
+// This program, which needs root, uses package [github.com/overweave/overweave/fastdp/node] to set
+// up an encrypted network with a datapath, and attaches a TAP device for a virtual machine:
+//
+//	package main
+//
+//	import (
+//		"context"
+//		"crypto/rand"
+//		"fmt"
+//		"os"
+//
+//		"github.com/overweave/overweave/fastdp/node"
+//	)
+//
+//	func main() {
+//		ctx := context.Background()
+//		c := node.Config{Dir: must(os.MkdirTemp("", "node")), Password: rand.Text()}
+//		defer os.RemoveAll(c.Dir)
+//		n := must(node.Join(ctx, c))
+//		defer node.Reset(ctx, c) // otherwise the kernel keeps forwarding after the program exits
+//		defer n.Close()
+//
+//		vm := must(n.Attach(ctx, node.Request{ID: "vm1", TAP: true, DHCP: true, Names: []string{"db"}}))
+//		fmt.Println(vm.Port, vm.Addresses[0].Masked(), n.Status().Host.Mode)
+//	}
+//
+//	func must[T any](v T, err error) T {
+//		if err != nil {
+//			panic(err)
+//		}
+//		return v
+//	}
+//
+// It reports the device for the hypervisor, the guest's subnet and the forwarding mode. On a kernel
+// with Open vSwitch and ESP, it prints:
+//
+//	vethweplpmi6hun 10.32.0.0/12 bridged_fastdp
+//
+// The program uses the same devices and ports as weaver and Weave Net, and removes the devices when
+// it ends. If the host has either of them, try the program under "unshare --net". To connect several
+// hosts, give them the same password and a permanent directory, and set node.Config.Peers.
+//
+// # Usage
+//
+// To use this package without a node, pass the overlays of a [Datapath] to a switch:
+//
 //	d, err := fastdp.New(fastdp.Config{Self: name, Forwarder: forwarder, UserPort: "tap0"})
 //	sw, err := overlay.NewSwitch(overlay.SwitchConfig{
 //		Self: name, Forwarder: forwarder, Port: tap0, Overlays: append(d.Overlays(), udp.Overlays()...), // udp is a sleeve.Overlay

@@ -1,26 +1,56 @@
-// Package mesh connects programs into a peer-to-peer gossip network.
+// Package mesh connects programs into a peer-to-peer gossip network. Each peer keeps TCP connections
+// to some of the other peers and relays messages, so every peer can reach every other peer without a
+// central server. The protocol is compatible with Weave Net 2.8, and both kinds of peers can be part
+// of the same mesh.
 //
-// Each peer keeps TCP connections to some of the other peers and relays messages, so every peer can
-// reach every other peer without a central server. The protocol is compatible with Weave Net 2.8, and
-// both kinds of peers can be part of the same mesh.
+// This program starts two peers, and lists the members of their mesh with their metadata:
+//
+//	package main
+//
+//	import (
+//		"context"
+//		"fmt"
+//		"net/netip"
+//
+//		"github.com/overweave/overweave/mesh"
+//	)
+//
+//	func main() {
+//		start(mesh.Config{Name: 1, Meta: "role=db", Listen: netip.MustParseAddrPort("127.0.0.1:7000")})
+//		web := start(mesh.Config{Name: 2, Meta: "role=web", Targets: []string{"127.0.0.1:7000"}})
+//		for _, p := range web.Peers() {
+//			fmt.Println(p.Name, p.Meta)
+//		}
+//	}
+//
+//	func start(c mesh.Config) *mesh.Router {
+//		r, err := mesh.New(c)
+//		if err != nil {
+//			panic(err)
+//		}
+//		go r.Run(context.Background())
+//		if err := r.WaitSync(context.Background()); err != nil {
+//			panic(err)
+//		}
+//		return r
+//	}
+//
+// It prints:
+//
+//	00:00:00:00:00:01 role=db
+//	00:00:00:00:00:02 role=web
 //
 // # Getting started
 //
-// A [Router] is one peer. Give it a unique name and the address of any existing peer, and it discovers
-// the rest:
+// A [Router] is one peer, and a program usually runs only one. Give it a unique name and the address of
+// any existing peer, and it discovers the rest. A peer that other hosts can reach also needs a password:
 //
-//	r, err := mesh.New(mesh.Config{
-//		Name:     peer.Random(),
-//		Listen:   netip.MustParseAddrPort("[::]:6783"),
-//		Password: password, // random, such as from crypto/rand.Text, and the same on all peers
-//		Targets:  []string{"10.0.0.1"},
-//	})
-//	if err != nil {
-//		return err
-//	}
-//	go r.Run(ctx)
-//	if err := r.WaitSync(ctx); err != nil {
-//		return err // explains why, for example with ErrPassword
+//	mesh.Config{
+//		Name:        peer.Random(),
+//		Listen:      netip.MustParseAddrPort("[::]:6783"),
+//		Password:    password, // random, such as from crypto/rand.Text, and the same on all peers
+//		MinSecurity: mesh.SecurityPAKE,
+//		Targets:     []string{"10.0.0.1"},
 //	}
 //
 // A target is a host with an optional port, a DNS name that lists the replicas, an SRV name such as

@@ -2,19 +2,45 @@
 // It supports datapaths, vports, flows with all of the kernel's keys and actions, upcalls, meters,
 // connection limits and change notifications.
 //
-// This example creates a datapath, attaches eth1, and forwards ARP frames from eth1 to port 2
-// (error handling omitted):
+// This program, which needs root, creates a datapath with a port, and installs a flow that forwards
+// ARP frames from that port to port 0, the datapath's own device:
 //
-//	c, err := odp.Open(ctx, odp.Config{})
-//	dp, err := c.CreateDatapath(ctx, odp.DatapathSpec{Name: "dp0"})
-//	up, err := c.OpenUpcalls(odp.UpcallConfig{})
-//	port, err := c.CreateVport(ctx, dp.Index, odp.VportSpec{
-//		Name: "eth1", Type: odp.Netdev, UpcallPIDs: []uint32{up.PID()},
-//	})
-//	err = c.PutFlow(ctx, dp.Index, odp.Flow{
-//		Match:   odp.Match{odp.Exact(odp.InPort(port.Number)), odp.Exact(odp.TypeARP)},
-//		Actions: []odp.Action{odp.Output(2)},
-//	})
+//	package main
+//
+//	import (
+//		"context"
+//		"fmt"
+//
+//		"github.com/overweave/overweave/odp"
+//	)
+//
+//	func main() {
+//		ctx := context.Background()
+//		c := must(odp.Open(ctx, odp.Config{}))
+//		defer c.Close()
+//		dp := must(c.CreateDatapath(ctx, odp.DatapathSpec{Name: "dp0"}))
+//		defer c.DeleteDatapath(ctx, dp.Index)
+//		port := must(c.CreateVport(ctx, dp.Index, odp.VportSpec{Name: "port1", Type: odp.Internal}))
+//		arp := odp.Match{odp.Exact(odp.InPort(port.Number)), odp.Exact(odp.TypeARP)}
+//		if err := c.PutFlow(ctx, dp.Index, odp.Flow{Match: arp, Actions: []odp.Action{odp.Output(0)}}); err != nil {
+//			panic(err)
+//		}
+//		fmt.Println(must(c.GetFlow(ctx, dp.Index, odp.Flow{Match: arp})))
+//	}
+//
+//	func must[T any](v T, err error) T {
+//		if err != nil {
+//			panic(err)
+//		}
+//		return v
+//	}
+//
+// It prints:
+//
+//	in_port(1),eth(),eth_type(0x0806), packets:0, bytes:0, actions:0
+//
+// To attach an existing device such as eth1, use the type [Netdev]. To receive the packets that
+// match no flow, call [Conn.OpenUpcalls] and set [VportSpec.UpcallPIDs].
 //
 // The package makes no forwarding decisions and does not support hardware offload (tc flower).
 // Package odptest provides a fake kernel for tests.

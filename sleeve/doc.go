@@ -2,9 +2,48 @@
 // modules and no privileges, and it works through NAT and via relays. It interoperates with Weave
 // Net 2.8.
 //
+// This program uses package [github.com/overweave/overweave/sleeve/station], which adds addresses,
+// names and a TCP/IP stack to sleeve, to serve the current directory on an encrypted network of two
+// peers:
+//
+//	package main
+//
+//	import (
+//		"context"
+//		"crypto/rand"
+//		"fmt"
+//		"net/http"
+//
+//		"github.com/overweave/overweave/sleeve/station"
+//	)
+//
+//	func main() {
+//		c := station.Config{Hostname: "files", Listen: "127.0.0.1:7000", Password: rand.Text()}
+//		server := must(station.Join(context.Background(), c))
+//		defer server.Close()
+//		go http.Serve(must(server.Listen("tcp", ":80")), http.FileServer(http.Dir(".")))
+//
+//		c = station.Config{Peers: []string{c.Listen}, Listen: "127.0.0.1:0", Password: c.Password}
+//		client := must(station.Join(context.Background(), c))
+//		defer client.Close()
+//		fmt.Println(must(client.HTTPClient().Head("http://files/")).Status)
+//	}
+//
+//	func must[T any](v T, err error) T {
+//		if err != nil {
+//			panic(err)
+//		}
+//		return v
+//	}
+//
+// It prints:
+//
+//	200 OK
+//
 // # Usage
 //
-// [Listen] opens the UDP socket, [New] creates an [Overlay] on it, and [Overlay.Run] receives datagrams.
+// Use this package directly to carry your own frames. [Listen] opens the UDP socket, [New] creates an
+// [Overlay] on it, and [Overlay.Run] receives datagrams.
 //
 // For an encrypted link between two programs, call [Overlay.Connect] at both ends of a TCP connection,
 // as the example does. It derives a new key from a password for each link.
