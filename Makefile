@@ -211,8 +211,10 @@ test-minimum: ## test the SDK with the lowest versions of dependencies that its 
 	GOWORK=off go list -export -test ./... > /dev/null
 	GOWORK=off OVERWEAVE_TIER=all $(RUNTESTS) -timeout=25m -p=4 -parallel=8 $(MINIMUM)
 
-test-importers: ## use the committed HEAD as other projects do, with go get and go install
-	go test -tags importers -count=1 -timeout=25m -run TestImporters ./internal/tools/workspace
+# The front pages of odp and fastdp need Open vSwitch. -v shows the size of each page's program.
+test-importers: ## use the committed HEAD as other projects do: go get, go install, and the programs on the front pages
+	@$(FETCH) uml
+	go test -v -tags importers -count=1 -timeout=25m -run TestImporters ./internal/tools/workspace
 
 # The end-to-end tests start first, because they mostly wait.
 RACE := $(E2E) ./mesh/... ./ipam/... ./dns/... ./crypto/... ./sleeve/... ./odp/... ./fastdp/... ./examples/weaver/... \

@@ -104,40 +104,55 @@ func loopback() (addrs [2]string) {
 	return addrs
 }
 
-// build builds the programs of the first n examples into a folder. Their source is in no folder of the module: go build is given an overlay of files.
+// build builds the programs of the first n examples into a folder.
 func build(t *testing.T, addrs [2]string, n int) (bin string) {
 	snippets := goBlocks(t)
 	require.Len(t, snippets, len(examples), "the pages have other Go examples than this test")
-	root, err := filepath.Abs("../..")
-	require.NoError(t, err)
-	source, replace := t.TempDir(), map[string]string{}
-	add := func(program, file, text string) {
-		real := filepath.Join(source, program+"-"+file)
-		require.NoError(t, os.WriteFile(real, []byte(text), 0o600))
-		replace[filepath.Join(root, "examples/readme/programs", program, file)] = real
-	}
+
+	files := map[string]string{}
 	for i, e := range examples[:n] {
 		frame := read(t, "testdata/"+e.name+".go")
 		require.Contains(t, frame, marker)
 		for own := range 2 {
 			program := fmt.Sprint(e.name, own+1)
-			add(program, "main.go", strings.Replace(frame, marker, snippets[i], 1))
-			add(program, "host.go", strings.NewReplacer(
+			files[program+"/main.go"] = strings.Replace(frame, marker, snippets[i], 1)
+			files[program+"/host.go"] = strings.NewReplacer(
 				"OTHERHOST", fmt.Sprint("host", 2-own), "OTHERADDR", addrs[1-own],
 				"HOST", fmt.Sprint("host", own+1), "ADDR", addrs[own], "NAME", fmt.Sprint("02::", own+1),
-			).Replace(read(t, "testdata/host.go")))
+			).Replace(read(t, "testdata/host.go"))
 		}
 	}
+
+	bin = t.TempDir()
+	goWithFiles(t, files, "build", "-o", bin)
+	return bin
+}
+
+// goWithFiles runs the go command on the packages in files, which maps relative paths to source code.
+// An overlay makes the files appear inside the module, so they import the SDK from the working tree.
+func goWithFiles(t *testing.T, files map[string]string, args ...string) {
+	const programs = "./examples/readme/programs"
+	root, err := filepath.Abs("../..")
+	require.NoError(t, err)
+
+	source := t.TempDir()
+	replace := map[string]string{}
+	for name, text := range files {
+		real := filepath.Join(source, strings.ReplaceAll(name, "/", "-"))
+		require.NoError(t, os.WriteFile(real, []byte(text), 0o600))
+		replace[filepath.Join(root, programs, name)] = real
+	}
+
 	overlay, err := json.Marshal(map[string]any{"Replace": replace})
 	require.NoError(t, err)
 	file := filepath.Join(source, "overlay.json")
 	require.NoError(t, os.WriteFile(file, overlay, 0o600))
-	bin = t.TempDir()
-	cmd := exec.Command("go", "build", "-overlay", file, "-o", bin, "./examples/readme/programs/...")
-	cmd.Dir, cmd.Env = root, append(os.Environ(), "CGO_ENABLED=0")
+
+	cmd := exec.Command("go", append(args, "-overlay", file, programs+"/...")...)
+	cmd.Dir = root
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	out, err := cmd.CombinedOutput()
 	require.NoError(t, err, "%s", out)
-	return bin
 }
 
 // goBlocks returns the Go examples of the pages.

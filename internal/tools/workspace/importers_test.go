@@ -29,6 +29,7 @@ func TestImporters(t *testing.T) {
 		test func(*testing.T, *workspace, *mirror)
 	}{
 		{"KubernetesIsNotUpgraded", testKubernetesIsNotUpgraded},
+		{"FrontPages", testFrontPages},
 		{"PinIsCurrent", testPinIsCurrent},
 		{"PinVerifies", testPinVerifies},
 		{"Install", testInstall},
