@@ -1,13 +1,49 @@
-// Package dns replicates a table of DNS records to every peer of a mesh. Each peer registers the
-// names of its own containers or services and answers lookups for the whole cluster from memory.
+// Package dns keeps a table of DNS names for containers or services, on one host or replicated to
+// every peer of a mesh. Each peer registers its own names, and answers lookups for the whole cluster
+// from memory. Package [github.com/overweave/overweave/dns/dnsserver] serves the table over UDP and TCP.
 //
-//	table, err := dns.New(dns.Config{Bus: bus})
-//	go table.Run(ctx)
-//	err = table.Register("web.weave.local.", "container-1", addr)
-//	addrs, ok := table.Lookup("web.weave.local.")
+// This program starts a DNS server, registers a name for the server's address, and resolves that name:
 //
-// The table runs over any [gossip.Bus] and uses the wire format of Weave Net 2.8. To serve it over
-// UDP and TCP, use package [github.com/overweave/overweave/dns/dnsserver].
+//	package main
+//
+//	import (
+//		"context"
+//		"fmt"
+//		client "github.com/miekg/dns"
+//		"github.com/overweave/overweave/dns"
+//		"github.com/overweave/overweave/dns/dnsserver"
+//	)
+//
+//	func main() {
+//		sockets, err := dnsserver.Listen("127.0.0.1:0")
+//		check(err)
+//		table, err := dns.New(dns.Config{})
+//		check(err)
+//		check(table.Register("ns.weave.local", "my-program", sockets.Addr().Addr()))
+//		server, err := dnsserver.New(dnsserver.Config{Sockets: sockets, Zone: table})
+//		check(err)
+//		go server.Run(context.Background())
+//		response, err := client.Exchange(new(client.Msg).SetQuestion("ns.weave.local.", client.TypeA), sockets.Addr().String())
+//		check(err)
+//		fmt.Println(response.Answer[0])
+//	}
+//
+//	func check(err error) {
+//		if err != nil {
+//			panic(err)
+//		}
+//	}
+//
+// The program prints:
+//
+//	ns.weave.local.	1	IN	A	127.0.0.1
+//
+// # One host or a cluster
+//
+// A table without [Config.Bus] holds the names of one host, and answers at once. To share the names, set
+// Bus to a mesh.Router or any other [gossip.Bus], and call [Table.Run]. The table uses the wire format of
+// Weave Net 2.8. In both cases, a program must register its names again after a restart, and
+// [Config.OnChange] helps it to store them.
 //
 // With [Config.IPv6], names can have IPv6 addresses too.
 //

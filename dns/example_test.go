@@ -5,15 +5,11 @@ import (
 	"net/netip"
 
 	"github.com/overweave/overweave/dns"
-	"github.com/overweave/overweave/mesh/gossip"
-	"github.com/overweave/overweave/mesh/gossip/gossiptest"
-	"github.com/overweave/overweave/mesh/peer"
 )
 
-// A table needs a bus: the mesh, or, as here, one in memory.
+// This table serves one host. To share the names with other hosts, set Config.Bus to a mesh.Router.
 func Example() {
-	node := gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: peer.MustParse("0a:00:00:00:00:01")})
-	table, err := dns.New(dns.Config{Bus: node})
+	table, err := dns.New(dns.Config{})
 	if err != nil {
 		panic(err)
 	}

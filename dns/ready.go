@@ -17,7 +17,7 @@ const (
 	settleTime = 100 * time.Millisecond
 )
 
-// startup tracks the progress of a table that has a file.
+// startup tracks the progress of a table towards [Table.Ready].
 type startup struct {
 	loaded     atomic.Bool               // the file has been read, or has been found unusable
 	savedPeers int                       // the size of the mesh in the previous run, or 0; constant once loaded is set
@@ -27,7 +27,7 @@ type startup struct {
 
 // Ready reports whether the table has probably received the other peers' entries. It becomes true
 // when a neighbour has sent its table and the origins of all its entries are known, and at the
-// latest five seconds after [New].
+// latest five seconds after [New]. A table without a bus is always ready.
 //
 // A neighbour may have restarted too, and then has an incomplete table. With [Config.Memory], Ready therefore
 // also waits until the mesh is as large as in the previous run, and all saved entries have been confirmed or

@@ -3,7 +3,6 @@ package dns
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -14,6 +13,7 @@ import (
 	"github.com/overweave/overweave/internal/engine/lifecycle"
 	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/internal/link/presence"
+	"github.com/overweave/overweave/internal/solo"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -37,11 +37,16 @@ const (
 	// outlasts the copies on all other peers, so an entry that is registered again gets a higher
 	// version than any tombstone that is left in the mesh.
 	ownTombstoneAge = 3 * tombstoneAge
+
+	// soloName is the peer name of a table without a bus. Any valid name will do, because the table
+	// neither sends nor stores it.
+	soloName peer.Name = 1
 )
 
 // Config configures a [Table].
 type Config struct {
-	// Bus carries the gossip and tracks the members of the mesh. It is required.
+	// Bus carries the gossip and tracks the members of the mesh. If it is nil, the table holds the
+	// names of a single host, and is ready at once. The Origin of its entries is then a placeholder.
 	Bus gossip.Bus
 	// Domain is the domain of all names, with or without the trailing dot. The default is
 	// DefaultDomain.
@@ -62,6 +67,7 @@ type Config struct {
 	// when Forwards turns false. Forwards must not block or call the table. It may be nil.
 	Forwards func(peer.Name) bool
 	// Memory keeps the other peers' entries across a restart. By default, nothing is saved.
+	// A table without a Bus neither reads nor changes the file.
 	Memory Memory
 	// Keep is called when other peers still have an entry from a previous run of this peer. If it
 	// returns true, the table adopts the entry; otherwise it withdraws the entry. Keep is called
@@ -133,11 +139,8 @@ type Table struct {
 	staleField
 }
 
-// New returns a table and joins its gossip channel on c.Bus. It starts no goroutines.
+// New returns a table and joins its gossip channel on c.Bus, if there is a bus. It starts no goroutines.
 func New(c Config) (*Table, error) {
-	if c.Bus == nil {
-		return nil, errors.New("dns: Config.Bus is required")
-	}
 	if c.MaxEntries < 0 {
 		return nil, fmt.Errorf("dns: Config.MaxEntries must not be negative: %d", c.MaxEntries)
 	}
@@ -154,10 +157,20 @@ func New(c Config) (*Table, error) {
 	if c.Now == nil {
 		c.Now = time.Now
 	}
+
+	// The file holds only other peers' entries. A table without a bus could not confirm them, and must
+	// not replace them, because the next run may have a bus again.
+	alone := c.Bus == nil
+	if alone {
+		c.Bus = solo.Bus(soloName)
+		c.Memory.File = ""
+	}
+
 	t := &Table{
 		cfg: c, self: c.Bus.Self().Name, made: c.Now(), recs: newRecords(c.Domain, c.Bus.Self().Name),
 		left: map[peer.Name]absence{}, peerLeft: make(chan struct{}, 1), pending: pending{limit: c.MaxEntries},
 	}
+	t.startup.complete.Store(alone)
 	t.state, t.state6 = &state{t: t}, &state{t: t, v6: true}
 	if c.OnName != nil {
 		t.recs.changed = c.OnName

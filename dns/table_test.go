@@ -23,13 +23,11 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func TestNewRefuses(t *testing.T) {
-	_, err := New(Config{})
-	require.ErrorContains(t, err, "Config.Bus is required")
 	for _, domain := range []string{".", "a..b", strings.Repeat("x", 64) + ".", strings.Repeat("x.", 130)} {
-		_, err = New(Config{Bus: &recorder{self: peer1}, Domain: domain})
+		_, err := New(Config{Bus: &recorder{self: peer1}, Domain: domain})
 		require.ErrorIs(t, err, ErrInvalidName, domain)
 	}
-	_, err = New(Config{Bus: &recorder{self: peer1}, MaxEntries: -1})
+	_, err := New(Config{Bus: &recorder{self: peer1}, MaxEntries: -1})
 	require.ErrorContains(t, err, "negative")
 	node := gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: peer1})
 	first, err := New(Config{Bus: node, Domain: "Example.ORG"})

@@ -16,7 +16,6 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/overweave/overweave/crypto"
-	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/flowlog"
@@ -48,7 +47,6 @@ var refused = map[string]struct {
 	want string
 }{
 	"crypto.NewKeyPair":      {func() error { return failure(crypto.NewKeyPair(nil)) }, "crypto: key pair: "},
-	"dns.New":                {func() error { return failure(dns.New(dns.Config{})) }, "dns: Config.Bus is required"},
 	"dnsserver.New":          {func() error { return failure(dnsserver.New(dnsserver.Config{})) }, "dnsserver: sockets and zone are required"},
 	"dnsserver.Listen":       {func() error { return failure(dnsserver.Listen("")) }, "dnsserver: listen: want an IP address and a port"},
 	"dnsserver.ListenAhead":  {func() error { return failure(dnsserver.ListenAhead("")) }, "dnsserver: listen: want an IP address and a port"},
@@ -85,6 +83,7 @@ var complete = map[string]string{
 	"crypto.NewDatagramSealer":   "every key is valid",
 	"crypto.NewStreamOpener":     "every key is valid",
 	"crypto.NewStreamSealer":     "every key is valid",
+	"dns.New":                    "it means a table for one host",
 	"ipsec.OpenKernel":           "it takes none",
 	"netstack.Open":              "it means a random MAC address, and no IP address yet",
 	"node.NewHandover":           "it takes none",
