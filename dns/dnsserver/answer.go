@@ -34,6 +34,7 @@ type answerer struct {
 	ttl     uint32                  // seconds
 	ranges  []netip.Prefix          // see Config.Ranges
 	shuffle func(n int, swap func(i, j int))
+	invalid func(name string, err error) // reports an invalid record of a RecordZone
 }
 
 // sizeLimit returns the maximum size in bytes of the response to a query that arrived over network,
@@ -198,8 +199,17 @@ func (a *answerer) local(query *dns.Msg, name string) *dns.Msg {
 	addrs, ok := a.lookup(name)
 	wantsAddress := q.Qtype == dns.TypeA || q.Qtype == dns.TypeAAAA
 	wantsAll := q.Qtype == dns.TypeANY
+
+	// An address query needs the other records only to tell whether a name without addresses exists.
+	var texts []string
+	if !wantsAddress || len(addrs) == 0 {
+		var exists bool
+		texts, exists = a.lookupRecords(name)
+		ok = ok || exists || len(texts) > 0
+	}
+
 	switch {
-	case !ok && !wantsAddress && name != q.Name, a.partial && len(addrs) == 0:
+	case !ok && !wantsAddress && name != q.Name, a.partial && len(addrs)+len(texts) == 0:
 		return nil
 	case name != q.Name && len(addrs) > 0 && a.yield != nil && a.yield(addrs):
 		return nil
@@ -213,6 +223,14 @@ func (a *answerer) local(query *dns.Msg, name string) *dns.Msg {
 	reply := newReply(query, dns.RcodeSuccess)
 	if wantsAddress || wantsAll {
 		reply.Answer = a.addresses(q, addrs)
+	}
+	if !wantsAddress {
+		records, err := a.selectRecords(q, name, texts)
+		if err != nil {
+			a.invalid(q.Name, err)
+			return newReply(query, dns.RcodeServerFailure)
+		}
+		reply.Answer = append(reply.Answer, records...)
 	}
 	if apex && (wantsAll || q.Qtype == dns.TypeSOA) {
 		reply.Answer = append(reply.Answer, a.soa(q.Name))

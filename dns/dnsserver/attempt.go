@@ -68,7 +68,7 @@ func (a *attempt) start(query []byte, now time.Time) (err error) {
 	if err != nil {
 		return err
 	}
-	if f.listensEverywhere(a.server().Port()) && a.socket.localAddr() == a.server().Addr() {
+	if f.wildcardCovers(a.server()) && a.socket.localAddr() == a.server().Addr() {
 		return errSelf
 	}
 	a.repeatAt = now.Add(a.race.headStart)
@@ -122,7 +122,7 @@ func (a *attempt) ask() result {
 	}
 	defer conn.Close()
 	defer context.AfterFunc(a.ctx, func() { _ = conn.Close() })()
-	if f.listensEverywhere(a.server().Port()) && sameHost(conn) {
+	if f.wildcardCovers(a.server()) && sameHost(conn) {
 		return result{err: errSelf}
 	}
 	if a.network == "tcp" {

@@ -18,7 +18,7 @@ func BenchmarkReply(b *testing.B) {
 	require.NoError(b, err)
 	b.ReportAllocs()
 	for b.Loop() {
-		if msg, _ := s.reply(raw, "udp", netip.Addr{}); msg == nil {
+		if msg, _ := s.reply(raw, "udp", netip.Addr{}, false); msg == nil {
 			b.Fatal("no answer")
 		}
 	}
@@ -58,7 +58,7 @@ func BenchmarkCachedReply(b *testing.B) {
 	require.NoError(b, err)
 	b.ReportAllocs()
 	for b.Loop() {
-		if msg, forward := r.reply(raw, r.network, r.client); msg == nil { // the entry has expired
+		if msg, forward := r.reply(raw, r.network, r.client, false); msg == nil { // the entry has expired
 			r.pass(b.Context(), forward)
 		}
 	}

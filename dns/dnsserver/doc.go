@@ -1,15 +1,38 @@
 // Package dnsserver answers DNS queries over UDP and TCP from a [Zone], usually a dns.Table, and
 // forwards all other queries to upstream resolvers.
 //
-//	sockets, err := dnsserver.Listen("10.32.0.1:53")
+//	sockets, err := dnsserver.Listen(":53")
 //	server, err := dnsserver.New(dnsserver.Config{Sockets: sockets, Zone: table, HostResolvers: true})
 //	go server.Run(ctx)
+//
+// Package [github.com/overweave/overweave/dns] begins with a complete program.
 //
 // [Listen] binds the sockets up front, so a port conflict is reported before the server starts. For
 // addresses that appear and disappear, use [Config.Addresses] and [Server.Rebind] instead.
 //
-// If the server listens on a public address, set [Config.Allow] so that it is not an open resolver,
-// and [Config.AllowZone] so that it does not reveal the names in the zone.
+// # Who gets answers
+//
+// On a wildcard address, such as ":53", "0.0.0.0:53" or "[::]:53", the server refuses strangers by
+// default. It is therefore not an open resolver, and does not reveal the zone to the Internet. A
+// stranger is a client of a wildcard socket whose source address is not in this list:
+//
+//   - loopback addresses, and the addresses of the host's interfaces, which are at most 5 seconds out of date
+//   - private addresses: 10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16 and fc00::/7
+//   - link-local addresses: 169.254.0.0/16 and fe80::/10
+//
+// Clients in 100.64.0.0/10 are strangers, because they may be other customers of the same provider. So
+// are neighbours that use global IPv6 addresses. Behind a proxy or a NAT that replaces source addresses
+// with a private address, the server cannot recognize strangers.
+//
+// [Config.Allow] replaces the list for forwarding, and also admits its clients to the zone.
+// [Config.AllowZone] decides which of the remaining clients may use the zone. To admit only some
+// private networks, set both.
+//
+// On a specific address, the server answers every client by default. If that address is public, set
+// both Allow and AllowZone.
+//
+// On Linux, a wildcard socket sends each response from the address that the query was sent to. On macOS
+// and Windows, the system selects the source address, so bind each address of a multi-homed host.
 //
 // # Local answers
 //
@@ -17,6 +40,9 @@
 // single-label name is looked up with the domain appended. If the zone does not have that name, an
 // address query gets NXDOMAIN, and any other query is forwarded because the label may be a top-level
 // domain. DS queries belong to the parent zone and are always forwarded.
+//
+// A [Zone] provides A, AAAA and PTR records. To serve further types, such as SRV and TXT, implement
+// [RecordZone].
 //
 // # Forwarding
 //

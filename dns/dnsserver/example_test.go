@@ -8,6 +8,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	names "github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/dns/dnsserver"
 )
 
@@ -48,4 +49,56 @@ func Example() {
 	// Output:
 	// web.weave.local.	5	IN	A	10.32.0.1
 	// <nil>
+}
+
+// services adds SRV and TXT records to a table. It embeds the table, so that the server still finds
+// the table's other methods.
+type services struct{ *names.Table }
+
+func (services) Records(name string) (records []string, ok bool) {
+	switch name {
+	case "_http._tcp.weave.local.":
+		return []string{"SRV 0 0 8080 web", `TXT "path=/api"`}, true
+	case "_tcp.weave.local.": // it exists, because a name below it does
+		return nil, true
+	}
+	return nil, false
+}
+
+// This example serves SRV and TXT records beside the addresses in a table.
+func ExampleRecordZone() {
+	table, err := names.New(names.Config{})
+	if err != nil {
+		panic(err)
+	}
+	if err := table.Register("web.weave.local", "container-1", netip.MustParseAddr("10.32.0.1")); err != nil {
+		panic(err)
+	}
+
+	sockets, err := dnsserver.Listen("localhost:0")
+	if err != nil {
+		panic(err)
+	}
+	server, err := dnsserver.New(dnsserver.Config{Sockets: sockets, Zone: services{table}})
+	if err != nil {
+		panic(err)
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	go server.Run(ctx)
+
+	lookUp := func(name string, kind uint16) {
+		response, err := dns.Exchange(new(dns.Msg).SetQuestion(name, kind), sockets.Addr().String())
+		if err != nil {
+			panic(err)
+		}
+		fmt.Println(response.Answer[0])
+	}
+	lookUp("_http._tcp.weave.local.", dns.TypeSRV)
+	lookUp("_http._tcp.weave.local.", dns.TypeTXT)
+	lookUp("web.weave.local.", dns.TypeA)
+	// Output:
+	// _http._tcp.weave.local.	1	IN	SRV	0 0 8080 web.weave.local.
+	// _http._tcp.weave.local.	1	IN	TXT	"path=/api"
+	// web.weave.local.	1	IN	A	10.32.0.1
 }

@@ -51,6 +51,8 @@ type exchange struct {
 	verdict dnsscreen.Verdict // set by permit
 	early   bool              // the query has to wait for the zone first, and may not need the upstreams
 	probe   bool              // the query tests an upstream's health, and has no client
+
+	stranger bool // see access.isStranger; set only with early
 }
 
 // forwarder forwards queries to upstreams. It is safe for concurrent use.
@@ -62,6 +64,7 @@ type forwarder struct {
 	headStart time.Duration
 	streams   *quota // limits the TCP connections to upstreams
 	fallbacks *quota // see maxFallbacks
+	host      hostAddrs
 	health    health
 	schedule  schedule
 	pool      socketPool
@@ -128,16 +131,25 @@ func (f *forwarder) servers() []netip.AddrPort {
 	return servers[:min(len(servers), maxUpstreams)]
 }
 
-// isSelf reports whether an upstream is one of this server's listen addresses, or a loopback
-// address that a wildcard listener covers. The host's other addresses are recognized when an attempt connects.
+// isSelf reports whether an upstream is one of this server's listen addresses, or an address of the host
+// that a wildcard listener covers. An address that f.host lacks, for example because it is new, is
+// recognized when an attempt connects.
 func (f *forwarder) isSelf(s netip.AddrPort) bool {
-	local := s.Addr().IsLoopback() || s.Addr().IsUnspecified()
-	return slices.Contains(f.self(), s) || local && f.listensEverywhere(s.Port())
+	if slices.Contains(f.self(), s) {
+		return true
+	}
+	if !f.wildcardCovers(s) {
+		return false
+	}
+	return s.Addr().IsLoopback() || s.Addr().IsUnspecified() || f.host.contains(s.Addr(), time.Now())
 }
 
-// listensEverywhere reports whether this server has bound port on the wildcard address.
-func (f *forwarder) listensEverywhere(port uint16) bool {
-	return slices.ContainsFunc(f.self(), func(a netip.AddrPort) bool { return a.Addr().IsUnspecified() && a.Port() == port })
+// wildcardCovers reports whether this server has a wildcard socket for the port and the IP version of an upstream.
+func (f *forwarder) wildcardCovers(s netip.AddrPort) bool {
+	return slices.ContainsFunc(f.self(), func(own netip.AddrPort) bool {
+		hasVersion := own.Addr().Is6() || s.Addr().Is4() // "[::]" also receives IPv4
+		return own.Addr().IsUnspecified() && own.Port() == s.Port() && hasVersion
+	})
 }
 
 // start forwards a query, and calls done once with the best response that arrives within the timeout, or with

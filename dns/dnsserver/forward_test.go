@@ -184,6 +184,7 @@ func TestForwardNotToItself(t *testing.T) {
 	loop := netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), all.Addr().Port())
 	s = start(t, Config{Sockets: all, Upstreams: upstreams(loop)})
 	require.Empty(t, s.Status().Upstreams)
+	require.False(t, s.forward.isSelf(netip.AddrPortFrom(netip.IPv6Loopback(), loop.Port())), "0.0.0.0 does not cover IPv6")
 
 	// Other addresses of the host are found out when they are asked. Loopback stands for one here.
 	for _, network := range []string{"udp", "tcp"} {

@@ -16,9 +16,6 @@ import (
 	"go.uber.org/goleak"
 
 	names "github.com/overweave/overweave/dns"
-	"github.com/overweave/overweave/mesh/gossip"
-	"github.com/overweave/overweave/mesh/gossip/gossiptest"
-	"github.com/overweave/overweave/mesh/peer"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -28,11 +25,8 @@ const patience = time.Minute
 
 // newZone makes the table of names of the vectors.
 func newZone(t testing.TB) *names.Table {
-	node := gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: peer.Name(1)})
-	ahead := time.Duration(0)
-	table, err := names.New(names.Config{Bus: node, Now: func() time.Time { return time.Now().Add(ahead) }})
+	table, err := names.New(names.Config{})
 	require.NoError(t, err)
-	ahead = time.Minute // it has waited for neighbours
 	add := func(name, addr string) {
 		require.NoError(t, table.Register(name+".weave.local", "c", netip.MustParseAddr(addr)))
 	}
@@ -140,7 +134,7 @@ func send(t testing.TB, network string, server netip.AddrPort, query *dns.Msg) *
 
 // query handles a query as the server's sockets do, and waits for the response.
 func (s *Server) query(ctx context.Context, raw []byte, network string, client netip.Addr) []byte {
-	response, forward := s.reply(raw, network, client)
+	response, forward := s.reply(raw, network, client, false)
 	if forward == nil {
 		return response
 	}

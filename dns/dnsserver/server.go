@@ -96,12 +96,14 @@ type Config struct {
 	// the cache. Setting Partial or Yield also disables it, because the upstream then serves local
 	// names, which may change before their TTLs expire.
 	CacheSize int
-	// Allow lists the clients whose queries may be forwarded; other clients get REFUSED. A nil slice
-	// allows all clients, which is only safe on a private address. An empty slice allows no client.
+	// Allow lists the clients that may resolve all names, including the names that the server forwards. A nil
+	// slice allows all clients except strangers, which the package comment defines. On a specific
+	// address no client is a stranger, so set Allow if that address is public. An empty slice
+	// allows no client.
 	Allow []netip.Prefix
-	// AllowZone reports whether a client that is not in Allow may look up names in the zone. If it
+	// AllowZone reports whether a client that Allow does not admit may look up names in the zone. If it
 	// returns false, every query of that client gets REFUSED. It is called concurrently, once for each
-	// query of such a client. If it is nil, names in the zone are answered for every client.
+	// query of such a client. If it is nil, names in the zone are answered for all clients except strangers.
 	AllowZone func(client netip.Addr) bool
 	// Restrict, if not nil, decides which names outside the zone a client may resolve. It is called
 	// concurrently for every query that would be forwarded or answered from the cache, and must not
@@ -143,8 +145,7 @@ type Server struct {
 	forward   *forwarder
 	cache     *cache // nil if disabled
 	log       *slog.Logger
-	allow     []netip.Prefix                              // nil allows all clients
-	allowZone func(netip.Addr) bool                       // nil allows all clients
+	access    access
 	screener  dnsscreen.Screener                          // may be nil
 	tenant    func(netip.Addr) (network, workload string) // may be nil
 	waiting   *quota                                      // limits the queries that wait for upstreams
@@ -152,6 +153,7 @@ type Server struct {
 	conns     *quota                                      // limits the open TCP connections
 	ran       atomic.Bool
 	counts    counts
+	invalid   sync.Once // see logInvalid
 
 	drainTimeout time.Duration
 }
@@ -177,17 +179,17 @@ func New(c Config) (*Server, error) {
 			zone: c.Zone, domain: domain, ranges: slices.Clone(c.Ranges), ttl: seconds(cmp.Or(c.TTL, defaultTTL)), shuffle: c.Shuffle,
 			partial: c.Partial, yield: c.Yield,
 		},
-		view:      c.View,
-		log:       cmp.Or(c.Log, slog.New(slog.DiscardHandler)),
-		allow:     slices.Clone(c.Allow),
-		allowZone: c.AllowZone,
-		screener:  screenerOf(c),
-		tenant:    c.Tenant,
-		waiting:   newQuota(cmp.Or(c.MaxForwards, defaultMaxForwards)),
-		early:     newQuota(cmp.Or(c.MaxForwards, defaultMaxForwards)),
-		conns:     newQuota(cmp.Or(c.MaxConns, defaultMaxConns)),
+		view:     c.View,
+		log:      cmp.Or(c.Log, slog.New(slog.DiscardHandler)),
+		screener: screenerOf(c),
+		tenant:   c.Tenant,
+		waiting:  newQuota(cmp.Or(c.MaxForwards, defaultMaxForwards)),
+		early:    newQuota(cmp.Or(c.MaxForwards, defaultMaxForwards)),
+		conns:    newQuota(cmp.Or(c.MaxConns, defaultMaxConns)),
 	}
 	s.drainTimeout = drainTimeout
+	s.access = access{allow: slices.Clone(c.Allow), allowZone: c.AllowZone, log: s.log}
+	s.answerer.invalid = s.logInvalid
 	if s.answerer.shuffle == nil {
 		s.answerer.shuffle = rand.Shuffle
 	}
@@ -232,8 +234,8 @@ func (s *Server) Run(parent context.Context) error {
 				cancel(err)
 			}
 		}
-		wg.Go(func() { stopped(s.serveUDP(answering, &wg, sockets.udp)) })
-		wg.Go(func() { stopped(s.serveTCP(ctx, answering, &wg, sockets.tcp)) })
+		wg.Go(func() { stopped(s.serveUDP(answering, &wg, sockets)) })
+		wg.Go(func() { stopped(s.serveTCP(ctx, answering, &wg, sockets)) })
 	})
 	if err := s.Rebind(); err != nil {
 		s.log.Warn("cannot listen for DNS queries", "err", err)
@@ -264,7 +266,7 @@ func (s *Server) Rebind() error { return s.listeners.rebind() }
 // reply handles a query that arrived over network, which is "udp" or "tcp". It returns either the
 // response, or an exchange that the caller must complete by calling dispatch. Both results are nil if
 // the message is to be ignored. reply does not block and does not retain raw.
-func (s *Server) reply(raw []byte, network string, client netip.Addr) (msg []byte, forward *exchange) {
+func (s *Server) reply(raw []byte, network string, client netip.Addr, stranger bool) (msg []byte, forward *exchange) {
 	s.counts.queries.Add(1)
 	if len(raw) < headerSize || raw[2]&0x80 != 0 {
 		s.counts.ignored.Add(1)
@@ -275,23 +277,26 @@ func (s *Server) reply(raw []byte, network string, client netip.Addr) (msg []byt
 		s.counts.malformed.Add(1)
 		return malformed(raw), nil
 	}
-	return s.respond(raw, query, network, client, true)
+	return s.respond(raw, query, network, client, stranger, true)
 }
 
 // respond is like reply for a query that has been parsed. Unless mayWait is set, it does not wait
 // for a zone that is loading.
-func (s *Server) respond(raw []byte, query *dns.Msg, network string, client netip.Addr, mayWait bool) (msg []byte, forward *exchange) {
+func (s *Server) respond(raw []byte, query *dns.Msg, network string, client netip.Addr, stranger, mayWait bool) (msg []byte, forward *exchange) {
 	var answer *dns.Msg
 	var view Zone
-	if s.allowZone == nil || s.allows(client) || s.allowZone(client) {
+	if s.access.mayUseZone(client, stranger) {
 		a := s.answererFor(client)
 		if mayWait && a.mustWait(query) {
-			return nil, &exchange{network: network, raw: bytes.Clone(raw), query: query, client: client, tenant: s.tenantOf(client), early: true}
+			return nil, &exchange{
+				network: network, raw: bytes.Clone(raw), query: query,
+				client: client, stranger: stranger, tenant: s.tenantOf(client), early: true,
+			}
 		}
 		answer, view = a.answer(query, sizeLimit(query, network)), a.view
 	}
 	if answer == nil {
-		if !s.allows(client) {
+		if !s.access.mayForward(client, stranger) {
 			s.counts.denied.Add(1)
 			return failure(query, dns.RcodeRefused), nil
 		}
@@ -322,8 +327,10 @@ func (s *Server) answererFor(client netip.Addr) answerer {
 	return a
 }
 
-func (s *Server) allows(client netip.Addr) bool {
-	return s.allow == nil || slices.ContainsFunc(s.allow, func(p netip.Prefix) bool { return p.Contains(client) })
+// logInvalid reports an invalid record of a RecordZone. It logs only the first record, because clients
+// repeat a query that fails.
+func (s *Server) logInvalid(name string, err error) {
+	s.invalid.Do(func() { s.log.Warn("invalid DNS record in the zone", "name", name, "err", err) })
 }
 
 // clientOf returns a client's IP address without an IPv6 zone or an IPv4 mapping, so that a client

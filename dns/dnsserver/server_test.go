@@ -19,9 +19,9 @@ import (
 )
 
 func TestListen(t *testing.T) {
-	for _, addr := range []string{"", "127.0.0.1", "localhost:53", ":53", "127.0.0.1:x"} {
+	for _, addr := range []string{"", "127.0.0.1", "53", "::1:53", ":65536", "127.0.0.1:x"} {
 		_, err := Listen(addr)
-		require.ErrorContains(t, err, "want an IP address and a port", addr)
+		require.ErrorContains(t, err, "dnsserver: listen", addr)
 	}
 	s := listenLoopback(t)
 	require.NotZero(t, s.Addr().Port())
@@ -348,7 +348,7 @@ func FuzzReply(f *testing.F) {
 		if tcp {
 			network, size = "tcp", dns.MaxMsgSize
 		}
-		msg, forward := s.reply(raw, network, netip.Addr{})
+		msg, forward := s.reply(raw, network, netip.Addr{}, false)
 		if forward != nil {
 			require.Nil(t, msg)
 			require.Equal(t, dns.OpcodeQuery, forward.query.Opcode)

@@ -21,8 +21,9 @@ import (
 // Sockets is a pair of UDP and TCP sockets bound to the same address. It is safe for concurrent
 // use.
 type Sockets struct {
-	udp *net.UDPConn
-	tcp *net.TCPListener
+	udp      *net.UDPConn
+	tcp      *net.TCPListener
+	wildcard bool // the sockets are bound to all addresses
 
 	closeOnce sync.Once
 	closeErr  error
@@ -31,8 +32,14 @@ type Sockets struct {
 // listenTries is how often Listen tries to find a port that is free for both protocols.
 const listenTries = 16
 
-// Listen binds UDP and TCP sockets to an IP address and port, such as "10.32.0.1:53", "[::1]:53" or
-// "0.0.0.0:53". If the port is 0, Listen picks a port that is free for both protocols.
+// Listen binds UDP and TCP sockets to the same address and port. As for [net.Listen], the address has
+// the form "host:port", as in "10.32.0.1:53", "[::1]:53", "localhost:53" or ":53".
+//
+// If the host is empty or "[::]", the sockets listen on all addresses of both IP versions, or of IPv4
+// if the system lacks IPv6. Unlike in package net, "0.0.0.0" listens only on IPv4. By default, a
+// server refuses strangers on these wildcard sockets; see the package comment.
+//
+// If the port is 0, Listen picks a port that is free for both protocols, and [Sockets.Addr] returns it.
 func Listen(addr string) (*Sockets, error) { return listenWith(&net.ListenConfig{}, addr) }
 
 // ListenAhead is like [Listen], but can bind an address that the host does not have yet, such as
@@ -42,42 +49,55 @@ func ListenAhead(addr string) (*Sockets, error) {
 }
 
 func listenWith(c *net.ListenConfig, addr string) (*Sockets, error) {
-	ap, err := netip.ParseAddrPort(addr)
-	if err != nil {
-		return nil, fmt.Errorf("dnsserver: listen: want an IP address and a port: %w", err)
+	// Package net would listen on all addresses, but an empty string is usually a missing setting.
+	if addr == "" {
+		return nil, errors.New(`dnsserver: listen: missing address; want a host and a port, or only a port as in ":53"`)
 	}
+
+	// A name may have several addresses, and both sockets must get the same address.
+	resolved, err := net.ResolveTCPAddr("tcp", addr)
+	if err != nil {
+		return nil, fmt.Errorf("dnsserver: listen on %q: %w", addr, err)
+	}
+
 	for try := 1; ; try++ {
-		s, err := listen(c, ap)
+		s, err := listen(c, *resolved)
 		if err == nil {
 			return s, nil
 		}
-		if ap.Port() != 0 || try == listenTries || !errors.Is(sockerr.Portable(err), syscall.EADDRINUSE) {
+		if resolved.Port != 0 || try == listenTries || !errors.Is(sockerr.Portable(err), syscall.EADDRINUSE) {
 			return nil, fmt.Errorf("dnsserver: %w", err)
 		}
 	}
 }
 
-func listen(c *net.ListenConfig, ap netip.AddrPort) (*Sockets, error) {
+func listen(c *net.ListenConfig, addr net.TCPAddr) (*Sockets, error) {
 	family := "" // "[::]" accepts both IP families, but "0.0.0.0" must accept only IPv4
-	if ap.Addr().Is4() {
+	if addr.IP.To4() != nil {
 		family = "4"
 	}
-	listener, err := c.Listen(context.Background(), "tcp"+family, ap.String())
+
+	tcp, err := c.Listen(context.Background(), "tcp"+family, addr.String())
 	if err != nil {
 		return nil, err
 	}
-	tcp := listener.(*net.TCPListener)
-	port := tcp.Addr().(*net.TCPAddr).AddrPort().Port()
-	conn, err := c.ListenPacket(context.Background(), "udp"+family, netip.AddrPortFrom(ap.Addr(), port).String())
+
+	addr.Port = tcp.Addr().(*net.TCPAddr).Port
+	udp, err := c.ListenPacket(context.Background(), "udp"+family, addr.String())
 	if err != nil {
 		_ = tcp.Close()
 		return nil, err
 	}
-	udp := conn.(*net.UDPConn)
-	if ap.Addr().IsUnspecified() {
+	return newSockets(udp.(*net.UDPConn), tcp.(*net.TCPListener)), nil
+}
+
+func newSockets(udp *net.UDPConn, tcp *net.TCPListener) *Sockets {
+	s := &Sockets{udp: udp, tcp: tcp}
+	s.wildcard = s.Addr().Addr().IsUnspecified()
+	if s.wildcard {
 		noteDestinations(udp)
 	}
-	return &Sockets{udp: udp, tcp: tcp}, nil
+	return s
 }
 
 // FileSockets returns the sockets whose files [Sockets.Files] has returned, usually in an earlier
@@ -95,7 +115,7 @@ func FileSockets(files []*os.File) (*Sockets, error) {
 		_ = udp.Close()
 		return nil, fmt.Errorf("dnsserver: %w", err)
 	}
-	s := &Sockets{udp: udp, tcp: tcp}
+	s := newSockets(udp, tcp)
 	if udp.LocalAddr().String() != tcp.Addr().String() {
 		_ = s.Close()
 		return nil, fmt.Errorf("dnsserver: sockets are bound to different addresses, %s and %s", udp.LocalAddr(), tcp.Addr())

@@ -21,10 +21,10 @@ const (
 	maxPipelined = 32
 )
 
-// serveTCP accepts connections until l is closed or interrupted, and serves each connection in a goroutine of wg.
-func (s *Server) serveTCP(reading, ctx context.Context, wg *sync.WaitGroup, l *net.TCPListener) error {
+// serveTCP accepts connections until the socket is closed or interrupted, and serves each connection in a goroutine of wg.
+func (s *Server) serveTCP(reading, ctx context.Context, wg *sync.WaitGroup, sockets *Sockets) error {
 	for {
-		conn, err := l.AcceptTCP()
+		conn, err := sockets.tcp.AcceptTCP()
 		if err != nil {
 			if err := s.pause(ctx, err); err != nil {
 				return err
@@ -32,6 +32,7 @@ func (s *Server) serveTCP(reading, ctx context.Context, wg *sync.WaitGroup, l *n
 			continue
 		}
 		c := &clientConn{server: s, conn: conn, client: clientOf(conn.RemoteAddr().(*net.TCPAddr).AddrPort())}
+		c.stranger = s.access.isStranger(c.client, sockets)
 		ctx, cancel := context.WithCancel(ctx)
 		c.cancel = cancel
 		c.slot = s.conns.take(s.tenantOf(c.client), cancel)
@@ -52,12 +53,13 @@ func (s *Server) serveTCP(reading, ctx context.Context, wg *sync.WaitGroup, l *n
 
 // A clientConn is a client's TCP connection.
 type clientConn struct {
-	server *Server
-	conn   *net.TCPConn
-	client netip.Addr
-	slot   *grant
-	cancel context.CancelFunc // closes the connection, and abandons its queries
-	idle   *time.Timer        // stops the reading of queries
+	server   *Server
+	conn     *net.TCPConn
+	client   netip.Addr
+	stranger bool
+	slot     *grant
+	cancel   context.CancelFunc // closes the connection, and abandons its queries
+	idle     *time.Timer        // stops the reading of queries
 
 	writing sync.Mutex
 }
@@ -103,7 +105,7 @@ func (c *clientConn) serve(reading, ctx context.Context) {
 func (c *clientConn) handle(ctx context.Context, raw []byte, pending *sync.WaitGroup, pipeline chan struct{}) bool {
 	c.idle.Reset(idleTimeout)
 	c.server.conns.touch(c.slot)
-	response, forward := c.server.reply(raw, "tcp", c.client)
+	response, forward := c.server.reply(raw, "tcp", c.client, c.stranger)
 	if forward == nil {
 		c.send(ctx, response)
 		return response != nil

@@ -24,8 +24,8 @@ type datagram struct {
 //
 // A socket has only one reader. With several readers, every query wakes a second thread, which costs
 // more CPU time than the answer does.
-func (s *Server) serveUDP(ctx context.Context, wg *sync.WaitGroup, conn *net.UDPConn) error {
-	socket, err := newUDPSocket(conn)
+func (s *Server) serveUDP(ctx context.Context, wg *sync.WaitGroup, sockets *Sockets) error {
+	socket, err := newUDPSocket(sockets.udp)
 	if err != nil {
 		return err
 	}
@@ -39,7 +39,8 @@ func (s *Server) serveUDP(ctx context.Context, wg *sync.WaitGroup, conn *net.UDP
 			continue
 		}
 		for _, query := range queries {
-			response, forward := s.reply(query.data, "udp", query.path.client())
+			client := query.path.client()
+			response, forward := s.reply(query.data, "udp", client, s.access.isStranger(client, sockets))
 			switch {
 			case response != nil:
 				responses = append(responses, datagram{response, query.path})

@@ -41,7 +41,13 @@ type udpSocket struct {
 // udpPath holds the addresses of a query, which its response must use too.
 type udpPath struct {
 	remote unix.RawSockaddrInet6 // or a RawSockaddrInet4
-	local  netip.Addr            // zero unless the socket is bound to all addresses
+	local  localAddr             // zero unless the socket is bound to all addresses
+}
+
+// A localAddr is the address to which a query was sent.
+type localAddr struct {
+	addr    netip.Addr
+	ifindex uint32 // zero unless addr is an IPv6 link-local address, which is ambiguous without its interface
 }
 
 func (p *udpPath) client() netip.Addr {
@@ -147,25 +153,31 @@ func (s *udpSocket) write(responses ...datagram) {
 }
 
 // destination returns the destination address in the control messages of a datagram, or zero.
-func destination(control []byte) netip.Addr {
+func destination(control []byte) localAddr {
 	for len(control) >= unix.CmsgLen(0) {
 		h, data, rest, err := unix.ParseOneSocketControlMessage(control)
 		switch {
 		case err != nil:
-			return netip.Addr{}
+			return localAddr{}
 		case h.Level == unix.IPPROTO_IP && h.Type == unix.IP_PKTINFO && len(data) >= unix.SizeofInet4Pktinfo:
-			return netip.AddrFrom4((*unix.Inet4Pktinfo)(unsafe.Pointer(&data[0])).Addr)
+			return localAddr{addr: netip.AddrFrom4((*unix.Inet4Pktinfo)(unsafe.Pointer(&data[0])).Addr)}
 		case h.Level == unix.IPPROTO_IPV6 && h.Type == unix.IPV6_PKTINFO && len(data) >= unix.SizeofInet6Pktinfo:
-			return netip.AddrFrom16([16]byte(data)).Unmap()
+			info := (*unix.Inet6Pktinfo)(unsafe.Pointer(&data[0]))
+			local := localAddr{addr: netip.AddrFrom16(info.Addr).Unmap()}
+			if local.addr.Is6() && local.addr.IsLinkLocalUnicast() {
+				local.ifindex = info.Ifindex
+			}
+			return local
 		}
 		control = rest
 	}
-	return netip.Addr{}
+	return localAddr{}
 }
 
 // setSource writes the control message that selects the source address, and returns its size. The
-// routing table still selects the interface.
-func (s *slot) setSource(addr netip.Addr) int {
+// routing table still selects the interface, unless the address is link-local.
+func (s *slot) setSource(local localAddr) int {
+	addr := local.addr
 	h, data := (*unix.Cmsghdr)(unsafe.Pointer(&s.control)), unsafe.Pointer(&s.control[unix.CmsgLen(0)])
 	size := unix.SizeofInet4Pktinfo
 	switch {
@@ -174,7 +186,7 @@ func (s *slot) setSource(addr netip.Addr) int {
 		*(*unix.Inet4Pktinfo)(data) = unix.Inet4Pktinfo{Spec_dst: addr.As4()}
 	case addr.Is6():
 		h.Level, h.Type, size = unix.IPPROTO_IPV6, unix.IPV6_PKTINFO, unix.SizeofInet6Pktinfo
-		*(*unix.Inet6Pktinfo)(data) = unix.Inet6Pktinfo{Addr: addr.As16()}
+		*(*unix.Inet6Pktinfo)(data) = unix.Inet6Pktinfo{Addr: addr.As16(), Ifindex: local.ifindex}
 	default:
 		return 0
 	}

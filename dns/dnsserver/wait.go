@@ -44,6 +44,13 @@ func (a *answerer) mustWait(query *dns.Msg) bool {
 	default:
 		return false
 	}
+
+	if q.Qtype != dns.TypeA && q.Qtype != dns.TypeAAAA {
+		if texts, _ := a.lookupRecords(name); len(texts) > 0 {
+			return false
+		}
+	}
+
 	addrs, _ := a.lookup(name)
 	return len(addrs) == 0 && len(name) > len(a.apexOf(name))
 }
@@ -59,7 +66,7 @@ func (s *Server) awaitZone(ctx context.Context, e *exchange) (msg []byte, forwar
 			break
 		}
 	}
-	return s.respond(e.raw, e.query, e.network, e.client, false)
+	return s.respond(e.raw, e.query, e.network, e.client, e.stranger, false)
 }
 
 // quotaOf returns the quota that limits an exchange. Queries that wait for the zone have a quota

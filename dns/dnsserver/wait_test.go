@@ -85,3 +85,16 @@ func TestWaitingQueryDelaysNoOther(t *testing.T) {
 	require.NoError(t, zone.Register("late.weave.local", "c", netip.MustParseAddr("10.32.0.9")))
 	receive("late.weave.local.", dns.RcodeSuccess)
 }
+
+func TestTableWithoutBusAnswersAtOnce(t *testing.T) {
+	sockets := listenLoopback(t)
+	synctest.Test(t, func(t *testing.T) {
+		table, err := names.New(names.Config{})
+		require.NoError(t, err)
+		s := newServer(t, Config{Sockets: sockets, Zone: table})
+
+		began := time.Now()
+		require.Equal(t, dns.RcodeNameError, replyTo(t, s, "127.0.0.1", "missing.weave.local.", dns.TypeA).Rcode)
+		require.Zero(t, time.Since(began))
+	})
+}

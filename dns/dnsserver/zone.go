@@ -5,9 +5,9 @@ import "net/netip"
 // A Zone holds the records that a [Server] answers from. Its methods are called concurrently for
 // every query and must not block.
 //
-// The zone in [Config.Zone] may also implement [ReadyZone] and [AuthoritativeZone], and may have a
-// Domain method as described at [Config.Domain]. A zone that [Config.View] returns may implement
-// [GroupedZone].
+// The zone in [Config.Zone] may also implement [RecordZone], [ReadyZone] and [AuthoritativeZone], and
+// may have a Domain method as described at [Config.Domain]. A zone that [Config.View] returns may
+// implement [RecordZone] and [GroupedZone].
 type Zone interface {
 	// Lookup returns the addresses of a fully qualified name. The name has a trailing dot,
 	// lower-case ASCII letters and no escape sequences; its labels may contain any byte except a
@@ -16,6 +16,26 @@ type Zone interface {
 	Lookup(name string) (addrs []netip.Addr, ok bool)
 	// Reverse returns a fully qualified name for addr, in any case and without escape sequences.
 	Reverse(addr netip.Addr) (name string, ok bool)
+}
+
+// A RecordZone is a [Zone] that also has records other than addresses, such as SRV, TXT or MX. To add
+// such records to a dns.Table, embed the table in a struct, as the example does.
+//
+// A client that has a view (see [Config.View]) gets only the records of that view.
+type RecordZone interface {
+	Zone
+	// Records returns the further records of a name in the domain. The name has the form described at
+	// [Zone.Lookup]. Each record is a type and its data in the syntax of a zone file (RFC 1035, section 5),
+	// such as "SRV 0 0 8080 web" or `TXT "path=/api"`. In the data, a name without a trailing dot is
+	// relative to the domain. The records get [Config.TTL]. The server does not modify the slice.
+	//
+	// The result ok reports whether the name exists, even if it has no records. It must be true for a name
+	// that only has names below it, such as "_tcp.weave.local.", because a resolver may take NXDOMAIN to
+	// mean that those names do not exist either (RFC 8020). A name also exists if Lookup says so.
+	//
+	// The types A, AAAA, CNAME, DNAME, DS, NS and SOA are not supported. If a name has an unsupported or
+	// malformed record, all queries for it except address queries get SERVFAIL. The first such record is logged.
+	Records(name string) (records []string, ok bool)
 }
 
 // A ReadyZone is a [Zone] that may still be loading. Until it is ready, a query for an unknown name

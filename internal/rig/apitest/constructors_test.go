@@ -48,8 +48,8 @@ var refused = map[string]struct {
 }{
 	"crypto.NewKeyPair":      {func() error { return failure(crypto.NewKeyPair(nil)) }, "crypto: key pair: "},
 	"dnsserver.New":          {func() error { return failure(dnsserver.New(dnsserver.Config{})) }, "dnsserver: sockets and zone are required"},
-	"dnsserver.Listen":       {func() error { return failure(dnsserver.Listen("")) }, "dnsserver: listen: want an IP address and a port"},
-	"dnsserver.ListenAhead":  {func() error { return failure(dnsserver.ListenAhead("")) }, "dnsserver: listen: want an IP address and a port"},
+	"dnsserver.Listen":       {func() error { return failure(dnsserver.Listen("")) }, "dnsserver: listen: missing address"},
+	"dnsserver.ListenAhead":  {func() error { return failure(dnsserver.ListenAhead("")) }, "dnsserver: listen: missing address"},
 	"fastdp.New":             {func() error { return failure(fastdp.New(fastdp.Config{})) }, "fastdp: Config.Self is required"},
 	"flowlog.New":            {func() error { return failure(flowlog.New(flowlog.Config{})) }, "flowlog: Config.Bridge is required"},
 	"ipfix.New":              {func() error { return failure(ipfix.New(ipfix.Config{})) }, "ipfix: Config.Writer is required"},

@@ -1,0 +1,55 @@
+package dnsserver
+
+import (
+	"log/slog"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+)
+
+// access decides which clients the server answers. It is safe for concurrent use.
+type access struct {
+	allow     []netip.Prefix        // Config.Allow; nil allows all clients except strangers
+	allowZone func(netip.Addr) bool // Config.AllowZone; likewise
+	log       *slog.Logger
+
+	host   hostAddrs
+	warned sync.Once
+}
+
+// isStranger reports whether a client of some sockets is a stranger, as the package comment defines it.
+func (a *access) isStranger(client netip.Addr, via *Sockets) bool {
+	// A program that binds a specific address has chosen who can reach the server.
+	if !via.wildcard {
+		return false
+	}
+	if client.IsLoopback() || client.IsPrivate() || client.IsLinkLocalUnicast() {
+		return false
+	}
+	return !a.host.contains(client, time.Now())
+}
+
+// mayForward reports whether a client may resolve names outside the zone.
+func (a *access) mayForward(client netip.Addr, stranger bool) bool {
+	if a.allow == nil {
+		return !stranger
+	}
+	return slices.ContainsFunc(a.allow, func(p netip.Prefix) bool { return p.Contains(client) })
+}
+
+// mayUseZone reports whether a client may look up names in the zone.
+func (a *access) mayUseZone(client netip.Addr, stranger bool) bool {
+	if a.allowZone != nil {
+		return a.mayForward(client, stranger) || a.allowZone(client)
+	}
+	if !stranger || a.mayForward(client, stranger) {
+		return true
+	}
+
+	// The program's author may not know about this default. Log only once, because anyone can send queries.
+	a.warned.Do(func() {
+		a.log.Warn("DNS query from a public address refused; see Config.Allow and Config.AllowZone", "addr", client)
+	})
+	return false
+}

@@ -1,0 +1,81 @@
+package dnsserver
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/miekg/dns"
+
+	"github.com/overweave/overweave/internal/engine/dnsalias"
+)
+
+// This file answers from the records of a RecordZone.
+
+// The types in this range occur only in queries and in the transport of messages (RFC 6895, section 3.1).
+const firstMetaType, lastMetaType = 128, 255
+
+// lookupRecords calls [RecordZone.Records] for a name in presentation format, if the client's zone has that method.
+func (a *answerer) lookupRecords(name string) (texts []string, ok bool) {
+	zone, has := a.records().(RecordZone)
+	if !has {
+		return nil, false
+	}
+
+	name = plain(name)
+	if name == "" {
+		return nil, false
+	}
+	return zone.Records(dnsalias.Canonical(name, a.domain))
+}
+
+// selectRecords parses the records of a name, and returns the records that a question asks for.
+func (a *answerer) selectRecords(q dns.Question, name string, texts []string) ([]dns.RR, error) {
+	var selected []dns.RR
+	for _, text := range texts {
+		// A client that uses the alias of the domain may be unable to resolve targets in the domain itself.
+		rr, err := parseRecord(text, a.apexOf(name))
+		if err != nil {
+			return nil, fmt.Errorf("parse record %q: %w", text, err)
+		}
+
+		hdr := rr.Header()
+		if q.Qtype == hdr.Rrtype || q.Qtype == dns.TypeANY {
+			hdr.Name = q.Name
+			hdr.Ttl = a.ttl
+			selected = append(selected, rr)
+		}
+	}
+	return selected, nil
+}
+
+// parseRecord parses the type and the data of one record. It appends origin to relative names.
+func parseRecord(text, origin string) (dns.RR, error) {
+	// The parser would also accept further lines with directives, and the empty records of dynamic updates.
+	if strings.Contains(text, "\n") || len(strings.Fields(text)) < 2 {
+		return nil, errors.New("want one line with a type and data")
+	}
+
+	parser := dns.NewZoneParser(strings.NewReader("@ 0 IN "+text+"\n"), origin, "")
+	rr, ok := parser.Next()
+	if !ok {
+		return nil, cmp.Or(parser.Err(), errors.New("incomplete record"))
+	}
+
+	if kind := rr.Header().Rrtype; !isPlainData(kind) {
+		return nil, fmt.Errorf("unsupported type %v", dns.Type(kind))
+	}
+	return rr, nil
+}
+
+// isPlainData reports whether a server can return the records of a type without any further processing.
+func isPlainData(kind uint16) bool {
+	switch kind {
+	case dns.TypeA, dns.TypeAAAA, dns.TypeSOA, dns.TypeOPT: // the server makes these records itself
+		return false
+	case dns.TypeCNAME, dns.TypeDNAME, dns.TypeNS, dns.TypeDS: // aliases and delegations affect other queries
+		return false
+	}
+	return kind < firstMetaType || kind > lastMetaType
+}
