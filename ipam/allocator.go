@@ -67,13 +67,26 @@ func newBatch() *batch { return &batch{done: make(chan struct{})} }
 // New validates c, joins the bus and loads the store. It starts no goroutines; call [Allocator.Run]
 // next.
 //
-// If the store was written for a different peer name, New logs that and discards its contents. For a
-// store that was written for a different universe, see [Config.Universe].
+// If the store was written for a different peer name, or has addresses outside the universe, the allocator
+// logs a warning and sets that data aside within the store. A later start with the matching name and
+// universe uses it again, except for addresses that this peer has freed in between. The store keeps four
+// such sets; a fifth set displaces the earlier set with the fewest addresses.
 func New(c Config) (*Allocator, error) {
 	c, err := c.withDefaults()
 	if err != nil {
 		return nil, err
 	}
+
+	saved, err := loadStored(c.Store)
+	if err != nil {
+		return nil, err
+	}
+	if c.Bus == nil {
+		if err := c.useSoloBus(&saved); err != nil {
+			return nil, err
+		}
+	}
+
 	a := &Allocator{
 		bus:        c.Bus,
 		store:      c.Store,
@@ -85,7 +98,7 @@ func New(c Config) (*Allocator, error) {
 		presence:   presence.TrackerOf(&c.presenceField),
 	}
 	a.inspectorField = newInspector(a)
-	if a.core, err = newCore(c, membership{c.Bus}); err != nil {
+	if a.core, err = newCore(c, membership{c.Bus}, saved); err != nil {
 		return nil, err
 	}
 	a.core.usesPatches = a.usesPatches
@@ -137,7 +150,8 @@ func (m membership) Names() []peer.Name {
 //
 // Allocate blocks while the ring is being bootstrapped, while allocation is paused, or while it
 // waits for space from another peer or from [Allocator.OnFull]. If ctx is done first, the error
-// wraps [ErrNoRing], [ErrNotGiving] or [ErrExhausted], respectively.
+// wraps [ErrNoRing], [ErrNotGiving] or [ErrExhausted], respectively. To get ErrExhausted without
+// waiting for an address to become free, set [Preference.FailIfFull].
 //
 // The first and last addresses of a subnet are never allocated. In IPv4 they are the network and
 // broadcast addresses; in IPv6 the first is the Subnet-Router anycast address (RFC 4291, section

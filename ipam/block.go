@@ -1,7 +1,6 @@
 package ipam
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -33,8 +32,8 @@ type BlockConfig struct {
 	// Zero means the first /64 of the range.
 	DefaultSubnet netip.Prefix
 	// Store persists the allocations. It must not be shared with an [Allocator]. If it is nil,
-	// addresses that are still in use may be allocated again after a restart. A store that was
-	// written under another peer name is cleared.
+	// addresses that are still in use may be allocated again after a restart. Addresses that were
+	// stored under another peer name are set aside, as [New] describes.
 	Store Store
 	// Adopt lists addresses that are already in use on this host. IPv4 addresses are ignored.
 	Adopt []Holding
@@ -70,7 +69,7 @@ func NewBlockAllocator(c BlockConfig) (*BlockAllocator, error) {
 	var err error
 	switch {
 	case c.Bus == nil:
-		err = errors.New("BlockConfig.Bus is required")
+		err = errors.New("BlockConfig.Bus is required, because the addresses contain the peer name; use an Allocator on a single host")
 	case c.Range.IsValid():
 		err = cmp.Or(checkBlockSubnet(c.Range, c.Range), checkBlockSubnet(cmp.Or(c.DefaultSubnet, c.Range), c.Range))
 	case c.IPv4 == nil:
@@ -94,20 +93,16 @@ func NewBlockAllocator(c BlockConfig) (*BlockAllocator, error) {
 }
 
 // load restores the allocations of this peer, and adds the adopted addresses.
-func (a *BlockAllocator) load() (err error) {
-	var saved Saved
-	if a.cfg.Store != nil {
-		if saved, err = a.cfg.Store.Load(); err != nil {
-			return err
-		}
+func (a *BlockAllocator) load() error {
+	holdings, err := loadBlocks(a.cfg.Store, a.self)
+	if err != nil {
+		return err
 	}
-	var change Change
-	if name := a.self.Bytes(); !bytes.Equal(saved.State, name[:]) {
-		change.Reset, change.State, saved.Holdings = true, name[:], nil
-	}
-	for _, h := range saved.Holdings {
+	for _, h := range holdings {
 		a.put(h)
 	}
+
+	var change Change
 	adopted := map[netip.Addr]bool{}
 	for _, h := range a.cfg.Adopt {
 		addr := h.Addr.Addr()
@@ -115,7 +110,7 @@ func (a *BlockAllocator) load() (err error) {
 			adopted[addr], change.Put = true, append(change.Put, holding(h.Owner, h.Addr))
 		}
 	}
-	if !change.Reset && len(change.Put) == 0 {
+	if len(change.Put) == 0 {
 		return nil
 	}
 	defer a.lock()()

@@ -304,6 +304,6 @@ func TestChangedRangeAndName(t *testing.T) {
 		w.allocate(b, "y")
 		saved, err := w.stores[name(2)].Load()
 		require.NoError(t, err)
-		require.Len(t, saved.Holdings, 1, "what was of no use is gone")
+		require.Len(t, saved.Holdings, 1, "the other peer's addresses are set aside in the state")
 	})
 }

@@ -53,9 +53,12 @@ const (
 
 // Config configures an allocator.
 type Config struct {
-	// Bus carries the allocator's gossip and tracks the peers. It is required. Unless it implements
-	// [gossip.SizedBus], as mesh.Router does, set Bootstrap or Targets too. A type that wraps a
-	// mesh.Router must forward the ExpectedPeers method.
+	// Bus carries the allocator's gossip and tracks the peers. Unless it implements [gossip.SizedBus],
+	// as mesh.Router does, set Bootstrap or Targets too. A type that wraps a mesh.Router must forward
+	// the ExpectedPeers method.
+	//
+	// If Bus is nil, the allocator has the whole universe to itself. New then refuses the settings and
+	// the store of a cluster.
 	Bus gossip.Bus
 	// Channel is the gossip channel that New joins. Empty means [Channel], or [Channel6] for IPv6.
 	// To run several pools on one bus, give each pool its own channel and its own Store, and use the
@@ -67,7 +70,7 @@ type Config struct {
 	//
 	// While a known peer uses a different universe that overlaps this one, the allocator creates no
 	// ring, and [Status.NotGiving] names both. To change the universe, restart all peers with the new
-	// prefix. Their allocations inside it are kept.
+	// prefix. Their allocations inside it stay in use, and the others are set aside; see [New].
 	Universe netip.Prefix
 	// DefaultSubnet is the subnet used by calls that do not specify a subnet. It must overlap the
 	// universe. Zero means the whole universe.
@@ -202,11 +205,13 @@ func (b Bootstrap) isZero() bool { return b.mode == byConsensus && b.size == 0 }
 // withDefaults validates c and fills in the defaults. It leaves Targets nil if the bus does not
 // know the size of the cluster either.
 func (c Config) withDefaults() (Config, error) {
-	if c.Bus == nil {
-		return c, fmt.Errorf("ipam: Config.Bus is required")
-	}
 	if c.Bootstrap.isZero() {
 		c.Bootstrap = c.Birth
+	}
+	if c.Bus == nil {
+		if err := c.checkWithoutBus(); err != nil {
+			return c, err
+		}
 	}
 	if err := checkSubnet(c.Universe); err != nil {
 		return c, fmt.Errorf("ipam: universe: %w", err)

@@ -35,7 +35,7 @@ type core struct {
 }
 
 // newCore returns a core with the configured and the stored state.
-func newCore(cfg Config, members liveness.Members) (*core, error) {
+func newCore(cfg Config, members liveness.Members, s stored) (*core, error) {
 	st := newState(cfg, members)
 	c := &core{state: st, boot: newBootstrapper(st, cfg), ownership: &ownership{state: st}, transfers: &transfers{state: st}, takeover: &takeover{state: st}}
 	c.recovery = &recovery{state: st, boot: c.boot, takeRanges: (*ring.Ring).Reclaim, takeInLaps: (*ring.Ring).ReclaimInLaps}
@@ -47,12 +47,9 @@ func newCore(cfg Config, members liveness.Members) (*core, error) {
 	if cfg.Store == nil {
 		return c, nil
 	}
-	saved, err := cfg.Store.Load()
-	if err != nil {
-		return nil, err
-	}
+
 	seeded := c.ring
-	err = c.restore(saved, cfg.Now())
+	err := c.restore(cfg.Store, s, cfg.Now())
 	c.merging.emptyStore = c.ring == seeded
 	if c.hasRing() {
 		c.tentative = c.storedTentative(cfg.Kept, cfg.Now())

@@ -1,7 +1,59 @@
-// Package ipam allocates IP addresses across many hosts without a central store, and usually
-// without contacting another host.
+// Package ipam allocates IP addresses from a pool, on one host or across many hosts. A cluster needs
+// no central store, and usually allocates without contacting another host.
 //
-// The peers share one large prefix, called the universe, and divide it into ranges. The list of
+// This program gives two owners an address each, and remembers them in a file:
+//
+//	package main
+//
+//	import (
+//		"context"
+//		"fmt"
+//		"net/netip"
+//
+//		"github.com/overweave/overweave/ipam"
+//	)
+//
+//	func main() {
+//		store := must(ipam.OpenStore("ipam.db"))
+//		defer store.Close()
+//
+//		a := must(ipam.New(ipam.Config{Universe: netip.MustParsePrefix("10.9.0.0/24"), Store: store}))
+//		go a.Run(context.Background())
+//		defer a.Close()
+//
+//		for _, owner := range []string{"web", "db", "web"} {
+//			fmt.Println(owner, must(a.Allocate(context.Background(), owner, netip.Prefix{})))
+//		}
+//	}
+//
+//	func must[T any](v T, err error) T {
+//		if err != nil {
+//			panic(err)
+//		}
+//		return v
+//	}
+//
+// Each time that it runs, it prints:
+//
+//	web 10.9.0.1/24
+//	db 10.9.0.2/24
+//	web 10.9.0.1/24
+//
+// Most programs need only these calls, [Allocator.Lookup] to find an owner's addresses, and
+// [Allocator.Free] or [Allocator.FreeAll] to return them. [Allocator.Release] is not for addresses: it
+// removes the whole peer from its cluster before the host is retired.
+//
+// If the pool is full, Allocate waits until an address is freed. To get an error instead:
+//
+//	addr, err := a.AllocatePreferred(ctx, owner, netip.Prefix{}, ipam.Preference{FailIfFull: true})
+//	if errors.Is(err, ipam.ErrExhausted) { ... }
+//
+// In a pool of 4,096 addresses or more, a single host does not begin at the first address, in case it joins
+// a cluster that uses those addresses. Set [Config.Bootstrap] to Consensus(1) if it should.
+//
+// # Clusters
+//
+// The peers of a cluster share one large prefix, called the universe, and divide it into ranges. The list of
 // ranges and their owners is called the ring. Each peer allocates from its own ranges, and asks
 // another peer for more space when it runs out. The ring is a CRDT that is replicated by gossip, so
 // changes made by different peers merge without coordination.
@@ -16,17 +68,13 @@
 //		Bootstrap: ipam.Consensus(3), // the cluster starts with three peers
 //		Store:     store,
 //	})
-//	...
-//	go a.Run(ctx)
-//	addr, err := a.Allocate(ctx, "container-1", netip.Prefix{})
-//
-// Most programs need only these calls, [Allocator.Lookup] to find an owner's addresses, and
-// [Allocator.Free] or [Allocator.FreeAll] to return them. [Allocator.Release] is not for addresses: it
-// removes the whole peer from the ring before the host is retired.
 //
 // Ranges belong to a peer name, so a peer must use the same name every time it starts.
 // [Saved.Origin] reads the name back from the [Store]. An IPv4 allocator can share a cluster with
 // Weave Net 2.8.
+//
+// A store that was used without a bus can join a cluster under any name, and keeps its addresses. If
+// the cluster already uses one of them, [Status.Strays] reports the duplicate.
 //
 // An Allocator can also divide an IPv6 prefix. For a /64 or larger, prefer a [BlockAllocator], which
 // derives addresses from the peer name and needs no ring. The rest of this page is about Allocator.

@@ -16,7 +16,7 @@ var (
 	// ErrOutOfRange is returned for a subnet that does not overlap the universe.
 	ErrOutOfRange = errors.New("out of bounds")
 	// ErrExhausted is returned if the context is done before any peer has a free address in the
-	// subnet.
+	// subnet. With [Preference.FailIfFull], it is returned without that wait.
 	ErrExhausted = errors.New("no free address in the subnet")
 	// ErrNotGiving is returned if the context is done while allocation is paused. [Status.NotGiving]
 	// gives the reason for the pause.

@@ -2,48 +2,48 @@ package ipam_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"log"
 	"net/netip"
 
 	"github.com/overweave/overweave/ipam"
-	"github.com/overweave/overweave/mesh/gossip"
-	"github.com/overweave/overweave/mesh/gossip/gossiptest"
-	"github.com/overweave/overweave/mesh/peer"
 )
 
-// This example runs a cluster of one peer. A real program would use a mesh.Router as the bus, and a store
-// from OpenStore.
+// This example runs on one host, so it needs no bus. A real program would use a store from OpenStore.
 func Example() {
-	bus := gossiptest.New(gossiptest.Config{})
-	self := gossip.Member{Name: peer.MustParse("0a:00:00:00:00:01"), UID: peer.NewUID(), Nickname: "host1"}
-	a, err := ipam.New(ipam.Config{
-		Bus:       bus.Node(self),
-		Universe:  netip.MustParsePrefix("10.32.0.0/12"),
-		Bootstrap: ipam.Consensus(1),
-		Store:     new(ipam.MemStore),
-	})
+	a, err := ipam.New(ipam.Config{Universe: netip.MustParsePrefix("10.9.0.0/30"), Store: new(ipam.MemStore)})
 	if err != nil {
-		fmt.Println(err)
-		return
+		log.Fatal(err)
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	done := make(chan error)
-	go func() { done <- a.Run(ctx) }()
 
-	for _, owner := range []string{"web", "db", "web"} {
-		addr, err := a.Allocate(ctx, owner, netip.Prefix{})
-		fmt.Println(owner, addr, err)
+	ctx := context.Background()
+	go a.Run(ctx)
+	defer a.Close()
+
+	allocate := func(owner string) {
+		addr, err := a.AllocatePreferred(ctx, owner, netip.Prefix{}, ipam.Preference{FailIfFull: true})
+		switch {
+		case errors.Is(err, ipam.ErrExhausted):
+			fmt.Println(owner, "finds the pool full")
+		case err != nil:
+			log.Fatal(err)
+		default:
+			fmt.Println(owner, addr)
+		}
 	}
-	fmt.Println(a.Free(ctx, "db", netip.MustParseAddr("10.32.0.2")))
-	fmt.Println(a.Status().State, a.Status().ActiveIPs)
 
-	cancel()
-	fmt.Println(<-done)
+	allocate("web")
+	allocate("db")
+	allocate("cache")
+
+	if err := a.FreeAll(ctx, "db"); err != nil {
+		log.Fatal(err)
+	}
+	allocate("cache")
 	// Output:
-	// web 10.32.0.1/12 <nil>
-	// db 10.32.0.2/12 <nil>
-	// web 10.32.0.1/12 <nil>
-	// <nil>
-	// ready 1
-	// <nil>
+	// web 10.9.0.1/30
+	// db 10.9.0.2/30
+	// cache finds the pool full
+	// cache 10.9.0.2/30
 }

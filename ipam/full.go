@@ -59,6 +59,9 @@ func (a *Allocator) evictLoop(ctx context.Context) {
 			fruitless = fruitless && len(freed) == 0
 			a.mu.Lock()
 			rq.requestEvicted(freed, a.now())
+			if len(freed) == 0 {
+				rq.evictionFailed(subnet, a.now())
+			}
 			a.unlock()
 		}
 		if fruitless {
@@ -68,15 +71,22 @@ func (a *Allocator) evictLoop(ctx context.Context) {
 }
 
 // checkFull is called when no peer reports a free address for a call. The reports can be half a minute old, so
-// it first asks the owners of the subnet, one at a time. If they all deny the request, it wakes evictLoop.
+// it first asks the owners of the subnet, one at a time. If they all deny the request, it wakes evictLoop, or
+// fails a call that does not want to wait.
 func (rq *requests) checkFull(w *waiter, now time.Time) {
-	if rq.eviction.evict == nil || slices.ContainsFunc(w.asked, func(d denial) bool { return rq.history.awaits(d.to, now) }) {
+	if rq.eviction.evict == nil && !w.prefers.FailIfFull {
 		return
 	}
-	if i := slices.IndexFunc(rq.waiting.allocs, func(x *waiter) bool { return x.subnet == w.subnet }); i >= 0 && rq.waiting.allocs[i] != w {
+	if slices.ContainsFunc(w.asked, func(d denial) bool { return rq.history.awaits(d.to, now) }) {
+		return
+	}
+
+	first := slices.IndexFunc(rq.waiting.allocs, func(x *waiter) bool { return x.subnet == w.subnet })
+	if first >= 0 && rq.waiting.allocs[first] != w && !w.prefers.FailIfFull {
 		chans.Wake(rq.eviction.wake) // the first call that waits for the subnet asks on behalf of all
 		return
 	}
+
 	ranges := rq.ring.Ranges()
 	for _, want := range rq.requestable(w.subnet) {
 		for _, r := range overlapping(ranges, want) {
@@ -87,8 +97,29 @@ func (rq *requests) checkFull(w *waiter, now time.Time) {
 			}
 		}
 	}
+
 	w.full = true
+	if rq.eviction.evict == nil {
+		rq.failFull(w, now)
+		return
+	}
 	chans.Wake(rq.eviction.wake)
+}
+
+// failFull ends a call that has found its subnet full.
+func (rq *requests) failFull(w *waiter, now time.Time) {
+	rq.noteExhausted(w.subnet, now)
+	w.answer(netip.Prefix{}, rq.exhausted(w.subnet, now))
+}
+
+// evictionFailed ends the calls that do not want to wait for a subnet in which nothing could be evicted.
+func (rq *requests) evictionFailed(subnet netip.Prefix, now time.Time) {
+	for _, w := range rq.waiting.allocs {
+		if w.subnet == subnet && w.full && w.prefers.FailIfFull {
+			rq.failFull(w, now)
+		}
+	}
+	rq.waiting.allocs = unanswered(rq.waiting.allocs)
 }
 
 // missing returns the number of addresses to evict in each full subnet.

@@ -22,7 +22,8 @@ func TestNewRefuses(t *testing.T) {
 		config ipam.Config
 		want   error
 	}{
-		"no bus":          {ipam.Config{Universe: pfx("10.32.0.0/12")}, nil},
+		"vote, no bus":    {ipam.Config{Universe: pfx("10.32.0.0/12"), Bootstrap: ipam.Consensus(3)}, nil},
+		"observer no bus": {ipam.Config{Universe: pfx("10.32.0.0/12"), Bootstrap: ipam.Observer()}, nil},
 		"no universe":     {ipam.Config{Bus: bus}, ipam.ErrInvalidSubnet},
 		"host bits":       {ipam.Config{Bus: bus, Universe: pfx("10.32.0.1/12")}, ipam.ErrInvalidSubnet},
 		"too small":       {ipam.Config{Bus: bus, Universe: pfx("10.32.0.0/31")}, ipam.ErrInvalidSubnet},

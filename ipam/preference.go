@@ -12,7 +12,7 @@ import (
 // previous owners of addresses can use it to give a returning workload its address back, and to keep that
 // address from other workloads, whose clients would otherwise reach the wrong server.
 //
-// A Preference never makes an allocation fail. Addresses that are in use, lie outside the subnet or
+// Want and Avoid never make an allocation fail. Addresses that are in use, lie outside the subnet or
 // belong to another peer are ignored. The zero value leaves the choice to the allocator, which
 // normally takes its lowest free address, and uses the addresses of reclaimed peers last.
 type Preference struct {
@@ -21,6 +21,12 @@ type Preference struct {
 	// Avoid lists addresses that are allocated only if this peer has no other free address in the
 	// subnet, and no responsive peer has plenty to give. The first free address in the list is then chosen.
 	Avoid []netip.Addr
+	// FailIfFull makes the call fail with [ErrExhausted] as soon as the subnet turns out to be full,
+	// instead of waiting until an address is freed. On a single host, that is at once. In a cluster, the
+	// allocator first asks the reachable peers, and the error names any peer whose free addresses are out
+	// of reach. The call still waits for the first ring, during a pause, and for [Allocator.OnFull].
+	// A [BlockAllocator] never waits for a free address.
+	FailIfFull bool
 }
 
 // choose returns the free address of subnet that owner should get. If the result is false, the caller

@@ -2,7 +2,6 @@ package ipam
 
 import (
 	"fmt"
-	"net/netip"
 	"slices"
 	"time"
 
@@ -28,43 +27,41 @@ import (
 
 // formerState is the stored state of a run with another universe.
 type formerState struct {
-	wire.SavedState
-	outside  []netip.Addr // its allocations outside our universe, which exist only in the store
-	overlaps bool         // other peers share its ring, and that ring overlaps our universe
-}
-
-// sharedWithOthers reports whether a stored ring, which may be nil, has an owner other than this peer.
-func (st *state) sharedWithOthers(r *ring.Ring) bool {
-	return r != nil && slices.ContainsFunc(r.Tokens, func(t ring.Token) bool { return t.Peer != st.self })
+	stored        // with only the allocations outside our universe, which exist nowhere else in memory
+	overlaps bool // other peers share its ring, and that ring overlaps our universe
 }
 
 // restoreFormer loads the state that this peer has stored under another universe.
-func (c *core) restoreFormer(s wire.SavedState, holdings []Holding) {
-	c.log.Warn("address range changed", "stored_range", s.Universe, "range", c.prefix, "addresses", len(holdings))
-	c.former = &formerState{SavedState: s}
-	for _, h := range holdings {
+func (c *core) restoreFormer(s stored) {
+	c.log.Warn("address range changed", "stored_range", s.Universe, "range", c.prefix, "addresses", len(s.holdings))
+	c.former = &formerState{stored: stored{SavedState: s.SavedState}}
+	for _, h := range s.holdings {
 		if ip := h.Addr.Addr(); !c.prefix.Contains(ip) {
-			c.former.outside = append(c.former.outside, ip)
+			c.former.holdings = append(c.former.holdings, h)
 		} else if _, twice := c.allocated.owner(ip); !twice {
 			c.put(h.Owner, h.Addr)
 		}
 	}
-	if c.sharedWithOthers(s.Ring) && s.Universe.Overlaps(c.prefix) {
+	if s.isShared() && s.Universe.Overlaps(c.prefix) {
 		c.former.overlaps = true
 		c.overlaps.AddRing(s.Ring)
 		c.unconfirmed = true // Verify waits for a newer copy of that ring
 	}
 }
 
-// dropFormer makes the next commit replace the state of the former universe. It is called when this peer
-// gets its first ring.
+// dropFormer makes the next commit replace the state of the former universe, and set aside what the new
+// state lacks. It is called when this peer gets its first ring.
 func (st *state) dropFormer() {
 	if st.former == nil {
 		return
 	}
-	for _, ip := range st.former.outside {
-		st.touch(ip) // deletes the allocation, unless it has been adopted or claimed again
+
+	st.former.Aside = st.aside
+	st.aside = st.former.asideFor(st.self, st.prefix)
+	for _, h := range st.former.holdings {
+		st.touch(h.Addr.Addr()) // deletes the allocation, unless it has been adopted or claimed again
 	}
+
 	st.former, st.unconfirmed = nil, false
 	st.reportFree(false) // the allocations inside the universe are in use already
 }

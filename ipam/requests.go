@@ -58,9 +58,10 @@ func (rq *requests) retry(now time.Time) {
 	noAddress := make(map[netip.Prefix]bool) // subnets in which an earlier waiter found no address
 	for _, w := range q.allocs {
 		w.full = false
-		if !noAddress[w.subnet] && !rq.isUnverified(w.owner, w.subnet) {
+		skip := noAddress[w.subnet] && !w.prefers.FailIfFull // such a call cannot leave the search to earlier calls
+		if !skip && !rq.isUnverified(w.owner, w.subnet) {
 			rq.tryAllocate(w, now)
-			noAddress[w.subnet] = !w.answered
+			noAddress[w.subnet] = noAddress[w.subnet] || !w.answered
 		}
 	}
 	q.allocs = unanswered(q.allocs)
@@ -98,8 +99,11 @@ func (rq *requests) allocate(owner string, subnet netip.Prefix, preference Prefe
 	w.subnet, w.prefers = subnet, preference
 	rq.boot.startVote(now)
 	rq.tryAllocate(w, now) // our own vote may have created the ring
+	if w.err != nil {
+		return netip.Prefix{}, nil, fmt.Errorf("ipam: allocate in %v for %s: %w", subnet, owner, w.err)
+	}
 	if w.answered {
-		return w.result, nil, w.err
+		return w.result, nil, nil
 	}
 	rq.waiting.allocs = append(rq.waiting.allocs, w)
 	return netip.Prefix{}, w, nil
@@ -218,6 +222,7 @@ func (rq *requests) ask(w *waiter, want addr.Range, to []peer.Name, now time.Tim
 func (rq *requests) freeAddrs(owner string, match func(netip.Prefix) bool) bool {
 	found := rq.eraseAll(owner, match)
 	rq.forgetLost(owner, match)
+	rq.forgetAside(owner, match)
 	for _, w := range rq.waiting.claims { // an adopted address may still be waiting to be recorded
 		if w.adopted && w.recordedFor() == owner && match(w.addr) {
 			w.answer(w.addr, nil)

@@ -17,13 +17,12 @@ import (
 
 // dirty tracks the changes that the next commit must store.
 type dirty struct {
-	reset bool
 	state bool                  // the ring, the vote, or any other part of the saved state
 	addrs map[netip.Addr]uint64 // with the sequence number of each change
 	count uint64
 }
 
-func (d *dirty) any() bool { return d.reset || d.state || len(d.addrs) > 0 }
+func (d *dirty) any() bool { return d.state || len(d.addrs) > 0 }
 
 func (d *dirty) addr(a netip.Addr) {
 	if d.addrs == nil {
@@ -35,7 +34,7 @@ func (d *dirty) addr(a netip.Addr) {
 
 // merge adds the changes of a failed commit.
 func (d *dirty) merge(old dirty) {
-	d.reset, d.state = d.reset || old.reset, d.state || old.state
+	d.state = d.state || old.state
 	for a, n := range old.addrs {
 		if _, again := d.addrs[a]; !again {
 			d.addr(a)
@@ -48,8 +47,7 @@ func (d *dirty) merge(old dirty) {
 // merge held back.
 func (c *core) change() (ch Change, held dirty) {
 	held, c.dirty = c.dirty, dirty{count: c.dirty.count}
-	ch.Reset = held.reset
-	if held.state || held.reset {
+	if held.state {
 		ch.State = wire.EncodeSaved(c.saved())
 	}
 	for a := range held.addrs {
@@ -71,6 +69,7 @@ func (c *core) change() (ch Change, held dirty) {
 func (c *core) saved() wire.SavedState {
 	if c.former != nil {
 		s := c.former.SavedState
+		s.Aside = c.aside
 		if c.boot.hasVoted() {
 			s.Voter, s.Claims = c.boot.elector.Self(), c.boot.elector.Claims()
 		}
@@ -81,16 +80,16 @@ func (c *core) saved() wire.SavedState {
 		Peer: c.self, Universe: c.prefix,
 		Contact: c.liveness.Contact(), Delays: c.liveness.StoredDelays(),
 		Round: reclaims.Round, Promises: reclaims.Promises,
-		CutOff: c.liveness.CutOff() && !c.liveness.Returning(),
-		Stale:  c.staleStore,
-		Former: c.overlaps.Rings(),
-		Freed:  c.recent.save(),
+		CutOff:  c.liveness.CutOff() && !c.liveness.Returning(),
+		Stale:   c.staleStore,
+		Former:  c.overlaps.Rings(),
+		Freed:   c.recent.save(),
+		Lost:    toWireHoldings(c.lost),
+		Aside:   c.aside,
+		Unnamed: c.isUnnamed(),
 	}
 	if p := c.roster.Proposer(); p != 0 && p != c.self { // after a rollback, the promise lasts until p has sent its ring
 		s.Promises = c.withRosterPromise(s.Promises, p)
-	}
-	for _, h := range c.lost {
-		s.Lost = append(s.Lost, wire.Holding(h))
 	}
 	if c.hasRing() {
 		s.Ring, s.Disputes, s.Nicknames = c.ring, c.disputes, c.ownerNicknames()
@@ -104,35 +103,89 @@ func (c *core) saved() wire.SavedState {
 	return s
 }
 
-// restore loads the stored state, unless it belongs to another peer name, or to an unrelated universe that
-// no other peer shared.
-func (c *core) restore(saved Saved, now time.Time) error {
-	s := wire.SavedState{Peer: c.self, Universe: c.prefix} // the store is new, or has only claims outside the universe
+// stored is the decoded content of an [Allocator]'s store. The peer name is zero if the store has no state.
+type stored struct {
+	wire.SavedState
+	holdings []Holding
+	rewrite  bool // see [Saved.Rewrite]
+}
+
+// isShared reports whether the ring has another owner than the peer that has stored it.
+func (s stored) isShared() bool {
+	if s.Ring == nil {
+		return false
+	}
+	owner, sole := s.Ring.SoleOwner()
+	return !sole || owner != s.Peer
+}
+
+// loadStored reads a store, which may be nil.
+func loadStored(store Store) (stored, error) {
+	if store == nil {
+		return stored{}, nil
+	}
+
+	saved, err := store.Load()
+	if err != nil {
+		return stored{}, err
+	}
+
+	s := stored{holdings: saved.Holdings, rewrite: saved.Rewrite}
 	if saved.State != nil {
-		var err error
-		if s, err = wire.DecodeSaved(saved.State); err != nil {
-			return fmt.Errorf("ipam: %w: %w", ErrCorrupt, err)
+		if s.SavedState, err = wire.DecodeSaved(saved.State); err != nil {
+			return stored{}, fmt.Errorf("ipam: %w: %w", ErrCorrupt, err)
 		}
 	}
-	if s.Peer != c.self || !s.Universe.Overlaps(c.prefix) && !c.sharedWithOthers(s.Ring) {
-		c.log.Warn("stored addresses dropped: they belong to another peer name or range",
-			"stored_peer", s.Peer, "peer", c.self, "stored_range", s.Universe, "range", c.prefix,
-			"addresses", len(saved.Holdings))
-		c.dirty.reset = true
-		return nil
+	return s, nil
+}
+
+// claimStore returns the content of the store for this peer and universe. If the store had another
+// content, claimStore rewrites it in one commit.
+func (c *core) claimStore(store Store, s stored) (stored, error) {
+	renamed := s.Unnamed && (s.Peer != c.self || c.bootstrap.mode == bySeed)
+	if renamed {
+		s = s.named(c.self, c.bootstrap)
 	}
+
+	s, changed, err := c.selectStored(s)
+	if err != nil {
+		return stored{}, err
+	}
+	if !changed && !renamed {
+		return s, nil
+	}
+
+	err = store.Commit(Change{Reset: true, State: wire.EncodeSaved(s.SavedState), Put: s.holdings})
+	if err != nil {
+		return stored{}, fmt.Errorf("ipam: %w: %w", ErrStore, err)
+	}
+	return s, nil
+}
+
+// restore takes over the content of the store.
+func (c *core) restore(store Store, s stored, now time.Time) (err error) {
+	isNew := s.Peer == 0 // it may have claims outside the universe nevertheless
+	if isNew {
+		s.Peer, s.Universe = c.self, c.prefix
+	}
+	if s, err = c.claimStore(store, s); err != nil {
+		return err
+	}
+
+	c.aside = s.Aside
+	c.unnamed = s.Unnamed
 	if c.boot.elector != nil && s.Claims != nil {
 		c.boot.elector, c.boot.resumed = paxos.Resume(s.Voter, s.Claims), true
 	}
 	c.learnNicknames(s.Nicknames) // so that the operator can remove a dead peer by its nickname
 	c.addOverlapping(s.Former)
 	if s.Universe != c.prefix {
-		c.restoreFormer(s, saved.Holdings)
-		saved.Holdings = nil
+		c.restoreFormer(s)
+		s.holdings = nil
 	} else if s.Ring != nil {
-		c.restoreRing(s, now)
+		c.restoreRing(s.SavedState, now)
 	}
-	for _, h := range saved.Holdings {
+	for _, h := range s.holdings {
 		if _, twice := c.allocated.owner(h.Addr.Addr()); twice {
 			return fmt.Errorf("ipam: %w: address %v twice", ErrCorrupt, h.Addr)
 		}
@@ -144,10 +197,10 @@ func (c *core) restore(saved Saved, now time.Time) error {
 		}
 		c.put(h.Owner, h.Addr) // unlike allocateTo, this leaves the stored ring unchanged
 	}
-	if !saved.Rewrite {
+	if !s.rewrite {
 		c.dirty = dirty{}
 	}
-	c.dirty.state = saved.State == nil || saved.Rewrite // the first commit must write a state
+	c.dirty.state = isNew || s.rewrite // the first commit must write a state
 	c.met = len(s.Delays) > 0
 	if c.reportsUnused() {
 		// The stored tokens may show addresses that were freed since, or that an earlier release did not
@@ -168,9 +221,7 @@ func (c *core) restoreRing(s wire.SavedState, now time.Time) {
 		maps.DeleteFunc(s.Promises, func(_ peer.Name, x reclaim.Proposal) bool { return x.Round == 0 }) // see withRosterPromise
 	}
 	c.reclaimer.Restore(s.Round, s.Promises)
-	for _, h := range s.Lost {
-		c.lost = append(c.lost, Holding(h))
-	}
+	c.lost = fromWireHoldings(s.Lost)
 	c.recent.restore(s.Freed)
 	c.disputes = s.Disputes
 	for _, d := range c.disputes {

@@ -58,7 +58,7 @@ func newVoterRig(t *testing.T) *voterRig {
 	config, err := voterConfig().withDefaults()
 	require.NoError(t, err)
 	r := &voterRig{t: t, mesh: &reachablePeers{fivePeers}, now: testTime}
-	r.core, err = newCore(config, r.mesh)
+	r.core, err = newCore(config, r.mesh, stored{})
 	require.NoError(t, err)
 	r.boot.useSeeds(r.now)
 

@@ -35,7 +35,7 @@ func actor(t testing.TB, i int, universe string, bootstrap Bootstrap) *core {
 	bus := gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: name, UID: peer.UID(11 * i), Nickname: "host" + strconv.Itoa(i)})
 	c, err := Config{Bus: bus, Universe: netip.MustParsePrefix(universe), Bootstrap: bootstrap, Log: slog.New(slog.NewTextHandler(io.Discard, nil))}.withDefaults()
 	require.NoError(t, err)
-	k, err := newCore(c, allReachable{})
+	k, err := newCore(c, allReachable{}, stored{})
 	require.NoError(t, err)
 	k.boot.useSeeds(testTime)
 	k.takeOut()

@@ -62,6 +62,9 @@ type state struct {
 	// empty after a restart, so a host that restarts counts as permanent; see grantsize.go.
 	elders []peer.Name
 
+	aside   asideList // see aside.go
+	unnamed bool      // this or a previous run had no bus; see nobus.go
+
 	met       bool // another peer has taken an interest in our ring; see lone.go
 	nearLimit bool // the warning about token versions has been logged
 

@@ -16,6 +16,7 @@ import (
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 // allIPv6 stands in for the IPv6 range while that is not known yet.
@@ -143,7 +144,7 @@ func (b *builder) allocatorConfigs() (v4 ipam.Config, v6 *ipam.BlockConfig, err 
 		}
 		b.onClose(b.allocations.Close)
 		v4.Store = b.store.Watch(b.allocations.BoltStore)
-		if err := b.freeReused(v4.Store, b.saved.Saved.Holdings, running); err != nil {
+		if err := b.prepareFile(v4.Store, b.saved.Peer, b.saved.Saved.Holdings, running); err != nil {
 			return v4, nil, err
 		}
 	}
@@ -157,7 +158,24 @@ func (b *builder) allocatorConfigs() (v4 ipam.Config, v6 *ipam.BlockConfig, err 
 			v6.Adopt[i].Owner = ipam.Anonymous
 		}
 	}
-	return v4, v6, b.freeReused(v6.Store, b.saved6.Holdings, running)
+
+	owner6, _ := peer.FromBytes(b.saved6.State) // the state of that allocator is its peer name, or empty
+	return v4, v6, b.prepareFile(v6.Store, owner6, b.saved6.Holdings, running)
+}
+
+// prepareFile removes what an allocator must not find in its file, which the peer owner has written.
+func (b *builder) prepareFile(file ipam.Store, owner peer.Name, holdings []ipam.Holding, running []workload.Record) error {
+	if b.imported != nil {
+		return nil
+	}
+
+	// switchAllocations has set the contents aside. The allocator would keep a second copy, which the
+	// operator of a clone could not delete.
+	if owner != 0 && owner != b.identity.Name {
+		return file.Commit(ipam.Change{Reset: true})
+	}
+
+	return b.freeReused(file, holdings, running)
 }
 
 // knowsKeptWorkloads reports whether the state file shows a kept workload on any host. Every host stores
@@ -199,7 +217,7 @@ func (b *builder) freeReused(file ipam.Store, holdings []ipam.Holding, running [
 			reused = append(reused, h.Addr.Addr())
 		}
 	}
-	if len(reused) == 0 || b.imported != nil {
+	if len(reused) == 0 {
 		return nil
 	}
 

@@ -1,8 +1,10 @@
 package nodetest_test
 
 import (
+	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,6 +14,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/nodetest"
 	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -25,6 +28,8 @@ type movedDisk struct {
 	hosts *nodetest.Network
 	host  *nodetest.Host
 	dir   string
+
+	universe netip.Prefix // zero means the default range
 }
 
 func withMovedDisk(t *testing.T, test func(*testing.T, *movedDisk)) {
@@ -37,7 +42,7 @@ func withMovedDisk(t *testing.T, test func(*testing.T, *movedDisk)) {
 }
 
 func (d *movedDisk) join(name peer.Name) (err error) {
-	c := node.Config{Dir: d.dir, Plaintext: true, IPv6: true, Tune: func(s *node.Settings) { s.Mesh.Name = name }}
+	c := node.Config{Dir: d.dir, Range: d.universe, Plaintext: true, IPv6: true, Tune: func(s *node.Settings) { s.Mesh.Name = name }}
 	d.Node, err = d.host.Join(d.t.Context(), c)
 	time.Sleep(10 * time.Second)
 	return err
@@ -150,5 +155,63 @@ func TestKeptAddressOutlivesAllocatorFile(t *testing.T) {
 		d.boot("old", oldName)
 		require.NotEqual(t, first.Addresses[0], d.keep(node.Request{ID: "third"}).Addresses[0])
 		require.Equal(t, second.Addresses, d.keep(node.Request{ID: "second"}).Addresses)
+	})
+}
+
+// keptOwners returns the allocations without the host's own address, which follows the default subnet.
+func (d *movedDisk) keptOwners() []ipam.Owned {
+	return slices.DeleteFunc(d.Parts().IPAM.Owners(), func(o ipam.Owned) bool { return o.Owner == "weave:expose" })
+}
+
+// TestWrongRangeLosesNothing starts a host once with a range that lacks the addresses of its parked guests.
+func TestWrongRangeLosesNothing(t *testing.T) {
+	for _, wrong := range []string{"10.99.0.0/16", "10.40.0.0/16"} {
+		t.Run(wrong, func(t *testing.T) {
+			withMovedDisk(t, func(t *testing.T, d *movedDisk) {
+				_, err := d.Parts().Networks.Create(t.Context(), network.Network{Name: "shop"})
+				require.NoError(t, err)
+				guests := []node.Workload{
+					d.keep(node.Request{ID: "vm1"}),
+					d.keep(node.Request{ID: "vm2", Network: "shop", Service: "db"}),
+					d.keep(node.Request{ID: "vm3", Movable: true}),
+				}
+				before, err := d.Export(t.Context())
+				require.NoError(t, err)
+				owners := d.keptOwners()
+
+				d.universe = netip.MustParsePrefix(wrong)
+				d.boot("old", oldName)
+				d.host.AddNetNS("web")
+				_, err = d.Attach(t.Context(), node.Request{ID: "web", NetNS: "web"})
+				require.NoError(t, err)
+				require.NoError(t, d.Detach(t.Context(), "web"))
+				time.Sleep(time.Hour)
+
+				d.universe = netip.Prefix{}
+				d.boot("old", oldName)
+				require.Equal(t, owners, d.keptOwners())
+				for _, guest := range guests {
+					require.Equal(t, identity(guest), identity(d.keep(node.Request{ID: guest.ID})))
+				}
+
+				after, err := d.Export(t.Context())
+				require.NoError(t, err)
+				require.Equal(t, before.Networks, after.Networks)
+				require.Equal(t, before.Hosts, after.Hosts)
+				require.Empty(t, d.Status().Problems)
+			})
+		})
+	}
+}
+
+func TestDeletedSetAsideFileLeavesNoCopy(t *testing.T) {
+	withMovedDisk(t, func(t *testing.T, d *movedDisk) {
+		d.keep(node.Request{ID: "vm"})
+		d.boot("new", 0)
+		require.NoError(t, os.Remove(filepath.Join(d.dir, "set-aside.json")))
+
+		d.boot("new", oldName)
+		require.Empty(t, d.Parts().IPAM.Lookup("vm", netip.Prefix{}))
+		require.Empty(t, d.Parts().IPAM6.Lookup("vm", netip.MustParsePrefix("fd00::/8")))
 	})
 }

@@ -40,6 +40,8 @@ type wireSaved struct {
 	Roster    []byte // see roster.go
 	Stale     bool
 	Freed     []wireFreed
+	Aside     []byte // see aside.go
+	Unnamed   bool
 }
 
 // wireFreed is a Freed. Age is in seconds.
@@ -93,6 +95,8 @@ type SavedState struct {
 	Former     []*ring.Ring         // as in [State]; only for IPv4
 	Roster     *roster.State        // nil without a ring, or if an earlier release has written the store
 	Freed      []Freed              // the recently freed addresses of small subnets
+	Aside      []Aside              // oldest first
+	Unnamed    bool                 // an allocator without a bus has made Peer up, and no other peer knows that name
 }
 
 // Freed is an address that its owner has freed.
@@ -115,6 +119,9 @@ func EncodeSaved(s SavedState) []byte {
 		Voter:    s.Voter,
 		Paxos:    toWireClaims(s.Claims),
 		Roster:   encodeRoster(s.Roster),
+		Lost:     toWireHoldings(s.Lost),
+		Aside:    EncodeAside(s.Aside),
+		Unnamed:  s.Unnamed,
 	}
 	switch {
 	case s.Ring == nil:
@@ -132,9 +139,6 @@ func EncodeSaved(s SavedState) []byte {
 	}
 	w.Lapsed = s.CutOff
 	w.Stale = s.Stale
-	for _, h := range s.Lost {
-		w.Lost = append(w.Lost, wireHolding{h.Owner, h.Addr.String()})
-	}
 	for _, f := range s.Freed {
 		w.Freed = append(w.Freed, wireFreed{f.Addr.String(), uint32(f.Age / time.Second)})
 	}
@@ -151,7 +155,7 @@ func DecodeSaved(b []byte) (SavedState, error) {
 	if err := DecodeGob(b, &w); err != nil {
 		return SavedState{}, fmt.Errorf("state: %w", err)
 	}
-	s := SavedState{Peer: w.Peer, Voter: w.Voter}
+	s := SavedState{Peer: w.Peer, Voter: w.Voter, Unnamed: w.Unnamed}
 	var err error
 	if s.Universe, err = netip.ParsePrefix(w.Universe); err != nil {
 		return SavedState{}, fmt.Errorf("universe: %w", err)
@@ -188,12 +192,11 @@ func DecodeSaved(b []byte) (SavedState, error) {
 	if len(w.Nicknames) > 0 {
 		s.Nicknames = w.Nicknames
 	}
-	for _, h := range w.Lost {
-		p, err := netip.ParsePrefix(h.Addr)
-		if err != nil {
-			return SavedState{}, fmt.Errorf("lost: %w", err)
-		}
-		s.Lost = append(s.Lost, Holding{h.Owner, p})
+	if s.Lost, err = fromWireHoldings(w.Lost); err != nil {
+		return SavedState{}, fmt.Errorf("lost: %w", err)
+	}
+	if s.Aside, err = DecodeAside(w.Aside); err != nil {
+		return SavedState{}, err
 	}
 	for _, f := range w.Freed {
 		p, err := netip.ParsePrefix(f.Addr)

@@ -27,11 +27,20 @@ func FuzzDecodeSaved(f *testing.F) {
 		Unverified: []netip.Addr{netip.MustParseAddr("10.32.0.9")}, Lost: []Holding{{"x", netip.MustParsePrefix("10.32.0.9/12")}},
 		Disputes: testDisputes(netip.MustParsePrefix("10.32.0.0/12")),
 	}))
+	f.Add(EncodeSaved(SavedState{Peer: 1, Universe: netip.MustParsePrefix("10.32.0.0/12"), Aside: testAside()}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if s, err := DecodeSaved(b); err == nil && s.Ring != nil {
 			require.NoError(t, s.Ring.Check())
 		}
 	})
+}
+
+// testAside has the entries of both kinds of allocator.
+func testAside() []Aside {
+	return []Aside{
+		{Peer: 2, Universe: netip.MustParsePrefix("10.9.0.0/24"), State: []byte("state"), Holdings: []Holding{{"db\xff", netip.MustParsePrefix("10.9.0.1/24")}}},
+		{Peer: 3, Holdings: []Holding{{"web", netip.MustParsePrefix("fd00::3:1/64")}}},
+	}
 }
 
 // testDisputes is one with two losses, the second of which ends with the universe.
@@ -54,6 +63,7 @@ func TestSavedRoundTrip(t *testing.T) {
 		{Peer: 1, Universe: universe, Voter: voter, Claims: paxos.Claims{voter: {Promise: paxos.ID{Round: 3, Proposer: voter}}}},
 		{Peer: 1, Universe: universe, Unverified: []netip.Addr{netip.MustParseAddr("10.32.0.9"), netip.MustParseAddr("10.32.0.1")}},
 		{Peer: 1, Universe: universe, Ring: ring.Divide(addr.FromPrefix(universe), []peer.Name{1, 2}), Disputes: testDisputes(universe)},
+		{Peer: 1, Universe: universe, Aside: testAside(), Unnamed: true},
 		{
 			Peer: 1, Universe: universe, Contact: savedTime, CutOff: true, Stale: true, Round: 7, Delays: map[peer.Name]time.Duration{2: time.Hour},
 			Promises: map[peer.Name]reclaim.Proposal{4: {Round: 9, Epochs: 2, Peers: []peer.Name{2, 3}}},

@@ -156,8 +156,8 @@ func (s *Store) BringBack() error {
 }
 
 // SwitchAllocations prepares the named file of an allocator for the stored peer. It sets the
-// contents aside if they belong to another peer, because the allocator would discard them, and
-// brings back the contents that the stored peer had. The file must not be open.
+// contents aside if they belong to another peer, and brings back the contents that the stored peer
+// had. The file must not be open.
 func (s *Store) SwitchAllocations(name string) (err error) {
 	if s == nil {
 		return nil
