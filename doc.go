@@ -41,7 +41,7 @@
 //
 //   - odp controls the kernel's Open vSwitch datapath over generic netlink.
 //   - crypto provides password-based session keys, encrypted streams and datagrams, and replay
-//     protection.
+//     protection. Its subpackage pake secures any net.Conn with a password.
 //   - mesh/metrics converts the status of these components into samples for a monitoring system.
 //
 // Packages whose names end in "test", such as mesh/meshtest, provide fakes and simulations for

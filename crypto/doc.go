@@ -1,6 +1,47 @@
-// Package crypto derives session keys from a shared password and uses them to seal (encrypt and
-// authenticate) messages.
+// Package crypto and its subpackage [pake] encrypt and authenticate traffic between programs that share
+// a password. To secure a [net.Conn], use package pake, which works like crypto/tls without
+// certificates. Package crypto itself has the lower-level parts: sealed datagrams and messages, replay
+// windows, key derivation and ciphers.
 //
+// This program connects a client to a server that has the same password:
+//
+//	package main
+//
+//	import (
+//		"fmt"
+//		"io"
+//		"net"
+//
+//		"github.com/overweave/overweave/crypto/pake"
+//	)
+//
+//	func main() {
+//		config := pake.Config{Password: "correct horse battery staple"}
+//		listener := pake.NewListener(must(net.Listen("tcp", "127.0.0.1:0")), config)
+//		go func() {
+//			server := must(listener.Accept())
+//			defer server.Close()
+//			must(fmt.Fprint(server, "hello over an encrypted connection"))
+//		}()
+//
+//		client := pake.Client(must(net.Dial("tcp", listener.Addr().String())), config)
+//		fmt.Println(string(must(io.ReadAll(client))))
+//	}
+//
+//	func must[T any](value T, err error) T {
+//		if err != nil {
+//			panic(err)
+//		}
+//		return value
+//	}
+//
+// It prints:
+//
+//	hello over an encrypted connection
+//
+// # Sealing datagrams and messages
+//
+// To seal a message is to encrypt and authenticate it.
 // Each end of a connection calls [GenerateKeyPair] and sends its public key to the other end. It
 // then creates a session, which consists of a sealer for outgoing messages and an opener for
 // incoming messages. There are two kinds of session:
@@ -15,7 +56,7 @@
 //
 // Use a long, random password. An attacker who takes part in a key exchange, or who replaces the
 // public keys in transit, can run an offline dictionary attack at a cost of one SHA-256 per guess.
-// Package crypto/pake has a key exchange without this weakness.
+// Package [pake] does not have this weakness.
 //
 // Messages are sealed with NaCl secretbox (XSalsa20 and Poly1305), compatibly with Weave Net 2.8.
 // Both directions use the same key, and their nonces differ in the first byte. The format is
@@ -28,6 +69,7 @@
 // The standard library also has a package named crypto. If you need both, import this package as
 // owcrypto.
 //
+// [pake]: https://pkg.go.dev/github.com/overweave/overweave/crypto/pake
 // [mesh protocol]: https://github.com/overweave/overweave/blob/main/docs/protocol/weavenet-mesh.md
 // [sleeve protocol]: https://github.com/overweave/overweave/blob/main/docs/protocol/weavenet-sleeve.md
 package crypto

@@ -75,7 +75,8 @@ func (c *conn) receive() (string, error) {
 	return string(message), err
 }
 
-// The messages of a protocol over TCP. A wrong password shows at the first message.
+// The messages of a protocol over TCP. A wrong password shows at the first message. This exchange
+// allows offline guessing, so new protocols should use Client and NewListener of package crypto/pake.
 func ExampleKeyPair_StreamSession() {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -1,13 +1,72 @@
 package pake_test
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"io"
 	"log"
+	"net"
+	"net/http"
 
 	"github.com/overweave/overweave/crypto/pake"
 )
 
-func Example() {
+// An HTTP server and its clients, protected by a password instead of certificates.
+func ExampleNewListener() {
+	config := pake.Config{Password: "correct horse battery staple", Context: "greeter 1"}
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer listener.Close()
+
+	greet := func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "hello") }
+	go http.Serve(pake.NewListener(listener, config), http.HandlerFunc(greet))
+
+	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
+		tcp, err := new(net.Dialer).DialContext(ctx, network, addr)
+		if err != nil {
+			return nil, err
+		}
+		conn := pake.Client(tcp, config)
+		if err := conn.HandshakeContext(ctx); err != nil {
+			conn.Close()
+			return nil, err
+		}
+		return conn, nil
+	}
+	client := http.Client{Transport: &http.Transport{DialContext: dial}}
+	defer client.CloseIdleConnections()
+
+	resp, err := client.Get("http://" + listener.Addr().String())
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
+	fmt.Println(string(body), err)
+	// Output: hello <nil>
+}
+
+// Both ends learn that their passwords differ.
+func ExampleConn_HandshakeContext() {
+	a, b := net.Pipe()
+	client := pake.Client(a, pake.Config{Password: "one password"})
+	defer client.Close()
+	server := pake.Server(b, pake.Config{Password: "another password"})
+	defer server.Close()
+
+	served := make(chan error)
+	go func() { served <- server.HandshakeContext(context.Background()) }()
+	err := client.HandshakeContext(context.Background())
+
+	fmt.Println(errors.Is(err, pake.ErrPassword), errors.Is(<-served, pake.ErrPassword))
+	// Output: true true
+}
+
+// The key exchange by itself, with a responder that accepts two passwords.
+func ExampleStart() {
 	context := []byte("my protocol, version 1")
 	accepted := [][]byte{[]byte("new password"), []byte("old password")}
 

@@ -1,25 +1,3 @@
-// Package pake turns a shared password into a session key without exposing the password to offline
-// guessing. It combines CPace over ristretto255 with ML-KEM-768, so that recorded traffic stays secret
-// unless both are broken.
-//
-// The exchange has three messages, which the caller carries over any transport:
-//
-//	initiator, offer := pake.Start(password, context)
-//	responder, answer, err := pake.Respond(passwords, context, offer)
-//	result, confirmation, err := initiator.Finish(answer)
-//	result, err := responder.Finish(confirmation)
-//
-// The initiator uses one password, and the responder accepts several, which allows a password to be
-// replaced without an outage. The context names the protocol and holds everything that was negotiated
-// before. If the contexts differ, the exchange fails as it does for a wrong password.
-//
-// An attacker can still guess online. As the initiator, the attacker tests one guess per exchange
-// against all of the responder's passwords. As the responder, the attacker tests up to [MaxPasswords]
-// guesses against the initiator's password. Callers must therefore limit the rate of exchanges.
-//
-// The [handshake protocol] specifies the messages. The construction has had no independent review.
-//
-// [handshake protocol]: https://github.com/overweave/overweave/blob/main/docs/protocol/handshake.md
 package pake
 
 import (
@@ -51,7 +29,8 @@ var (
 	// ErrPassword means that the two ends have no password in common or have different contexts, or
 	// that a message was modified in transit.
 	ErrPassword = errors.New("pake: authentication failed")
-	// ErrMalformed is wrapped by the error for a message with a wrong length or an invalid key.
+	// ErrMalformed is wrapped by the error for a message with a wrong length or an invalid key, and
+	// by the error for a peer of a [Conn] that speaks another protocol.
 	ErrMalformed = errors.New("pake: malformed message")
 
 	errFinished = errors.New("pake: exchange is finished or was not started")

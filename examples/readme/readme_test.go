@@ -60,6 +60,9 @@ var examples = []struct {
 	}},
 	// This example needs root and Open vSwitch, so it is only compiled.
 	{"kernel", 0, nil},
+	{"conn", 1, func(t *testing.T, out [2]string) {
+		require.Equal(t, [2]string{"hello from host2", "hello from host1"}, out)
+	}},
 	{"crypto", 1, func(t *testing.T, out [2]string) {
 		require.Equal(t, [2]string{"hello from host2", "hello from host1"}, out)
 	}},

@@ -26,6 +26,8 @@ var (
 	minSecurity = regexp.MustCompile(`--min-security[ =](\w+)`)
 	// setsPassword matches Go code with a password that is not a literal, as it would be in a test.
 	setsPassword = regexp.MustCompile(`\bPassword: +[a-z\[]`)
+	// pakeConfig matches the configuration of a pake.Conn, which has no other handshake than the PAKE.
+	pakeConfig = regexp.MustCompile(`\bpake\.Config\{[^}]*\}`)
 )
 
 // TestManualRefusesOldHandshake checks that whoever copies an example with a password gets a cluster
@@ -50,7 +52,7 @@ func TestManualRefusesOldHandshake(t *testing.T) {
 // guessableExamples returns the commands and Go blocks that set a password and admit more than the PAKE.
 func guessableExamples(text string) (list []string) {
 	for _, block := range fencedCode.FindAllString(text, -1) {
-		if setsPassword.MatchString(block) && !strings.Contains(block, "SecurityPAKE") {
+		if setsPassword.MatchString(pakeConfig.ReplaceAllString(block, "")) && !strings.Contains(block, "SecurityPAKE") {
 			list = append(list, block)
 		}
 	}
@@ -84,6 +86,8 @@ func TestGuessableExamples(t *testing.T) {
 		"```console\na$ weaver launch --password-file f\n```":                  1,
 		"```go\nmesh.Config{Password: p}\n```":                                 1,
 		"```go\nmesh.Config{Password: p, MinSecurity: mesh.SecurityPAKE}\n```": 0,
+		"```go\npake.Config{Password: p}\n```":                                 0,
+		"```go\npake.Config{Password: p}\nmesh.Config{Password: p}\n```":       1,
 	} {
 		require.Len(t, guessableExamples(text), want, text)
 	}

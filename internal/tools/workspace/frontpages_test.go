@@ -27,6 +27,8 @@ var frontPages = []struct {
 	{pkg: "sleeve"},
 	{pkg: "fastdp", kernel: []string{"openvswitch", "esp"}},
 	{pkg: "odp", kernel: []string{"openvswitch"}},
+	{pkg: "crypto"},
+	{pkg: "crypto/pake"},
 }
 
 // testFrontPages does what a new user does: it copies the program from a package's front page into a

@@ -1,0 +1,61 @@
+package pake
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// defaultHandshakeTimeout leaves time for several retransmissions on a bad path.
+const defaultHandshakeTimeout = 10 * time.Second
+
+// Config configures one end of a [Conn]. Both ends can use the same Config.
+//
+// Packages fmt, log/slog and encoding/json omit the passwords. Package fmt cannot do so if the Config
+// is in an unexported field of the value that it prints.
+type Config struct {
+	// Password authenticates the two ends to each other, and is compared byte for byte. It is required.
+	Password string `json:"-"`
+
+	// Passwords lists further passwords that a server accepts. Together with Password there may be up
+	// to [MaxPasswords]. A client uses only Password. To replace a password without an outage, add the
+	// new password to the servers, then switch the clients to it, and then remove the old password.
+	Passwords []string `json:"-"`
+
+	// Context optionally names the application's protocol, so that an attacker cannot redirect a client
+	// to another service that has the same password. It is not sent. If the two ends have different
+	// contexts, the handshake fails with [ErrPassword].
+	Context string
+
+	// HandshakeTimeout limits the duration of the handshake, so that a silent peer cannot hold the
+	// connection open. Zero means 10 seconds, and a negative value means no limit.
+	HandshakeTimeout time.Duration
+}
+
+// Format prints the configuration without its passwords, for every verb.
+func (c Config) Format(f fmt.State, _ rune) {
+	_, _ = fmt.Fprintf(f, "pake.Config{Password:(hidden) Context:%q HandshakeTimeout:%v}", c.Context, c.HandshakeTimeout)
+}
+
+func (c Config) validate() error {
+	if c.Password == "" {
+		return errors.New("Config.Password is empty")
+	}
+	if slices.Contains(c.Passwords, "") {
+		return errors.New("Config.Passwords contains an empty password")
+	}
+	if n := 1 + len(c.Passwords); n > MaxPasswords {
+		return fmt.Errorf("Config has %d passwords, want at most %d", n, MaxPasswords)
+	}
+	return nil
+}
+
+// accepted returns the passwords that a server accepts.
+func (c Config) accepted() [][]byte {
+	list := [][]byte{[]byte(c.Password)}
+	for _, password := range c.Passwords {
+		list = append(list, []byte(password))
+	}
+	return list
+}
