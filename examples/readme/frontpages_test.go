@@ -15,7 +15,7 @@ import (
 
 // frontPages lists the packages whose comment begins with a program. "make test-importers" runs these
 // programs, and has the same list in internal/tools/workspace.
-var frontPages = []string{"mesh", "sleeve", "fastdp", "odp", "crypto", "crypto/pake"}
+var frontPages = []string{"mesh", "ipam", "dns", "sleeve", "fastdp", "odp", "crypto", "crypto/pake"}
 
 // maxProgramLines keeps a program on the reader's first screen. Blank lines count.
 const maxProgramLines = 29

@@ -24,6 +24,8 @@ var frontPages = []struct {
 	kernel []string // the values of lab.Feature that the program needs
 }{
 	{pkg: "mesh"},
+	{pkg: "ipam"},
+	{pkg: "dns"},
 	{pkg: "sleeve"},
 	{pkg: "fastdp", kernel: []string{"openvswitch", "esp"}},
 	{pkg: "odp", kernel: []string{"openvswitch"}},
