@@ -306,8 +306,12 @@ tools: ## put TOOLS, by default those of all tests, into the user's cache; nothi
 	@$(FETCH) $(TOOLS)
 
 # The result changes whenever an advisory is published, so this is not part of "make lint".
-vulncheck: ## look for calls of code with a known vulnerability; it queries vuln.go.dev, or VULNDB
-	go run golang.org/x/vuln/cmd/govulncheck@v1.10.0 $(if $(VULNDB),-db=$(VULNDB)) ./... ./examples/weaver/...
+# Our users' scanners report a module version even if nothing calls its faulty code, so the second run does that too.
+GOVULNCHECK = go run golang.org/x/vuln/cmd/govulncheck@v1.10.0 $(if $(VULNDB),-db=$(VULNDB))
+
+vulncheck: ## look for calls of vulnerable code, and for advisories about the SDK's minimum versions; it queries vuln.go.dev, or VULNDB
+	$(GOVULNCHECK) ./... ./examples/weaver/...
+	for dir in fastdp/node sleeve/station; do GOWORK=off $(GOVULNCHECK) -C $$dir -scan=module || exit; done
 
 docs: ## regenerate flags.md, metrics.md, problems.md and the kernel table of host.md in docs/reference from the code
 	go test ./examples/weaver/internal/cli ./examples/weaver/status ./examples/weaver/internal/problems ./examples/weaver/check -run TestReference -args -update

@@ -68,10 +68,9 @@ var OriginalPort = Field{2, func(r uint32) Expr {
 
 // OriginalDestination is like [OriginalPort] for the destination address.
 func (ip *IP) OriginalDestination() Field {
-	const destination4, destination6 = 20, 22 // NFT_CT_DST_IP and NFT_CT_DST_IP6, which older versions of package unix lack
-	key := uint32(destination4)
+	key := uint32(unix.NFT_CT_DST_IP)
 	if ip == IPv6 {
-		key = destination6
+		key = unix.NFT_CT_DST_IP6
 	}
 	return Field{ip.Addr.Bytes, func(r uint32) Expr {
 		return Expr{newRaw("ct", number(unix.NFTA_CT_DREG, r), number(unix.NFTA_CT_KEY, key), nlmsg.Attr(unix.NFTA_CT_DIRECTION, []byte{0}))}

@@ -198,8 +198,7 @@ func tryEBPF() error {
 }
 
 func tryTCX() error {
-	const ingress = 46 // BPF_TCX_INGRESS, which older versions of package unix lack
-	attr := bpfAttr{loopback, ingress}
+	attr := bpfAttr{loopback, unix.BPF_TCX_INGRESS}
 	_, err := attr.call(unix.BPF_PROG_QUERY)
 	return err
 }

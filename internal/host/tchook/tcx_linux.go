@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"strings"
-	"unsafe"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/asm"
@@ -156,22 +155,15 @@ func attach(h Hook, program *ebpf.Program, position link.Anchor) error {
 	return nil
 }
 
-// replace exchanges a program atomically, and without waiting for an RCU grace period. The system call is raw because
-// version 0.15 of the library omits the flag BPF_F_REPLACE.
+// replace exchanges a program atomically, and without waiting for an RCU grace period.
 func replace(h Hook, old Program, program *ebpf.Program) error {
 	previous, err := ebpf.NewProgramFromID(old.id)
 	if err != nil {
 		return fmt.Errorf("replace tcx program %d: %w", old.id, err)
 	}
 	defer previous.Close()
-	attr := struct{ target, program, attachType, flags, previous uint32 }{
-		uint32(h.index), uint32(program.FD()), uint32(h.attachType()), unix.BPF_F_REPLACE, uint32(previous.FD()),
-	}
-	_, _, errno := unix.Syscall(unix.SYS_BPF, unix.BPF_PROG_ATTACH, uintptr(unsafe.Pointer(&attr)), unsafe.Sizeof(attr))
-	if errno != 0 {
-		return fmt.Errorf("replace tcx program %d: %w", old.id, errno)
-	}
-	return nil
+
+	return attach(h, program, link.ReplaceProgram(previous))
 }
 
 func detach(h Hook, p Program) error {

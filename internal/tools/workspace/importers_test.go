@@ -30,6 +30,8 @@ func TestImporters(t *testing.T) {
 	}{
 		{"KubernetesIsNotUpgraded", testKubernetesIsNotUpgraded},
 		{"FrontPages", testFrontPages},
+		{"NewestDependencies", testNewestDependencies},
+		{"UpgradeWithoutGVisor", testUpgradeWithoutGVisor},
 		{"PinIsCurrent", testPinIsCurrent},
 		{"PinVerifies", testPinVerifies},
 		{"Install", testInstall},

@@ -1,0 +1,83 @@
+//go:build importers
+
+package main
+
+import (
+	"go/version"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/mod/semver"
+)
+
+// testNewestDependencies builds all public packages of the SDK in a project that keeps its dependencies up to date.
+// "go get -u" cannot do that, because it gives up if one module's latest version needs a newer Go.
+func testNewestDependencies(t *testing.T, w *workspace, m *mirror) {
+	packages, err := importablePackages(w.root)
+	require.NoError(t, err)
+	packages = slices.DeleteFunc(packages, func(path string) bool { return strings.HasPrefix(path, daemon) })
+
+	p := newProject(t, m)
+	p.imports(packages...)
+	p.run("get", sdk+"@main")
+	p.run("get", ".")
+
+	before := p.versions()
+	upgrades := []string{"get"}
+	for _, path := range slices.Sorted(maps.Keys(before)) {
+		if !isOurs(path) {
+			upgrades = append(upgrades, path+"@"+p.newestVersion(path, before[path]))
+		}
+	}
+	p.run(upgrades...)
+	p.run("get", ".")
+
+	after := p.versions()
+	require.NotEqual(t, before, after, "the SDK's minimum versions cannot all be the newest")
+	for _, path := range slices.Sorted(maps.Keys(after)) {
+		t.Log(path, before[path], "=>", after[path])
+	}
+	p.run("build", "-o", os.DevNull, ".")
+}
+
+// newestVersion returns the newest version of a module that the installed Go can build, or else the current version.
+func (p project) newestVersion(path, current string) string {
+	toolchain := p.run("env", "GOVERSION")
+
+	// A module without tags, such as gVisor, lists no versions, and has only its latest commit to offer.
+	candidates := strings.Fields(p.run("list", "-m", "-versions", "-f", `{{join .Versions " "}}`, path))
+	candidates = slices.DeleteFunc(candidates, func(v string) bool { return semver.Prerelease(v) != "" })
+	if len(candidates) == 0 {
+		candidates = []string{"latest"}
+	}
+
+	for _, candidate := range slices.Backward(candidates) {
+		out := p.run("list", "-m", "-f", "{{.Version}} {{.GoVersion}}", path+"@"+candidate)
+		found, needs, _ := strings.Cut(out, " ")
+		if semver.Compare(found, current) <= 0 {
+			break
+		}
+		if version.Compare("go"+needs, toolchain) <= 0 {
+			return found
+		}
+	}
+	return current
+}
+
+// testUpgradeWithoutGVisor runs the command from "Updating dependencies" in docs/guides/sdk.md.
+func testUpgradeWithoutGVisor(t *testing.T, _ *workspace, m *mirror) {
+	p := newProject(t, m)
+	p.imports(sdk + "/sleeve/port/netstack")
+	p.run("get", sdk+"/sleeve/port/netstack@main")
+	before := p.versions()
+
+	p.run("get", "-u", "./...", p.run("list", "-m", "-f", "{{.Path}}@{{.Version}}", "gvisor.dev/gvisor"))
+	after := p.versions()
+	require.Equal(t, before["gvisor.dev/gvisor"], after["gvisor.dev/gvisor"])
+	require.NotEqual(t, before, after)
+	p.run("build", "-o", os.DevNull, ".")
+}
