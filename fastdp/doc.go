@@ -2,8 +2,9 @@
 // datapath acts as the host's switch, and VXLAN tunnels lead to the other peers. User space sees
 // only the frames that match no flow.
 //
-// This program, which needs root, uses package [github.com/overweave/overweave/fastdp/node] to set
-// up an encrypted network with a datapath, and attaches a TAP device for a virtual machine:
+// This program uses package [github.com/overweave/overweave/fastdp/node] to set up an encrypted network
+// with a datapath, and attaches a TAP device for a virtual machine. Run it with "sudo unshare --net",
+// because it would take over, and then remove, the devices of an installed weaver or Weave Net:
 //
 //	package main
 //
@@ -40,9 +41,8 @@
 //
 //	vethweplpmi6hun 10.32.0.0/12 bridged_fastdp
 //
-// The program uses the same devices and ports as weaver and Weave Net, and removes the devices when
-// it ends. If the host has either of them, try the program under "unshare --net". To connect several
-// hosts, give them the same password and a permanent directory, and set node.Config.Peers.
+// To connect several hosts, give them the same password and a permanent directory, set
+// node.Config.Peers, and leave out the call of Reset.
 //
 // # Usage
 //
