@@ -33,6 +33,7 @@ const (
 	features   exemption = "Features"
 	dumps      exemption = "Dumps"
 	counters   exemption = "Counters"
+	limits     exemption = "Connection limits"
 	overlaps   exemption = "Overlaps"
 	comparison exemption = "Key comparison"
 	execution  exemption = "Execution"
@@ -44,9 +45,10 @@ var exemptions = map[exemption]string{
 	features:   "a request that the kernel does not support is not sent to the fake, and no vport has more sockets than CPUs",
 	dumps:      "lists are sorted, and matches are reduced to the bits that they examine",
 	counters:   "only the number of flows is compared; TestMeterAsInLinux compares the statistics of a meter",
+	limits:     "the random packets meet no limit, and TestZoneLimitAsInLinux waits for Linux's count",
 	overlaps:   "PutFlow is skipped if the result depends on which of several flows is found",
 	comparison: "a UFID is reused only for plain matches, and conntrack's keys have no wildcarded bits",
-	execution:  "frames are well formed, and actions other than Output and Set are validated but not run",
+	execution:  "frames are well formed, and actions other than Output and Set are validated but not run, except those for conntrack",
 }
 
 func TestExemptionsAreDocumented(t *testing.T) {
@@ -63,12 +65,17 @@ func TestExemptionsAreDocumented(t *testing.T) {
 
 const requestsPerSeed = 750
 
-// TestSameAsLinux sends the same random requests to the fake and to Linux, and compares the errors and
-// the responses. OVERWEAVE_SEEDS sets the number of sequences.
+// TestSameAsLinux sends the same random requests and packets to the fake and to Linux, and compares the
+// errors, the responses and the results of connection tracking. OVERWEAVE_SEEDS sets the number of sequences.
 func TestSameAsLinux(t *testing.T) {
-	if !labtest.RequireKernel(t, lab.OpenVSwitch) {
+	if !labtest.RequireKernel(t, lab.OpenVSwitch, lab.ConntrackZones) {
 		return
 	}
+	t.Run("requests", testRequestsAsInLinux)
+	t.Run("conntrack", testConntrackAsInLinux)
+}
+
+func testRequestsAsInLinux(t *testing.T) {
 	outcomes := map[string]int{}
 	for _, seed := range labtest.Seeds(t, 6, 6) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { compare(t, seed, outcomes) })

@@ -3,6 +3,7 @@ package odptest
 import (
 	"encoding/binary"
 	"net/netip"
+	"slices"
 
 	"github.com/overweave/overweave/odp"
 )
@@ -14,6 +15,7 @@ const ethernetLen = 14
 type parsed struct {
 	keys       []odp.Key
 	ipv4, ipv6 int
+	ipPayload  int // follows the IP headers; may lie beyond the end of the frame
 	transport  int
 	proto      uint8
 }
@@ -23,6 +25,11 @@ func be16(b []byte) uint16 { return binary.BigEndian.Uint16(b) }
 func addr(b []byte) netip.Addr {
 	a, _ := netip.AddrFromSlice(b)
 	return a
+}
+
+// withEthernet returns a frame that carries a packet, with addresses of zero.
+func withEthernet(typ odp.EtherType, packet []byte) []byte {
+	return slices.Concat(make([]byte, 12), keyPayload(typ), packet)
 }
 
 // parse extracts the flow key of a frame that has at least an Ethernet header.
@@ -92,6 +99,7 @@ func skipExtensions(ip *odp.IPv6, b []byte) int {
 }
 
 func (p *parsed) transportKeys(frame []byte, at int, frag odp.Frag) (keys []odp.Key) {
+	p.ipPayload = at
 	if frag == odp.FragLater || at+8 > len(frame) {
 		return nil
 	}

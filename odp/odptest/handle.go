@@ -7,8 +7,6 @@ import (
 
 	"github.com/mdlayher/genetlink"
 
-	"github.com/overweave/overweave/internal/rig/odptap"
-	"github.com/overweave/overweave/odp"
 	"github.com/overweave/overweave/odp/internal/fakefamily"
 	"github.com/overweave/overweave/odp/internal/nla"
 )
@@ -194,30 +192,6 @@ func appendFamily(m *nla.Encoder, f genetlink.Family) []byte {
 	}
 	m.End(groups)
 	return finish(m)
-}
-
-func (k *Kernel) execute(r request) ([][]byte, syscall.Errno) {
-	packet, has := r.attrs[1]
-	key, hasKey := r.attrs[2]
-	actions, hasActions := r.attrs[3]
-	p := Packet{odp.Index(r.dp), packet, key, actions}
-	if r.cmd != cmdExecute || !has || !hasKey || !hasActions {
-		return nil, syscall.EINVAL
-	}
-	if err := checkExecute(p); err != nil {
-		return nil, r.refuse(syscall.EINVAL, err.Error())
-	}
-	if k.dps[r.dp] == nil {
-		return nil, syscall.ENODEV
-	}
-	if tap := odptap.Of(&k.tapField); tap != nil {
-		k.outputs(p, func(v *vport, t *odp.Tunnel) { tap(v.name, p.Packet, t) })
-		return nil, 0
-	}
-
-	k.executed = append(k.executed, p)
-	k.sendOut(p)
-	return nil, 0
 }
 
 // object encodes an object as an answer. It also notifies the sockets in the multicast group if the request changes the object.

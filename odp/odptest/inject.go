@@ -42,11 +42,13 @@ type Output struct {
 // updates the statistics, and causes an upcall for a miss or a Userspace action. The metadata adds keys
 // that are not part of the frame, such as the [odp.Tunnel] that it arrived through, or an [odp.SkbMark].
 //
-// Flows can match on metadata, Ethernet, VLAN tags, ARP, IPv4, IPv6, TCP, UDP, SCTP, ICMP and neighbour
-// discovery. The supported actions are Output, Userspace, Drop, Recirc, Clone, Trunc, CheckPktLen, DecTTL,
-// Meter, PushVLAN, PopVLAN, Sample with a probability of 0 or 100%, and setting tunnels, marks, priorities
-// and the fields of Ethernet, IP, TCP and UDP. Inject returns an error if the frame meets any other match
-// or action, if it matches several flows, or if it is recirculated endlessly.
+// Flows can match on metadata, conntrack's keys, Ethernet, VLAN tags, ARP, IPv4, IPv6, TCP, UDP, SCTP, ICMP
+// and neighbour discovery. The supported actions are Output, Userspace, Drop, Recirc, Clone, Trunc,
+// CheckPktLen, DecTTL, Meter, CT, CTClear, PushVLAN, PopVLAN, Sample with a probability of 0 or 100%, and
+// setting tunnels, marks, priorities and the fields of Ethernet, IP, TCP and UDP.
+//
+// Inject returns an error if the frame needs a feature that the package comment lists as not modelled,
+// if it matches several flows, or if it is recirculated endlessly.
 //
 // The outputs are only returned. They are not recorded for [Kernel.Delivered] or sent to a [Network].
 func (k *Kernel) Inject(port string, frame []byte, metadata ...odp.Key) (Result, error) {
@@ -64,7 +66,7 @@ func (k *Kernel) Inject(port string, frame []byte, metadata ...odp.Key) (Result,
 		if key == nil || len(Key(key)) == 0 {
 			return Result{}, fmt.Errorf("odptest: invalid metadata %v", key)
 		}
-		p.metadata[keyType(key)] = key
+		p.setMetadata(key)
 	}
 	run := pipeline{kernel: k, datapath: d, in: v.number}
 	err := run.lookup(p)
@@ -77,6 +79,13 @@ type packet struct {
 	metadata map[uint16]odp.Key
 	tunnel   *odp.Tunnel // for outputs
 	cut      int         // length for the next output; zero means the whole frame
+	ct       association
+}
+
+func (p *packet) setMetadata(keys ...odp.Key) {
+	for _, key := range keys {
+		p.metadata[keyType(key)] = key
+	}
 }
 
 func (p packet) clone() packet {
@@ -132,7 +141,12 @@ func (r *pipeline) lookup(p packet) error {
 	if err != nil {
 		return fmt.Errorf("odptest: %w", err)
 	}
-	return r.execute(&p, actions)
+
+	err = r.execute(&p, actions)
+	if errors.Is(err, errZoneFull) {
+		return nil // the packet is dropped, but a flow that recirculated it continues
+	}
+	return err
 }
 
 func (r *pipeline) execute(p *packet, actions []odp.Action) (err error) {
@@ -155,8 +169,12 @@ func (r *pipeline) execute(p *packet, actions []odp.Action) (err error) {
 			}
 		case odp.Recirc:
 			c := p.clone()
-			c.metadata[keyType(odp.RecircID(0))] = odp.RecircID(a)
+			c.setMetadata(odp.RecircID(a))
 			err = r.lookup(c)
+		case odp.CT:
+			err = r.kernel.track(p, a)
+		case odp.CTClear:
+			p.untrack()
 		case odp.Clone:
 			err = branch(a)
 		case odp.Sample:
@@ -271,9 +289,25 @@ func (p *packet) set(value, mask odp.Key) bool {
 	case odp.SkbMark, odp.Priority:
 		p.metadata[keyType(v)] = overwrite(p.metadata[keyType(v)], v, mask)
 	case odp.Ethernet, odp.IPv4, odp.IPv6, odp.TCP, odp.UDP:
-		setHeader(p.frame, value, mask)
+		p.rewrite(value, mask)
 	default:
 		return false
 	}
 	return true
+}
+
+// rewrite changes a header. A packet whose addresses or ports change no longer belongs to its
+// connection, although it keeps its conntrack keys.
+func (p *packet) rewrite(value, mask odp.Key) {
+	if p.ct.conn == nil {
+		setHeader(p.frame, value, mask)
+		return
+	}
+
+	before, _ := parseIP(p.frame)
+	setHeader(p.frame, value, mask)
+	after, _ := parseIP(p.frame)
+	if after.tuple != before.tuple {
+		p.ct = association{}
+	}
 }

@@ -45,9 +45,11 @@ type Kernel struct {
 	dps      map[int32]*datapath
 	devices  map[string]tunnel // the devices that were created with rtnetlink; all are up
 	limits   map[int32]uint32  // of connections, by zone; always has odp.DefaultZone
-	executed []Packet
+	executed []execution
 	network  *Network   // nil if tunnels are not connected
 	leaving  []tunneled // packets sent to tunnels, for the network
+
+	conntrack conntrack
 
 	refusals   []syscall.Errno
 	lost       int
@@ -72,6 +74,7 @@ func New() *Kernel {
 	return &Kernel{
 		nextPort: 1000, nextDP: 5, sockets: make(map[uint32]*socket), dps: make(map[int32]*datapath),
 		devices: make(map[string]tunnel), limits: map[int32]uint32{odp.DefaultZone: 0},
+		conntrack: conntrack{connections: make(map[connectionID]*connection)},
 	}
 }
 
@@ -119,7 +122,11 @@ func (k *Kernel) Requests() (n int) {
 // Executed returns the packets that [odp.Conn.Execute] and batches have passed to the kernel, in
 // order.
 func (k *Kernel) Executed() (out []Packet) {
-	k.with(func() { out = append(out, k.executed...) })
+	k.with(func() {
+		for _, e := range k.executed {
+			out = append(out, e.Packet)
+		}
+	})
 	return out
 }
 

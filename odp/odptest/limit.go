@@ -18,6 +18,14 @@ const (
 	zoneLimitLen = 12
 )
 
+// zoneLimit returns the connection limit that applies to a zone. Zero means no limit.
+func (k *Kernel) zoneLimit(zone int32) uint32 {
+	if limit, own := k.limits[zone]; own {
+		return limit
+	}
+	return k.limits[odp.DefaultZone]
+}
+
 // zoneLimits answers a request for the connection limits of the network namespace.
 func (k *Kernel) zoneLimits(r request) ([][]byte, syscall.Errno) {
 	list, hasList := r.attrs[limitZones]
@@ -42,11 +50,11 @@ func (k *Kernel) zoneLimits(r request) ([][]byte, syscall.Errno) {
 	}
 	var words []uint32
 	for _, zone := range wanted {
-		limit, own := k.limits[zone]
-		if !own {
-			limit = k.limits[odp.DefaultZone]
+		var count uint32
+		if zone != odp.DefaultZone {
+			count = k.conntrack.count(uint16(zone))
 		}
-		words = append(words, uint32(zone), limit, 0) // the fake tracks no connections
+		words = append(words, uint32(zone), k.zoneLimit(zone), count)
 	}
 	reply := begin(famLimit, r.seq, r.sock.port, r.cmd, r.dp)
 	reply.U32s(limitZones, words)

@@ -10,7 +10,7 @@ import (
 // Network connects the tunnels of several kernels. It delivers a packet sent to a tunnel port to the kernel with the tunnel's
 // destination address, at the port with the same type and UDP port. It loses no packets. Its methods are safe for concurrent use.
 //
-// Every delivered packet causes an upcall. Only [Kernel.Inject] applies flows.
+// Every delivered packet causes an upcall. Use [Kernel.Inject] to apply flows to a packet.
 type Network struct {
 	mu    sync.Mutex
 	hosts map[netip.Addr]*Kernel
@@ -47,13 +47,14 @@ func (k *Kernel) Send(device string, frame []byte) (delivered bool) {
 }
 
 // Delivered returns the frames that [odp.Conn.Execute] has output to the named vport, in order. The
-// frames are returned as they were passed to Execute, without the effects of other actions.
+// frames are returned as they were passed to Execute, without the effects of other actions, unless
+// the actions include CT or Recirc. Such actions run in full, as they do in [Kernel.Inject].
 func (k *Kernel) Delivered(device string) (frames [][]byte) {
 	k.with(func() {
-		for _, p := range k.executed {
-			k.outputs(p, func(v *vport, _ *odp.Tunnel) {
+		for _, e := range k.executed {
+			k.outputs(e, func(v *vport, _ *odp.Tunnel, frame []byte) {
 				if v.name == device {
-					frames = append(frames, p.Packet)
+					frames = append(frames, frame)
 				}
 			})
 		}
@@ -76,28 +77,6 @@ func (k *Kernel) arrive(d *datapath, v *vport, tunnel *odp.Tunnel, frame []byte)
 	return k.miss(d, v.number, frame, Key(keys...))
 }
 
-// outputs calls f for each port in the packet's Output actions, with the tunnel key set before. The caller holds mu.
-func (k *Kernel) outputs(p Packet, f func(*vport, *odp.Tunnel)) {
-	d := k.dps[int32(p.Datapath)]
-	list, err := p.Actions.Actions()
-	if d == nil || err != nil {
-		return
-	}
-	var tunnel *odp.Tunnel
-	for _, action := range list {
-		switch a := action.(type) {
-		case odp.Set:
-			if t, ok := a.Key.(odp.Tunnel); ok {
-				tunnel = &t
-			}
-		case odp.Output:
-			if v := d.ports[uint32(a)]; v != nil {
-				f(v, tunnel)
-			}
-		}
-	}
-}
-
 // tunneled is a packet on its way to another kernel.
 type tunneled struct {
 	port   vport // through which it left
@@ -106,13 +85,13 @@ type tunneled struct {
 }
 
 // sendOut queues a packet for the tunnels in its actions. The caller holds mu.
-func (k *Kernel) sendOut(p Packet) {
+func (k *Kernel) sendOut(e execution) {
 	if k.network == nil {
 		return
 	}
-	k.outputs(p, func(v *vport, t *odp.Tunnel) {
+	k.outputs(e, func(v *vport, t *odp.Tunnel, frame []byte) {
 		if t != nil && v.isTunnel() {
-			k.leaving = append(k.leaving, tunneled{*v, *t, p.Packet})
+			k.leaving = append(k.leaving, tunneled{*v, *t, frame})
 		}
 	})
 }

@@ -284,11 +284,10 @@ func checkExecute(p Packet) error {
 	if err != nil || slices.ContainsFunc(metadata, func(k odp.Key) bool { return !validMetadata(k) }) {
 		return errors.New("the packet's metadata has an invalid value")
 	}
-	_, ethernet := p.Key.Ethernet()
-	typ, hasType := p.Key.EtherType()
-	frame, raw := p.Packet, hasType && !ethernet // such a key says that the packet has no Ethernet header
+	frame := p.Packet
+	typ, raw := layer3Type(p.Key)
 	if raw {
-		frame = slices.Concat(make([]byte, 12), keyPayload(typ), frame)
+		frame = withEthernet(typ, frame)
 	}
 	if len(frame) < ethernetLen || raw && !validHeader(typ) {
 		return errors.New("the packet has neither an Ethernet header nor a valid EtherType")
