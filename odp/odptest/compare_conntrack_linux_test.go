@@ -78,6 +78,14 @@ func (r tracker) drain(t *testing.T) (lines []string, last odp.KeyData) {
 	}
 }
 
+// clearKeepsInvalid reports whether CTClear has no effect on an invalid packet, as in Linux 5.10.
+func (r tracker) clearKeepsInvalid(t *testing.T) bool {
+	require.NoError(t, r.execute(path4.tcp("SF", 0, 0), fromLocalPort, odp.CT{}, odp.CTClear{}, odp.Recirc(2)))
+	_, key := r.drain(t)
+	state, _ := key.CTState()
+	return state != 0
+}
+
 // conntrackKeys describes the conntrack keys that are not zero.
 func conntrackKeys(t testing.TB, data odp.KeyData) string {
 	keys, err := data.Keys()
@@ -131,9 +139,10 @@ func testConntrackAsInLinux(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			_, s, _ := openSides(t)
 			linux, table := newTracker(t, s), openLinuxTable(t)
+			oldClear := linux.clearKeepsInvalid(t)
 			for i := range uint64(episodesPerSeed) {
 				// Each episode has its own generator, so an episode that ends early does not change the next.
-				e := episode{generator: generator{rand.New(rand.NewPCG(seed, i))}, linux: linux, table: table}
+				e := episode{generator: generator{rand.New(rand.NewPCG(seed, i))}, linux: linux, table: table, oldClear: oldClear}
 				e.run(t, outcomes)
 			}
 		})
@@ -148,6 +157,7 @@ type episode struct {
 	generator
 	linux, fake tracker
 	table       linuxTable
+	oldClear    bool // see clearKeepsInvalid
 	kernel      *odptest.Kernel
 	start       time.Time
 	history     []string // the packets, and Linux's upcalls
@@ -168,6 +178,9 @@ func (e *episode) run(t *testing.T, outcomes map[string]int) {
 	for range packetsPerEpisode {
 		frame, text := mostly(e.generator, first, second).packet()
 		actions := append(e.trackingActions(zone, ipv6), odp.Recirc(2))
+		if e.oldClear {
+			actions = slices.DeleteFunc(actions, func(a odp.Action) bool { return a == odp.CTClear{} })
+		}
 
 		// The fake goes first, because Linux must not see a packet that the fake cannot track.
 		before := e.kernel.Connections()

@@ -34,6 +34,7 @@ const (
 	dumps      exemption = "Dumps"
 	counters   exemption = "Counters"
 	limits     exemption = "Connection limits"
+	clearing   exemption = "CTClear"
 	overlaps   exemption = "Overlaps"
 	comparison exemption = "Key comparison"
 	execution  exemption = "Execution"
@@ -46,6 +47,7 @@ var exemptions = map[exemption]string{
 	dumps:      "lists are sorted, and matches are reduced to the bits that they examine",
 	counters:   "only the number of flows is compared; TestMeterAsInLinux compares the statistics of a meter",
 	limits:     "the random packets meet no limit, and TestZoneLimitAsInLinux waits for Linux's count",
+	clearing:   "the action is left out if the kernel does not clear invalid packets",
 	overlaps:   "PutFlow is skipped if the result depends on which of several flows is found",
 	comparison: "a UFID is reused only for plain matches, and conntrack's keys have no wildcarded bits",
 	execution:  "frames are well formed, and actions other than Output and Set are validated but not run, except those for conntrack",

@@ -71,6 +71,8 @@
 //     indexes of vports and the times of use are zero.
 //   - Connection limits: A refused or closed connection stops counting towards its zone's limit at
 //     once, whereas Linux may count it for a moment longer.
+//   - CTClear: The fake clears the state of an invalid packet too, as Linux 6.1 does. Linux 5.10 leaves
+//     such a packet invalid.
 //   - Overlaps: If several flows cover the key of a new flow, Linux compares the new flow with any of
 //     them, so [odp.Conn.PutFlow] may or may not fail. The fake always picks the same flow.
 //   - Key comparison: To decide whether two matches are the same, the fake compares all keys. Linux

@@ -18,6 +18,8 @@ func newPath(src, dst string) path {
 	return path{netip.MustParseAddrPort(src), netip.MustParseAddrPort(dst)}
 }
 
+func (p path) String() string { return p.src.String() + " > " + p.dst.String() }
+
 func (p path) back() path { return path{p.dst, p.src} }
 
 func (p path) is4() bool { return p.src.Addr().Is4() }
