@@ -95,6 +95,7 @@ func BenchmarkAgainstTLS(b *testing.B) {
 		{"stream", oneWay, 1 << 20, 32},
 		{"pingpong", pingPong, 64, 1024},
 		{"pingpong", pingPong, 4 << 10, 1024},
+		{"pingpong", pingPong, 5000, 1024}, // the smallest records that need a second read are the worst case
 	} {
 		b.Run(fmt.Sprintf("%s/%d", c.name, c.size), func(b *testing.B) {
 			rate := func(client, server net.Conn) float64 {

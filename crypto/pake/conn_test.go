@@ -269,7 +269,7 @@ func TestDeadlineOfUnderlyingConnection(t *testing.T) {
 func TestReadResumesAtEveryByte(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, server := established(t)
-		want := randomData(idleBufferSize)
+		want := randomData(1000)
 		record := appendRecord(nil, client.out.chain, want)
 
 		for i := range len(record) - 1 {

@@ -12,9 +12,9 @@ import (
 	"github.com/overweave/overweave/internal/gcmchain"
 )
 
-// idleBufferSize is the size of the buffer in which a connection waits for its next record. Records up
-// to this size need only one read of the underlying connection.
-const idleBufferSize = 2048
+// idleBufferSize is the size of the buffer in which a connection waits for its next record. It holds the
+// 4 KiB that a bufio.Writer sends at a time, so such a record needs only one system call.
+const idleBufferSize = 4096 + recordOverhead
 
 var errTruncated = fmt.Errorf("pake: read: connection ended without an authenticated close: %w", io.ErrUnexpectedEOF)
 
@@ -106,7 +106,8 @@ func (r *reader) copyPlain(p []byte) int {
 // fill reads once from the underlying connection. The caller must have consumed r.plain and all
 // complete records. After a timeout, the incomplete record stays in r.raw for the next call.
 func (r *reader) fill() error {
-	if r.large == nil && payloadSize(r.raw)+recordOverhead > len(r.idle) {
+	// The rest of an incomplete record is on its way, so the connection is not idle.
+	if r.large == nil && len(r.raw) > 0 {
 		r.large = buffers.Get().(*buffer)
 	}
 	buf := r.idle[:]
