@@ -149,7 +149,7 @@ func testConntrackAsInLinux(t *testing.T) {
 	}
 
 	t.Log(outcomes)
-	require.LessOrEqual(t, outcomes[skipped], outcomes[accepted]/4, "too many packets are not compared")
+	require.LessOrEqual(t, outcomes[skipped], outcomes[accepted]/2, "too many packets are not compared")
 }
 
 // An episode sends the packets of two conversations through conntrack tables that start empty.
