@@ -30,6 +30,9 @@ const (
 	IPv6Rules Feature = "IPv6 policy routing"
 	// GuestKernel is present only in a guest. A test requires it to avoid running on the host's kernel.
 	GuestKernel Feature = "guest kernel"
+	// NoIPv6 is present if the kernel was booted with ipv6.disable=1. Unlike the sysctl disable_ipv6,
+	// that option also removes IPv6 sockets, routes and sysctls.
+	NoIPv6 Feature = "ipv6.disable=1"
 	// SMP is present if there is more than one CPU.
 	SMP Feature = "two processors"
 )

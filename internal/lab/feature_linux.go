@@ -25,7 +25,7 @@ func probe(f Feature) error {
 	try, known := map[Feature]func() error{
 		OpenVSwitch: tryOpenVSwitch, ESP: tryESP, Netem: tryNetem, Geneve: tryGeneve, ConntrackZones: tryConntrackZones, SMP: trySMP, NFTables: tryNFTables,
 		BridgeNetfilter: tryBridgeNetfilter, NFLog: tryNFLog, IPv6Rules: tryIPv6Rules, GuestKernel: tryGuestKernel, EBPF: tryEBPF,
-		TCX: tryTCX,
+		TCX: tryTCX, NoIPv6: tryNoIPv6,
 	}[f]
 	if !known {
 		return fmt.Errorf("lab: unknown kernel feature %q", f)
@@ -127,6 +127,19 @@ func tryIPv6Rules() error {
 	rule := netlink.NewRule()
 	rule.Family, rule.Table = unix.AF_INET6, 1
 	return netlink.RuleAdd(rule)
+}
+
+func tryNoIPv6() error {
+	fd, err := unix.Socket(unix.AF_INET6, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	if errors.Is(err, unix.EAFNOSUPPORT) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+
+	_ = unix.Close(fd)
+	return unix.ENOTSUP
 }
 
 func tryGuestKernel() error {

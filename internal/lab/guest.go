@@ -47,6 +47,8 @@ type GuestCommand struct {
 	// Scratch optionally names a temporary directory of the command. A User Mode Linux guest
 	// removes it at shutdown, so that it is cleaned up even if this process exits first.
 	Scratch string
+
+	kernelArgs []string // further arguments for the kernel, which a guest executable ignores
 }
 
 // GuestProcess is a running guest. It is not safe for concurrent use.
@@ -117,6 +119,22 @@ func executable(path string, start func(*exec.Cmd) error) Guest {
 	return Guest{name: path, launch: launch}
 }
 
+// For returns the guest with the boot options that the features need. A guest with other options
+// has another name.
+func (g Guest) For(features []Feature) Guest {
+	if !slices.Contains(features, NoIPv6) {
+		return g
+	}
+
+	launch := g.launch
+	g.name += " without IPv6"
+	g.launch = func(c GuestCommand) (*GuestProcess, error) {
+		c.kernelArgs = []string{"ipv6.disable=1"}
+		return launch(c)
+	}
+	return g
+}
+
 // Emulated reports whether the guest's CPUs are emulated, which makes it many times slower.
 func (g Guest) Emulated() bool { return g.emulated }
 
@@ -176,7 +194,7 @@ func ReexecOnKernel(features ...Feature) (code int, done bool, err error) {
 		return 0, false, err
 	}
 	defer from.Close()
-	p, err := guests[0].Start(GuestCommand{Args: append([]string{self}, os.Args[1:]...), Stdout: to})
+	p, err := guests[0].For(features).Start(GuestCommand{Args: append([]string{self}, os.Args[1:]...), Stdout: to})
 	_ = to.Close()
 	if err != nil {
 		return 0, false, err

@@ -114,7 +114,7 @@ func (v vm) launch(c GuestCommand) (p *GuestProcess, err error) {
 	if err != nil {
 		return nil, err
 	}
-	cmd := exec.Command(v.qemu, v.options(c.BootArgs)...)
+	cmd := exec.Command(v.qemu, v.options(c)...)
 	cmd.Stdout, cmd.Stderr = c.Stdout, console
 	cmd.ExtraFiles = []*os.File{initramfs, console} // descriptors 3 and 4
 	if err := cmd.Start(); err != nil {
@@ -124,12 +124,12 @@ func (v vm) launch(c GuestCommand) (p *GuestProcess, err error) {
 	return &GuestProcess{cmd: cmd, files: []*os.File{console}, status: func(int) (int, error) { return guestResult(console) }}, nil
 }
 
-func (v vm) options(bootArgs []string) []string {
+func (v vm) options(c GuestCommand) []string {
 	return []string{
 		"-accel", qemuAccel, "-cpu", qemuModel, "-smp", qemuProcessors, "-m", qemuMemory,
 		"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot",
 		"-kernel", v.kernel, "-initrd", "/proc/self/fd/3",
-		"-append", strings.Join(slices.Concat(kernelArgs[:], []string{bootMark + "=" + bootFile, "--"}, bootArgs), " "),
+		"-append", strings.Join(slices.Concat(kernelArgs[:], c.kernelArgs, []string{bootMark + "=" + bootFile, "--"}, c.BootArgs), " "),
 		"-fsdev", "local,id=root,path=/,security_model=none,multidevs=remap",
 		"-device", "virtio-9p-pci,fsdev=root,mount_tag=" + rootTag,
 		"-fsdev", "local,id=shared,path=" + os.TempDir() + ",security_model=none,multidevs=remap",

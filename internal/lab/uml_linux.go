@@ -80,8 +80,8 @@ func (u uml) start(c GuestCommand, self, work string) (*GuestProcess, error) {
 	cmd := exec.Command(string(u), slices.Concat([]string{
 		"mem=" + strconv.FormatInt(umlMemory, 10), "uml_dir=" + work + "/", "quiet", "noreboot", "panic=-1",
 		"root=/dev/root", "rootfstype=hostfs", "rootflags=/", "rw", `init="` + self + `"`, bootMark + `="` + file + `"`,
-		"con=null", "con0=null,fd:1", "ssl=null", "ssl1=null,fd:3", "ssl2=fd:4,null", "--",
-	}, c.BootArgs)...)
+		"con=null", "con0=null,fd:1", "ssl=null", "ssl1=null,fd:3", "ssl2=fd:4,null",
+	}, c.kernelArgs, []string{"--"}, c.BootArgs)...)
 	cmd.Env = []string{"TMPDIR=" + roomyTemp()}
 	cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = console, console, []*os.File{c.Stdout, far}
 	// Each system call and page fault in the guest is a context switch between two host processes.

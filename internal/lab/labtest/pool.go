@@ -95,6 +95,7 @@ func (p *pool) run(t *testing.T, needs []lab.Feature, quiet bool) (output string
 			break
 		}
 
+		guest = guest.For(needs)
 		place := fmt.Sprint(guest, needs)
 		known, _ := p.lacks.Load(place)
 		err, _ := known.(error)
