@@ -122,6 +122,11 @@ type SegmentedPort interface {
 	// ReadFrames is like Read, but may return GSO frames. It uses the Data of each element of
 	// frames as a buffer, and sets its length and Segments. It may return before it has read all
 	// available frames.
+	//
+	// Only the length of a buffer counts, and not its capacity. A caller that reuses frames must
+	// therefore restore each length before the next call, or the port drops longer frames:
+	//
+	//	frames[i].Data = frames[i].Data[:cap(frames[i].Data)]
 	ReadFrames(frames []Frame) (int, error)
 	// WriteFrames is like Write, but accepts GSO frames, whose Data it may modify.
 	WriteFrames(frames []Frame) error

@@ -3,6 +3,25 @@
 // existing interface, usually one end of a veth pair whose other end is in a bridge. Both implement
 // [overlay.Port]. For tests, package overlaytest provides an in-memory port.
 //
+// # Reading frames
+//
+// ReadFrames uses the length of each buffer, and shortens the buffer to its frame. Restore the
+// buffers before each call:
+//
+//	for {
+//		for i := range frames {
+//			frames[i].Data = frames[i].Data[:cap(frames[i].Data)]
+//		}
+//		n, err := p.ReadFrames(frames)
+//		if err != nil {
+//			return err
+//		}
+//		handle(frames[:n])
+//	}
+//
+// Otherwise the port drops every frame that is longer than the previous frame in the same buffer,
+// and counts it in [Status.TooLong]. Each port reports the first such drop with [log/slog.Warn].
+//
 // # Offloads
 //
 // Both kinds of port use the kernel's segmentation and checksum offloads, so a single system call
@@ -50,6 +69,7 @@ import (
 	"sync/atomic"
 
 	"github.com/overweave/overweave/sleeve/internal/fq"
+	"github.com/overweave/overweave/sleeve/port/internal/shortbuf"
 )
 
 // TAPConfig configures a TAP device.
@@ -72,7 +92,8 @@ type PacketConfig struct {
 
 // Status holds the state of a port and counts the frames dropped since it was opened.
 type Status struct {
-	// TooLong counts frames that did not fit into the buffer of the reader.
+	// TooLong counts frames that did not fit into the buffer of the reader. With ReadFrames, the
+	// usual cause is a buffer whose length was not restored after the previous call.
 	TooLong uint64 `json:"too_long"`
 	// Malformed counts frames from the kernel with an inconsistent virtio network header.
 	Malformed uint64 `json:"malformed"`
@@ -92,6 +113,7 @@ const inUse = "in use"
 type counters struct {
 	tooLong, malformed, overflows, refused atomic.Uint64
 	queue                                  fq.Counters
+	shortened                              shortbuf.Warning
 }
 
 func (c *counters) status() Status {

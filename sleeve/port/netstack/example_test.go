@@ -7,6 +7,7 @@ import (
 	"log"
 	"net/netip"
 
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/sleeve/port/netstack"
 )
 
@@ -56,4 +57,50 @@ func copyFrames(to, from *netstack.Port) {
 			return
 		}
 	}
+}
+
+// ReadFrames shortens each buffer to the length of its frame. This loop restores the buffers before
+// each call. Otherwise the port would drop every frame that is longer than the previous frame in the
+// same buffer. TAP devices and packet sockets are read in the same way.
+func ExamplePort_ReadFrames() {
+	p, err := netstack.Open(netstack.Config{Addresses: []netip.Prefix{netip.MustParsePrefix("10.32.0.1/12")}})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer p.Close()
+	conn, err := p.DialContext(context.Background(), "udp", "239.1.2.3:9")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer conn.Close()
+	for _, size := range []int{10, 100, 1000} {
+		if _, err := conn.Write(make([]byte, size)); err != nil {
+			log.Fatal(err)
+		}
+	}
+
+	frames := make([]overlay.Frame, 2)
+	for i := range frames {
+		frames[i].Data = make([]byte, overlay.HeaderLen+1<<16) // the largest GSO frame
+	}
+
+	// The stack sends an ARP announcement, and then the three datagrams.
+	for total := 0; total < 4; {
+		for i := range frames {
+			frames[i].Data = frames[i].Data[:cap(frames[i].Data)]
+		}
+		n, err := p.ReadFrames(frames)
+		if err != nil {
+			log.Fatal(err)
+		}
+		for _, f := range frames[:n] {
+			fmt.Println("frame of", len(f.Data), "bytes")
+		}
+		total += n
+	}
+	// Output:
+	// frame of 42 bytes
+	// frame of 52 bytes
+	// frame of 142 bytes
+	// frame of 1042 bytes
 }

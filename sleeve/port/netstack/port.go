@@ -22,6 +22,7 @@ import (
 
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/sleeve/port/internal/plain"
+	"github.com/overweave/overweave/sleeve/port/internal/shortbuf"
 )
 
 const (
@@ -81,6 +82,7 @@ type Port struct {
 	plain *plain.Reader
 
 	tooLong, malformed atomic.Uint64
+	shortened          shortbuf.Warning
 
 	listenMu  sync.Mutex
 	listeners []*socket // may include closed sockets
