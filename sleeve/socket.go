@@ -27,9 +27,9 @@ type offloadConn interface{ Offloads() map[string]string }
 type Socket struct{ socket *udp.Socket }
 
 // Listen opens a Socket. The port is usually the mesh's TCP port; port 0 selects a free port. If
-// addr has no IP address, the socket listens on all IPv4 and IPv6 addresses. (This differs from
-// mesh.Config.Listen, where the zero AddrPort disables listening.) The error wraps
-// [syscall.EADDRINUSE] if the port is in use.
+// addr has no IP address or the address [::], the socket listens on all IPv4 and IPv6 addresses, or
+// on all IPv4 addresses if the kernel has no IPv6. (This differs from mesh.Config.Listen, where the
+// zero AddrPort disables listening.) The error wraps [syscall.EADDRINUSE] if the port is in use.
 func Listen(addr netip.AddrPort) (*Socket, error) {
 	s, err := udp.Listen(addr)
 	if err != nil {

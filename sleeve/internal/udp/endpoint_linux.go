@@ -28,12 +28,15 @@ type endpoint struct {
 // a Socket is opened with join set to false. It binds without SO_REUSEPORT, so that it fails if the
 // port is in use, and sets the option afterwards so that the other endpoints can share the port.
 func openEndpoint(addr netip.AddrPort, discover int, join bool) (*endpoint, error) {
-	v6, network := addr.Addr().Is6(), "udp4"
-	if v6 {
+	network := "udp4"
+	if addr.Addr().Is6() {
 		network = "udp"
 	}
-	config := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) error {
-		return control(raw, func(fd int) error { return setOptions(fd, v6, discover, join) })
+
+	// The family of the socket can differ from the family of addr, because package net opens an IPv4
+	// socket for [::] on a kernel without IPv6.
+	config := net.ListenConfig{Control: func(opened, _ string, raw syscall.RawConn) error {
+		return control(raw, func(fd int) error { return setOptions(fd, opened == "udp6", discover, join) })
 	}}
 	conn, err := config.ListenPacket(context.Background(), network, addr.String())
 	if err != nil {
@@ -58,8 +61,12 @@ func newEndpoint(conn *net.UDPConn, discover int) (_ *endpoint, err error) {
 	return e, nil
 }
 
-// local returns the requested address with the port to which the endpoint is bound.
+// local returns the address and the port to which the endpoint is bound. It keeps the zone of an
+// IPv6 address as it was requested.
 func (e *endpoint) local(requested netip.Addr) netip.AddrPort {
+	if !e.v6 {
+		return boundAddr(e.conn)
+	}
 	return netip.AddrPortFrom(requested, boundAddr(e.conn).Port())
 }
 

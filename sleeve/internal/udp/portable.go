@@ -25,10 +25,20 @@ const assumedMTU = 1500
 // fragment datagrams.
 type Portable struct{ conn *net.UDPConn }
 
-// ListenPortable opens a Portable. If addr has no IP address, it listens on both IPv4 and IPv6
-// where the system supports them.
+// isDualStack reports whether a listening address stands for all addresses of both IP families.
+func isDualStack(addr netip.Addr) bool { return !addr.IsValid() || addr == netip.IPv6Unspecified() }
+
+// ListenPortable opens a Portable. If addr has no IP address or the address [::], it listens on both
+// IPv4 and IPv6 where the system supports them.
 func ListenPortable(addr netip.AddrPort) (*Portable, error) {
-	conn, err := net.ListenUDP("udp", &net.UDPAddr{IP: addr.Addr().Unmap().AsSlice(), Port: int(addr.Port()), Zone: addr.Addr().Zone()})
+	// Unlike net.Listen, net.ListenUDP falls back to IPv4 only if it gets no IP address.
+	local := &net.UDPAddr{Port: int(addr.Port())}
+	if !isDualStack(addr.Addr()) {
+		local.IP = addr.Addr().Unmap().AsSlice()
+		local.Zone = addr.Addr().Zone()
+	}
+
+	conn, err := net.ListenUDP("udp", local)
 	if err != nil {
 		return nil, fmt.Errorf("sleeve: %w", sockerr.Portable(err))
 	}

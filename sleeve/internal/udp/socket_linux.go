@@ -29,11 +29,13 @@ type Socket struct {
 	writers   sync.Pool // of *batchWriter
 }
 
-// Listen opens a Socket. If addr has no IP address, it listens on both IPv4 and IPv6 where the
-// system supports them.
+// Listen opens a Socket. If addr has no IP address or the address [::], it listens on both IPv4 and
+// IPv6 where the system supports them.
 func Listen(addr netip.AddrPort) (*Socket, error) {
 	s, err := listen(addr)
-	if !addr.Addr().IsValid() && errors.Is(err, unix.EAFNOSUPPORT) {
+
+	// Package net checks for IPv6 only once, so it misses a seccomp filter that was installed later.
+	if isDualStack(addr.Addr()) && errors.Is(err, unix.EAFNOSUPPORT) {
 		s, err = listen(netip.AddrPortFrom(netip.IPv4Unspecified(), addr.Port()))
 	}
 	if err != nil {
@@ -72,7 +74,7 @@ func listen(addr netip.AddrPort) (_ *Socket, err error) {
 		}
 		s.endpoints = append(s.endpoints, e)
 	}
-	return s, s.pathMTU.init(addr.Addr().Is6())
+	return s, s.pathMTU.init(first.v6)
 }
 
 // Queues returns the number of receive queues.
