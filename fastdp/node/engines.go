@@ -47,6 +47,7 @@ func (b *builder) buildEngines() (err error) {
 	if b.engines, err = b.compose(c, string(b.host.Status().Mode)); err != nil {
 		return err
 	}
+	b.onClose(b.engines.Networks.Close)
 	b.targets.Router = b.engines.Router
 	b.pools = overlayip.Pools{V4: b.engines.IPAM, V6: b.engines.IPAM6, V6First: s.IPv6First, Terms: b.options.Terms}
 	b.plane.Forwarder.ObserveClaims(b.observeClaim)

@@ -81,6 +81,7 @@ func Build(c Config) (*Engines, error) {
 	e := &Engines{reclaimAfter: cmp.Or(c.IPAM.ReclaimAfter, ipam.DefaultReclaimAfter)}
 	for _, step := range []func(Config) error{e.buildPresence, e.buildSwitch, e.buildMesh, e.buildAllocators, e.buildRegistries} {
 		if err := step(c); err != nil {
+			_ = e.Networks.Close() // the allocators stay open, because their Close would write to their stores
 			return nil, err
 		}
 	}

@@ -10,7 +10,8 @@ import (
 )
 
 // WaitSync blocks until the Registry has fetched the networks from another peer, or until three
-// seconds after the start of Run, whichever comes first. It returns an error only if ctx is done.
+// seconds after the start of Run, whichever comes first. It returns an error only if ctx is done or the
+// Registry is closed.
 func (r *Registry) WaitSync(ctx context.Context) error { return r.cluster.waitSync(ctx) }
 
 // List returns the networks, sorted by name and ID.
@@ -33,7 +34,9 @@ func (r *Registry) Containing(addr netip.Addr) (Network, bool) {
 // Another peer may remove the network before the member has been added. To detect that, call Lookup
 // again once [Config.InUse] reports the new member.
 func (r *Registry) Lookup(ctx context.Context, name string) (Network, error) {
-	return r.replicator.lookup(ctx, normalize(name))
+	return whileOpen(ctx, r.cluster, func(ctx context.Context) (Network, error) {
+		return r.replicator.lookup(ctx, normalize(name))
+	})
 }
 
 // Check returns nil if the existing members of the network with an ID may exchange traffic. It does
@@ -66,7 +69,7 @@ func (r *Registry) Check(id string) error {
 // respond. The error wraps [ErrInUse] if the subnet has allocated addresses.
 func (r *Registry) Create(ctx context.Context, want Network) (Network, error) {
 	want.ID, want.Name = "", normalize(want.Name)
-	n, err := r.creator.create(ctx, want)
+	n, err := whileOpen(ctx, r.cluster, func(ctx context.Context) (Network, error) { return r.creator.create(ctx, want) })
 	if err == nil && (n.Subnet != cmp.Or(want.Subnet, n.Subnet) || n.Subnet6 != cmp.Or(want.Subnet6, n.Subnet6)) {
 		err = fmt.Errorf("it already exists with the subnets %v", slices.DeleteFunc([]netip.Prefix{n.Subnet, n.Subnet6}, isZero))
 	}
@@ -85,7 +88,12 @@ func isZero(p netip.Prefix) bool { return !p.IsValid() }
 // has members, and [ErrConflict] if two networks have the name; pass the ID in that case. Remove
 // also fails if an unreachable peer had allocated addresses in the subnet, because that peer may
 // have members.
-func (r *Registry) Remove(ctx context.Context, name string) error { return r.creator.remove(ctx, name) }
+func (r *Registry) Remove(ctx context.Context, name string) error {
+	_, err := whileOpen(ctx, r.cluster, func(ctx context.Context) (struct{}, error) {
+		return struct{}{}, r.creator.remove(ctx, name)
+	})
+	return err
+}
 
 // Status is a snapshot of a [Registry].
 type Status struct {
@@ -170,7 +178,7 @@ func (r *Registry) ServiceAddr(ctx context.Context, name string, subnet netip.Pr
 	if k.subnet.Addr().Is6() {
 		return k.candidate(0), nil
 	}
-	addr, err := r.allocator.obtain(ctx, k)
+	addr, err := whileOpen(ctx, r.cluster, func(ctx context.Context) (netip.Addr, error) { return r.allocator.obtain(ctx, k) })
 	if err != nil {
 		return netip.Addr{}, fmt.Errorf("allocate an address for service %s in %s: %w", k.name, k.subnet, err)
 	}
@@ -208,6 +216,9 @@ func (r *Registry) CheckOffers(offers []Offer) error {
 // The offers are stored with [Config.SaveState]. If an offer is invalid or listed twice, or if
 // there are more than 128 offers, SetOffers returns an error and changes nothing.
 func (r *Registry) SetOffers(offers []Offer) error {
+	if err := r.cluster.checkOpen(); err != nil {
+		return err
+	}
 	if err := r.CheckOffers(offers); err != nil {
 		return err
 	}

@@ -67,14 +67,27 @@ type cluster struct {
 	presence presence.Source
 	synced   chan struct{} // closed after the first synchronization, or syncTimeout
 	mixed    atomic.Bool   // a member has a Registry of release 0.6 or earlier
+
+	open  context.Context // done once the Registry is closed
+	close context.CancelFunc
 }
 
 func (c *cluster) self() peer.Name { return c.bus.Self().Name }
 
+// checkOpen returns errClosed if the Registry is closed.
+func (c *cluster) checkOpen() error {
+	if c.open.Err() != nil {
+		return errClosed
+	}
+	return nil
+}
+
 func (c *cluster) waitSync(ctx context.Context) error {
 	select {
 	case <-c.synced:
-		return nil
+		return c.checkOpen()
+	case <-c.open.Done():
+		return errClosed
 	case <-ctx.Done():
 		return ctx.Err()
 	}

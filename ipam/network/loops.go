@@ -59,6 +59,8 @@ func (r *Registry) watch(ctx context.Context, peers *keySet) {
 			r.own.dropOldGateway()
 		case strings.HasPrefix(e.Key, gatewayKey):
 			r.roster.noteGateway(e)
+		case r.own.isOutdated(e.Key):
+			r.cluster.erase(e.Key)
 		case strings.HasPrefix(e.Key, peerKey):
 			name, _, _ := strings.Cut(strings.TrimPrefix(e.Key, peerKey), "/")
 			peers.add(name)

@@ -135,6 +135,18 @@ func (a *announcer) publishRecord() {
 	}
 }
 
+// isOutdated reports whether a key holds a virtual address of a previous Registry of this peer. Such a key
+// does not expire if that Registry was closed, because the peer has remained a member.
+func (a *announcer) isOutdated(key string) bool {
+	self := a.cluster.self()
+	if !strings.HasPrefix(key, peerKey+self.String()+"/") {
+		return false
+	}
+
+	record, _ := a.current()
+	return !strings.HasPrefix(key, heldPrefix(self, record.Run))
+}
+
 // dropOldGateway deletes the offers that a previous run has left in the map, if this run has no offers.
 func (a *announcer) dropOldGateway() {
 	a.mu.Lock()

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/overweave/overweave/internal/engine/lifecycle"
 	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/ipam"
@@ -31,7 +32,7 @@ const (
 
 // Config configures a [Registry]. Bus and IPAM are required.
 type Config struct {
-	// Bus connects the Registry to the other peers. It must not be running yet.
+	// Bus connects the Registry to the other peers.
 	Bus gossip.Bus
 	// IPAM is the IPv4 allocator. The Registry calls its Exclude, OnFull and Spread methods, so the
 	// program must not call them too.
@@ -133,6 +134,10 @@ type Registry struct {
 	failover   *failover
 
 	log *slog.Logger
+
+	run     lifecycle.Run
+	stopper lifecycle.Stopper
+	closing sync.Once
 }
 
 // New validates c, loads the state and joins the bus. Call it before the allocator is used, and then
@@ -149,6 +154,7 @@ func New(c Config) (*Registry, error) {
 		return nil, fmt.Errorf("network: invalid Config.Archive: %w", err)
 	}
 	cluster := &cluster{bus: c.Bus, synced: make(chan struct{})}
+	cluster.open, cluster.close = context.WithCancel(context.Background())
 	cluster.presence = presence.SourceOf(&c.presenceField, presence.Callbacks{
 		Self: cluster.self(), IsMember: cluster.isMember, Suspect: c.Suspect, Forwards: c.Forwards,
 	})
@@ -158,6 +164,7 @@ func New(c Config) (*Registry, error) {
 
 	// Every host of a cluster may ask the coordinator for the same network at once.
 	if cluster.calls, err = rpc.New(rpc.Config{Bus: c.Bus, Channel: rpcChannel, Timeout: coordinatorTimeout, MaxHandlers: 1024}); err != nil {
+		_ = cluster.records.Close() // so that the caller can try again
 		return nil, fmt.Errorf("network: %w", err)
 	}
 	return assemble(c, cluster, stored), nil
@@ -237,12 +244,26 @@ func assemble(c Config, cluster *cluster, stored state) *Registry {
 	rpc.Handle(cluster.calls, "evict", evictor.handleEvict)
 	rpc.Handle(cluster.calls, "forget", services.handleForget)
 	c.IPAM.OnFull(evictor.evict)
-	return &Registry{cluster, stale, store, own, roster, catalog, replicator, history, creator, services, evictor, allocator, gateways, failover, log}
+	return &Registry{
+		cluster: cluster, stale: stale, store: store, own: own, roster: roster, catalog: catalog, replicator: replicator,
+		history: history, creator: creator, services: services, evictor: evictor, allocator: allocator,
+		gateways: gateways, failover: failover, log: log,
+	}
 }
 
 // Run replicates the networks, services and routes, and handles the requests of other peers. It
-// returns nil when ctx is done. It may be called only once.
-func (r *Registry) Run(ctx context.Context) error {
+// returns nil when ctx is done or the Registry is closed. It may be called only once.
+func (r *Registry) Run(ctx context.Context) (err error) {
+	if err := r.run.Begin(); err != nil {
+		return fmt.Errorf("network: %w", err)
+	}
+
+	r.stopper.Run(ctx, func(ctx context.Context) { err = r.runParts(ctx) })
+	return err
+}
+
+// runParts runs all loops until ctx is done, and then stores the remaining changes.
+func (r *Registry) runParts(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var wg sync.WaitGroup

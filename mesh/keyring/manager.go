@@ -10,10 +10,12 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"net"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/overweave/overweave/internal/engine/lifecycle"
 	"github.com/overweave/overweave/internal/engine/ratelimit"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
@@ -32,7 +34,10 @@ const (
 	diskPatience = 250 * time.Millisecond
 )
 
-var errNoOperator = errors.New("no operator key is configured")
+var (
+	errNoOperator = errors.New("no operator key is configured")
+	errClosed     = fmt.Errorf("keyring: %w", net.ErrClosed)
+)
 
 // Router is the part of a mesh.Router that a [Manager] controls. To make a rotation survive restarts,
 // wrap the router so that SetPasswords stores the passwords before it applies them.
@@ -73,7 +78,11 @@ type Manager struct {
 	calls  *rpc.Service
 	sender gossip.Sender // nil without an operator key
 
+	run     lifecycle.Run
+	stopper lifecycle.Stopper
+
 	mu          sync.Mutex
+	closed      bool
 	orders      orders
 	applied     uint64 // the serial number of the last step of a rotation that was carried out
 	failure     error  // why the latest step was not carried out
@@ -113,16 +122,28 @@ func New(c Config) (*Manager, error) {
 	if c.Operator == (peer.Key{}) {
 		return m, nil // the bus relays the orders without checking them
 	}
-	if err := m.load(); err != nil {
-		return nil, fmt.Errorf("keyring: Config.State: %w", err)
-	}
-	m.mu.Lock() // a running bus may call the receiver immediately
-	defer m.mu.Unlock()
-	if m.sender, err = c.Bus.Join(ordersChannel, receiver{m}); err != nil {
+	if err := m.joinOrders(); err != nil {
+		_ = m.Close() // so that the caller can try again
 		return nil, fmt.Errorf("keyring: %w", err)
 	}
-	c.Router.SetRevoked(m.revoked())
 	return m, nil
+}
+
+// joinOrders loads the stored orders, and joins the channel on which later orders arrive.
+func (m *Manager) joinOrders() error {
+	if err := m.load(); err != nil {
+		return fmt.Errorf("Config.State: %w", err)
+	}
+
+	m.mu.Lock() // a running bus may call the receiver immediately
+	defer m.mu.Unlock()
+	sender, err := m.cfg.Bus.Join(ordersChannel, receiver{m})
+	if err != nil {
+		return err
+	}
+	m.sender = sender
+	m.cfg.Router.SetRevoked(m.revoked())
+	return nil
 }
 
 func publicKey(key ed25519.PrivateKey) peer.Key { return peer.Key(key.Public().(ed25519.PublicKey)) }
@@ -146,15 +167,14 @@ func (m *Manager) load() error {
 	return nil
 }
 
-// Run responds to surveys until ctx is done. It may be called only once.
-func (m *Manager) Run(ctx context.Context) error {
-	err := m.calls.Run(ctx)
-	m.mu.Lock()
-	writer := m.writer
-	m.mu.Unlock()
-	if writer != nil {
-		<-writer
+// Run responds to surveys until ctx is done or the manager is closed. It may be called only once.
+func (m *Manager) Run(ctx context.Context) (err error) {
+	if err := m.run.Begin(); err != nil {
+		return fmt.Errorf("keyring: %w", err)
 	}
+
+	m.stopper.Run(ctx, func(ctx context.Context) { err = m.calls.Run(ctx) })
+	m.awaitWriter()
 	return err
 }
 
@@ -174,11 +194,21 @@ func (m *Manager) Submit(_ context.Context, order []byte) error {
 
 // receive verifies an order and carries it out, unless a later order has replaced it.
 func (m *Manager) receive(raw []byte) (o *order, fresh bool, err error) {
-	o, fresh, err = m.accept(raw)
+	// One lock covers both steps, so that Close waits for the storage of every accepted order.
+	var done <-chan struct{}
+	func() {
+		m.mu.Lock()
+		defer m.mu.Unlock() // the bus recovers from a panic in Config.Router
+		o, fresh, err = m.accept(raw)
+		if err == nil {
+			done = m.startWriter()
+		}
+	}()
 	if err != nil {
 		return nil, false, err
 	}
-	if done := m.startWriter(); done != nil {
+
+	if done != nil {
 		select {
 		case <-done:
 		case <-time.After(diskPatience):
@@ -187,10 +217,11 @@ func (m *Manager) receive(raw []byte) (o *order, fresh bool, err error) {
 	return o, fresh, nil
 }
 
-// accept is the part of receive that needs no disk.
+// accept is the part of receive that needs no disk. The caller holds mu.
 func (m *Manager) accept(raw []byte) (o *order, fresh bool, err error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+	if m.closed {
+		return nil, false, errClosed
+	}
 	for _, known := range m.orders {
 		if bytes.Equal(known.raw, raw) {
 			o = known // anti-entropy repeats every order, so skip the signature

@@ -98,6 +98,10 @@ func signedReport(name peer.Name, nonce string, report []byte) []byte {
 // Survey asks all peers for their identities and compares their passwords with the local passwords.
 // Peers without a Manager are listed with a Problem, after a timeout of three seconds.
 func (m *Manager) Survey(ctx context.Context) (Survey, error) {
+	if m.isClosed() {
+		return Survey{}, errClosed
+	}
+
 	members, passwords := m.cfg.Bus.Members(), m.cfg.Router.Passwords()
 	s := Survey{Self: m.self.Name, Peers: make([]Peer, len(members))}
 	var calls errgroup.Group

@@ -10,10 +10,9 @@ import (
 // This file has the parts of a Manager that use the disk. They run in one goroutine at a time, without locks.
 
 // startWriter has the current step of a rotation carried out and the state stored, if that is still to be done. If
-// it starts a goroutine for that, it returns a channel that is closed when the goroutine ends.
+// it starts a goroutine for that, it returns a channel that is closed when the goroutine ends. The caller
+// holds mu.
 func (m *Manager) startWriter() <-chan struct{} {
-	m.mu.Lock()
-	defer m.mu.Unlock()
 	m.pending = m.dirty || m.dueStep() != nil
 	if !m.pending || m.writer != nil {
 		return nil
@@ -26,6 +25,17 @@ func (m *Manager) startWriter() <-chan struct{} {
 		}
 	}()
 	return m.writer
+}
+
+// awaitWriter waits for the goroutine that uses the disk, if there is such a goroutine.
+func (m *Manager) awaitWriter() {
+	m.mu.Lock()
+	writer := m.writer
+	m.mu.Unlock()
+
+	if writer != nil {
+		<-writer
+	}
 }
 
 // takePending reports whether the writer has more to do, and otherwise ends the writer.

@@ -199,7 +199,10 @@ func (n *Node) compose(s *compose.Sockets, found bool) error {
 	n.engines, n.sw, n.router, n.names = e, e.Switch, e.Router, e.Names
 	n.ipam, n.ipam6, n.networks = e.IPAM, e.IPAM6, e.Networks
 	n.orders, err = c.newManager(n.router, key)
-	return err
+	if err != nil {
+		return errors.Join(err, n.networks.Close())
+	}
+	return nil
 }
 
 // run starts the engines. If any engine fails, all of them stop, and the returned context is canceled.

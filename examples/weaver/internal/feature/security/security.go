@@ -85,6 +85,12 @@ func (f *Feature) Init(s Daemon) (err error) {
 	if err != nil {
 		return err
 	}
+	defer func() {
+		if err != nil {
+			_ = f.manager.Close()
+		}
+	}()
+
 	s.Hooks().Report = append(s.Hooks().Report, func(r *api.Report) { r.Gaps = slices.Concat(r.Gaps, f.passwords.gaps()) })
 	s.Hook(node.Hooks{Problems: func() []problem.Problem { return problems.OfGaps(f.passwords.gaps()) }})
 	s.Mux().HandleFunc("GET "+surveyPath, func(w http.ResponseWriter, r *http.Request) {
