@@ -89,6 +89,9 @@ type Request struct {
 	Subnet netip.Prefix
 	// Addresses are the addresses to claim, with the prefix lengths of their subnets. If the list
 	// is empty, the node allocates one address of each IP family.
+	//
+	// A running workload gets them in addition to its addresses. For a parked workload, Attach fails if
+	// Addresses or Subnet would replace a kept address of the same IP family; call [Node.Detach] first.
 	Addresses []netip.Prefix
 	// AllowNetworkAddress accepts an address such as 10.2.1.0/24, which is otherwise refused as a likely typo.
 	AllowNetworkAddress bool

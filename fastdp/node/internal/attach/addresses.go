@@ -34,6 +34,16 @@ func (m *Manager) requestedAddresses(ctx context.Context, att workload.Record, r
 		return m.memberAddresses(ctx, att, req)
 	}
 
+	// A kept workload that has only IPv6 addresses gets an IPv4 address. It must not also get an address
+	// in the default IPv6 subnet, if it is in another subnet.
+	if att.Keep && len(att.Addresses) > 0 && !asksForMore {
+		if m.cfg.Pools.V4 == nil {
+			return att.Addresses, nil
+		}
+		addrs, err := m.addresses(ctx, att.ID, nil, m.cfg.Pools.V4.DefaultSubnet())
+		return slices.Concat(att.Addresses, addrs), err
+	}
+
 	addrs, err := m.addresses(ctx, att.ID, req.Addresses, req.Subnet)
 	for _, addr := range workload.Without(addrs, att.Addresses) {
 		if other, named := m.cfg.Networks.Containing(addr.Addr()); named {

@@ -222,6 +222,7 @@ func (m *Manager) awaitRestart(ctx context.Context, att workload.Record, a workl
 
 	// A request that is going to be refused must not remove the interface.
 	unplugged, _ := workload.Next(att, workload.Unplug{})
+	a.Reusable = att.Addresses
 	if _, err := workload.Next(unplugged, a); err != nil {
 		return att, err
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/internal/compose/overlayip"
 )
 
 func (a Attach) apply(r Record) (Record, error) {
@@ -85,12 +86,14 @@ func (a Attach) newRecord() Record {
 
 // restarted returns the record for the next run of a workload that is not kept. It inherits its
 // addresses and its access rules, unless the request asks for other addresses or for another network.
+// A request for another subnet replaces only the addresses of that IP family.
 func (a Attach) restarted(r Record) Record {
 	ownAddresses := len(a.Addresses) > 0 || a.NoAddress
 	if ownAddresses || a.NetworkID != r.NetworkID {
 		return a.newRecord()
 	}
 
+	r.Addresses = Without(r.Addresses, a.leftBehind(r))
 	r.TAP = a.TAP
 	r.MAC = ""
 	r.Names = nil
@@ -136,7 +139,48 @@ func (a Attach) check(r Record) error {
 		return fmt.Errorf("%s is kept with the MAC address %s; configure that address, or detach it first", r.ID, r.MAC)
 	}
 
-	return a.checkFixedAddresses(r)
+	if err := a.checkFixedAddresses(r); err != nil {
+		return err
+	}
+	return a.checkKeptAddresses(r)
+}
+
+// checkKeptAddresses returns an error if the request means to replace an address of a parked workload.
+// A request removes nothing, so the workload would get both addresses. Only for a running workload is
+// that what the caller expects.
+func (a Attach) checkKeptAddresses(r Record) error {
+	if !r.Keep || r.Phase.Forwards() {
+		return nil
+	}
+
+	// The request may add an IP family, add to a complete list, or name some of the addresses.
+	added := Without(a.Addresses, r.Addresses)
+	omitted := Without(r.Addresses, a.Addresses)
+	replaces := slices.ContainsFunc(added, func(p netip.Prefix) bool { return len(ofFamily(omitted, p)) > 0 })
+
+	if replaces || len(a.leftBehind(r)) > 0 {
+		return fmt.Errorf("%s is kept with the addresses %v; to change them, detach it, and attach it again with all of its options", r.ID, r.Addresses)
+	}
+	return nil
+}
+
+// leftBehind returns the addresses of a workload that the requested subnet would replace. Those are all
+// addresses of the subnet's IP family, unless one of them has that subnet and its prefix length.
+func (a Attach) leftBehind(r Record) []netip.Prefix {
+	hasSubnet := func(p netip.Prefix) bool { return p.Masked() == a.Subnet.Masked() }
+	if !a.Subnet.IsValid() || len(a.Addresses) > 0 || slices.ContainsFunc(r.Addresses, hasSubnet) {
+		return nil
+	}
+	return ofFamily(r.Addresses, a.Subnet)
+}
+
+// ofFamily returns the addresses that have the same IP family as p.
+func ofFamily(addrs []netip.Prefix, p netip.Prefix) []netip.Prefix {
+	v4, v6 := overlayip.Split(addrs)
+	if p.Addr().Is4() {
+		return v4
+	}
+	return v6
 }
 
 // checkFixedAddresses returns an error if the request asks for an address that a movable workload lacks.
