@@ -119,7 +119,7 @@ func requireSpread(t *testing.T, a, b *member, client *tenant, connections int) 
 		m.backend(name, api.AttachRequest{Network: client.att.Network, Service: "web"})
 	}
 	web := "web." + client.att.Network + ".weave.local"
-	waitFor(t, func() bool { return len(a.service(web, 3)) == 2 })
+	waitFor(t, func() bool { return len(a.service(web, 3)) == len(client.att.Addresses) })
 	for _, s := range a.service(web, 3) {
 		// If b stalls, a suspects it and sends all connections to web1. Waiting for all backends before
 		// each small batch keeps the resulting skew well below the tolerance.

@@ -101,8 +101,13 @@ func (c *pathCluster) launch(h *pathHost, flags ...string) *pathHost {
 	h.startDaemon()
 	h.container = h.host.container(h.nickname)
 	addrs := h.attach(api.AttachRequest{NetNS: h.container.Path(), ID: h.nickname}).Addresses
-	require.Equal(c.t, "46", families(addrs))
-	h.addr, h.addr6 = addrs[0], addrs[1].Addr()
+	if c.path.hasIPv6() {
+		require.Equal(c.t, "46", families(addrs))
+		h.addr6 = addrs[1].Addr()
+	} else {
+		require.Equal(c.t, "4", families(addrs))
+	}
+	h.addr = addrs[0]
 	c.underlay.addSecret(containerMAC(c.t, h.container))
 	c.added = append(c.added, h)
 	return h

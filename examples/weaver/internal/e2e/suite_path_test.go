@@ -97,7 +97,10 @@ func (c *pathCluster) checkSecrecy() {
 func (c *pathCluster) awaitFastestPath(onA, onB *tenant) {
 	c.t.Helper()
 	c.awaitDataPath(newUDPEcho(c.t, onA.Namespace, onB.Namespace, onB.addr(0)), distinctSize)
-	if c.path.mode == "bridged_vxlan" && !c.path.password && labtest.CanSwitchUser() { // a user namespace forbids eBPF
+
+	// A user namespace forbids eBPF, and User Mode Linux refuses the shortcut's unaligned reads.
+	loadsPrograms := labtest.CanSwitchUser() && !lab.InGuest()
+	if c.path.mode == "bridged_vxlan" && !c.path.password && loadsPrograms {
 		labtest.NewStream(c.t, onA.Namespace, onB.Namespace, onB.addr(0))
 		c.a.awaitProgram(onA.att.Port)
 		c.b.awaitProgram(onB.att.Port)

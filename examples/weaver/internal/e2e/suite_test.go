@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/overweave/overweave/internal/lab"
@@ -64,6 +65,8 @@ var dataPaths = []dataPath{
 }
 
 func (p dataPath) inKernel() bool { return p.wire != wireSleeve }
+
+func (p dataPath) hasIPv6() bool { return !slices.Contains(p.needs, lab.NoIPv6) }
 
 func (p dataPath) overlay() string {
 	if p.inKernel() {
