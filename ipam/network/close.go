@@ -41,7 +41,7 @@ func (r *Registry) stop() {
 	// A program that has not called Run is cleaning up after a failed start, and has nothing to hand over.
 	if r.run.Check() == nil {
 		ctx, cancel := context.WithTimeout(context.Background(), flushTimeout)
-		_ = r.cluster.records.Flush(ctx) // it is no error if no other peer has a Registry
+		_ = r.cluster.records.Flush(ctx) // the other peers may have no Registry
 		cancel()
 	}
 

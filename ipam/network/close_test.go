@@ -68,9 +68,9 @@ func TestCloseAndReplace(t *testing.T) {
 
 		first.SetBackends(nil)
 		require.NoError(t, first.Close())
-		time.Sleep(time.Second)
+		synctest.Wait()
 		for _, s := range other.Services() {
-			require.Empty(t, s.Backends, "the last change was sent")
+			require.Empty(t, s.Backends, "the last change has arrived when Close returns")
 		}
 
 		_, err := first.Create(t.Context(), network.Network{Name: "blog"})

@@ -146,8 +146,8 @@ func (a Attach) check(r Record) error {
 }
 
 // checkKeptAddresses returns an error if the request means to replace an address of a parked workload.
-// A request removes nothing, so the workload would get both addresses. Only for a running workload is
-// that what the caller expects.
+// A request removes nothing, so the workload would get both addresses. Callers expect that only if
+// the workload is running.
 func (a Attach) checkKeptAddresses(r Record) error {
 	if !r.Keep || r.Phase.Forwards() {
 		return nil
