@@ -145,3 +145,28 @@ func TestHostWithSeveralAddresses(t *testing.T) {
 	}
 	requireCode(t, dns.RcodeSuccess, client, "fd00::9", fmt.Sprintf("fe80::53%%%d", ifindex))
 }
+
+func TestKernelWithoutIPv6(t *testing.T) {
+	if !labtest.RequireKernel(t, lab.NoIPv6) {
+		return
+	}
+	host := must(labtest.New(t).Host("server"))
+
+	// The server must move on from an upstream for which it cannot open a socket.
+	used := startServer(t, host, "[::1]:5300")
+	require.Equal(t, "[[::1]:5300 127.0.0.1:5300]", used)
+	requireCode(t, dns.RcodeSuccess, host, "127.0.0.1", "127.0.0.2")
+
+	require.NoError(t, host.Do(func() error {
+		for _, addr := range []string{":0", "[::]:0", "0.0.0.0:0", "localhost:0"} {
+			for _, listen := range []func(string) (*dnsserver.Sockets, error){dnsserver.Listen, dnsserver.ListenAhead} {
+				sockets, err := listen(addr)
+				if err != nil {
+					return err
+				}
+				_ = sockets.Close()
+			}
+		}
+		return nil
+	}))
+}
