@@ -20,8 +20,8 @@ type access struct {
 
 // isStranger reports whether a client of some sockets is a stranger, as the package comment defines it.
 func (a *access) isStranger(client netip.Addr, via *Sockets) bool {
-	// A program that binds a specific address has chosen who can reach the server.
-	if !via.wildcard {
+	// A program that names an address, even "0.0.0.0", has chosen who can reach the server.
+	if !via.private {
 		return false
 	}
 	if client.IsLoopback() || client.IsPrivate() || client.IsLinkLocalUnicast() {

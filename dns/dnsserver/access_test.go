@@ -49,14 +49,14 @@ func setHostAddrs(a *access, addr string) {
 func TestWhoIsAStranger(t *testing.T) {
 	var a access
 	setHostAddrs(&a, "192.0.2.1")
-	wildcard, specific := listenOn(t, ":0"), listenLoopback(t)
+	private, specific := listenOn(t, ":0"), listenLoopback(t)
 
 	for want, clients := range map[bool]string{
 		false: "127.0.0.1 127.1.2.3 ::1 10.0.0.1 172.31.0.1 192.168.0.1 fd00::1 169.254.0.1 fe80::1 192.0.2.1",
 		true:  "192.0.2.2 172.32.0.1 100.64.0.1 2001:db8::1 64:ff9b::a00:1 0.0.0.0 ::",
 	} {
 		for client := range strings.FieldsSeq(clients) {
-			require.Equal(t, want, a.isStranger(netip.MustParseAddr(client), wildcard), client)
+			require.Equal(t, want, a.isStranger(netip.MustParseAddr(client), private), client)
 			require.False(t, a.isStranger(netip.MustParseAddr(client), specific), client)
 		}
 	}
@@ -75,8 +75,9 @@ func TestAccessDefaults(t *testing.T) {
 	}{
 		{":0", private, Config{}, true, true},
 		{":0", public, Config{}, false, false},
-		{"0.0.0.0:0", public, Config{}, false, false},
-		{"[::]:0", public, Config{}, false, false},
+		{"0.0.0.0:0", public, Config{}, true, true},
+		{"[::]:0", public, Config{}, true, true},
+		{"[::]:0", public, Config{Allow: []netip.Prefix{}}, true, false},
 		{":0", public, Config{AllowZone: all}, true, false},
 		{":0", private, Config{AllowZone: nobody}, true, true},
 		{":0", public, Config{Allow: listed}, true, true},
@@ -137,7 +138,7 @@ func TestHostAddrsAreReadAgain(t *testing.T) {
 func TestListenLikePackageNet(t *testing.T) {
 	for addr, wildcard := range map[string]bool{":0": true, ":": true, "0.0.0.0:0": true, "[::]:0": true, "localhost:0": false} {
 		sockets := listenOn(t, addr)
-		require.Equal(t, wildcard, sockets.wildcard, addr)
+		require.Equal(t, wildcard, sockets.Addr().Addr().IsUnspecified(), addr)
 		require.Equal(t, sockets.tcp.Addr().String(), sockets.udp.LocalAddr().String(), addr)
 		start(t, Config{Sockets: sockets})
 

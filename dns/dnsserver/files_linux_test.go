@@ -34,3 +34,19 @@ func TestFileSockets(t *testing.T) {
 		require.Error(t, err)
 	}
 }
+
+func TestFileSocketsRememberStrangers(t *testing.T) {
+	for addr, private := range map[string]bool{":0": true, "[::]:0": false, "0.0.0.0:0": false, "127.0.0.1:0": false} {
+		sockets := listenOn(t, addr)
+		for range 2 {
+			files, err := sockets.Files()
+			require.NoError(t, err)
+			defer fdstore.Close(files)
+
+			sockets, err = FileSockets(files)
+			require.NoError(t, err)
+			defer sockets.Close()
+			require.Equal(t, private, sockets.private, addr)
+		}
+	}
+}
