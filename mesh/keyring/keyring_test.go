@@ -161,6 +161,31 @@ func TestRevocationPersistsAndCanBeUndone(t *testing.T) {
 	})
 }
 
+func TestWrongOperatorKeyKeepsTheRevocations(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		h, stolen, other := c.hosts[0], c.hosts[1], c.hosts[2]
+		require.NoError(t, c.operator().Revoke(c.within(10*time.Second), stolen.id))
+		stolen.stop()
+		other.stop()
+
+		// The host runs with the key of another cluster, and stores an order of that operator.
+		wrongKey := keyOf(201)
+		h.stop()
+		h.configure = func(config *Config) { config.Operator = publicKey(wrongKey) }
+		c.start(h)
+		require.NoError(t, Operator{Key: wrongKey, Cluster: h.manager}.Revoke(c.within(10*time.Second), other.id))
+
+		h.stop()
+		h.configure = nil
+		c.start(h)
+		c.start(stolen)
+		time.Sleep(time.Minute)
+		requireMembers(t, 1, h)
+	})
+}
+
 func TestRotationExcludesUnconfirmedPeer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

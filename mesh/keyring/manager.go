@@ -78,6 +78,10 @@ type Manager struct {
 	calls  *rpc.Service
 	sender gossip.Sender // nil without an operator key
 
+	// foreign holds the stored revocations that the operator key does not verify. They are stored again,
+	// in case that key is a mistake. The list is constant after New.
+	foreign [][]byte
+
 	run     lifecycle.Run
 	stopper lifecycle.Stopper
 
@@ -158,7 +162,8 @@ func (m *Manager) load() error {
 	m.applied = s.Applied
 	for _, raw := range s.Revocations {
 		if o, err := parseOrder(raw, m.cfg.Operator); err != nil {
-			m.cfg.Log.Warn("stored revocation dropped", "err", err)
+			m.cfg.Log.Warn("stored revocation ignored", "err", err)
+			m.foreign = append(m.foreign, raw)
 		} else {
 			m.orders[o.subject()] = o
 			m.stored = max(m.stored, o.serial)

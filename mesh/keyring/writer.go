@@ -97,7 +97,7 @@ func (m *Manager) save() {
 		return
 	}
 	delete(revocations, rotation)
-	data, err := json.Marshal(state{revocations.Encode(), applied})
+	data, err := json.Marshal(state{append(revocations.Encode(), m.foreign...), applied})
 	if err == nil && m.cfg.SaveState != nil {
 		err = m.cfg.SaveState(data)
 	}
