@@ -248,6 +248,7 @@ func TestUnmodelledTrackingIsAnError(t *testing.T) {
 		{"window tracking", "ct(commit)", [][]byte{syn, in.tcp("SA", 0, 2)}},
 		{"window tracking", "ct(commit)", [][]byte{syn, synAck, out.tcp("A", 5000, 1)}},
 		{"window tracking", "ct(commit)", [][]byte{syn, synAck, ack, in.tcp("R", 2, 0)}},
+		{"window tracking", "ct(commit)", [][]byte{syn, in.tcp("A", 1, 1), in.tcp("R", 1, 1), ack}},
 	} {
 		p, last := newProbe(t, c.actions), len(c.frames)-1
 		for _, frame := range c.frames[:last] {

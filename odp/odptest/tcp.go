@@ -310,6 +310,9 @@ func (c *tcpConnection) advance(s segment) error {
 	if s.hasSACK {
 		return unsupported("a selective acknowledgement of TCP")
 	}
+	if c.state == tcpReset && !c.server.seen {
+		return errWindow(s) // Linux may or may not have learned the server's numbers from the reset
+	}
 	if c.state == tcpNone {
 		c.pickedUp = s.kind == kindACK
 	}
@@ -345,8 +348,8 @@ func (c *tcpConnection) advance(s segment) error {
 		sender.ack, sender.hasAck = ack, true
 	}
 	if s.kind == kindRST {
-		*stored = sender
-		return nil // Linux often disregards the window that a reset advertises
+		stored.ack, stored.hasAck = sender.ack, sender.hasAck
+		return nil // Linux often disregards the other numbers of a reset
 	}
 
 	sender.maxWindow = max(sender.maxWindow, sequence(s.window))
