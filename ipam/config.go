@@ -213,6 +213,9 @@ func (c Config) withDefaults() (Config, error) {
 			return c, err
 		}
 	}
+	if !c.Universe.IsValid() {
+		return c, fmt.Errorf("ipam: Config.Universe is required: %w", ErrInvalidSubnet)
+	}
 	if err := checkSubnet(c.Universe); err != nil {
 		return c, fmt.Errorf("ipam: universe: %w", err)
 	}

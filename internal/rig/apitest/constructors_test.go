@@ -16,6 +16,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/overweave/overweave/crypto"
+	"github.com/overweave/overweave/crypto/pake"
 	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/flowlog"
@@ -57,7 +58,7 @@ var refused = map[string]struct {
 	"gossip.NewState":        {func() error { return failure(gossip.NewState(nil, "", gossip.Set(nil), nil, nil)) }, "gossip: state: bus is required"},
 	"gossip.OpenTopic":       {func() error { return failure(gossip.OpenTopic(nil, "", nil)) }, "gossip: topic: bus is required"},
 	"hostnet.Open":           {func() error { return failure(hostnet.Open(hostnet.Config{})) }, "hostnet: Config.Self is required"},
-	"ipam.New":               {func() error { return failure(ipam.New(ipam.Config{})) }, "ipam: Config.Bus is required"},
+	"ipam.New":               {func() error { return failure(ipam.New(ipam.Config{})) }, "ipam: Config.Universe is required"},
 	"ipam.NewBlockAllocator": {func() error { return failure(ipam.NewBlockAllocator(ipam.BlockConfig{})) }, "ipam: BlockConfig.Bus is required"},
 	"ipam.OpenStore":         {func() error { return failure(ipam.OpenStore("")) }, "ipam: open store"},
 	"ipsec.New":              {func() error { return failure(ipsec.New(ipsec.Config{})) }, "ipsec: Config.Kernel is required"},
@@ -66,6 +67,7 @@ var refused = map[string]struct {
 	"network.New":            {func() error { return failure(network.New(network.Config{})) }, "network: Config.Bus and Config.IPAM are required"},
 	"overlay.NewSwitch":      {func() error { return failure(overlay.NewSwitch(overlay.SwitchConfig{})) }, "overlay: switch: SwitchConfig.Self is required"},
 	"overlay.NewSegmenter":   {func() error { return failure(overlay.NewSegmenter(nil, overlay.Segments{Protocol: overlay.TCP4})) }, overlay.ErrSegments.Error()},
+	"pake.NewListener":       {func() error { return failure(pake.NewListener(nil, pake.Config{}).Accept()) }, "Config.Password is empty"},
 	"port.OpenPacket":        {func() error { return failure(port.OpenPacket(port.PacketConfig{})) }, "port: packet socket"},
 	"port.OpenTAP":           {func() error { return failure(port.OpenTAP(port.TAPConfig{})) }, "port: TAP device"},
 	"portmap.New":            {func() error { return failure(portmap.New(portmap.Config{})) }, "portmap: Config.Port is required"},
