@@ -136,7 +136,7 @@ type Registry struct {
 	log *slog.Logger
 
 	run     lifecycle.Run
-	stopper lifecycle.Stopper
+	stopper *lifecycle.Stopper // a pointer keeps Registry comparable
 	closing sync.Once
 }
 
@@ -247,7 +247,7 @@ func assemble(c Config, cluster *cluster, stored state) *Registry {
 	return &Registry{
 		cluster: cluster, stale: stale, store: store, own: own, roster: roster, catalog: catalog, replicator: replicator,
 		history: history, creator: creator, services: services, evictor: evictor, allocator: allocator,
-		gateways: gateways, failover: failover, log: log,
+		gateways: gateways, failover: failover, log: log, stopper: new(lifecycle.Stopper),
 	}
 }
 
