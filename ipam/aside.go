@@ -23,22 +23,21 @@ const (
 // asideList is the data that a store keeps for other peer names and universes, oldest first.
 type asideList []wire.Aside
 
-// with returns the list with one more entry.
-func (l asideList) with(a wire.Aside) asideList {
-	l = append(slices.Clone(l), a)
-	if len(l) <= maxAside {
-		return l
-	}
-
-	// A program that restarts in a loop under random names must not displace the data that matters, so the
-	// entry with the fewest addresses goes. Among equals, the older entry is more likely to be the real one.
-	drop := 0
-	for i, other := range l[:maxAside] {
-		if len(other.Holdings) <= len(l[drop].Holdings) {
-			drop = i
+// trimmed returns the list without its excess entries. The newest entry always stays.
+func (l asideList) trimmed() asideList {
+	l = slices.Clone(l)
+	for len(l) > maxAside {
+		// A program that restarts in a loop under random names must not displace the data that matters, so the
+		// entry with the fewest addresses goes. Among equals, the older entry is more likely to be the real one.
+		drop := 0
+		for i, other := range l[:len(l)-1] {
+			if len(other.Holdings) <= len(l[drop].Holdings) {
+				drop = i
+			}
 		}
+		l = slices.Delete(l, drop, drop+1)
 	}
-	return slices.Delete(l, drop, drop+1)
+	return l
 }
 
 // take removes and returns the newest entry that matches.
@@ -102,6 +101,7 @@ func fromWireHoldings(list []wire.Holding) (out []Holding) {
 }
 
 // asideFor returns the list after a peer with the given name and universe has replaced s with its own state.
+// The caller must trim it.
 func (s stored) asideFor(self peer.Name, universe netip.Prefix) asideList {
 	entry := wire.Aside{Peer: s.Peer, Universe: s.Universe}
 	for _, h := range s.holdings {
@@ -122,7 +122,7 @@ func (s stored) asideFor(self peer.Name, universe netip.Prefix) asideList {
 	if entry.State == nil && len(entry.Holdings) == 0 {
 		return s.Aside
 	}
-	return asideList(s.Aside).with(entry)
+	return append(slices.Clone(s.Aside), entry)
 }
 
 // selectStored returns the content that the store should have for this peer and universe, and reports
@@ -171,6 +171,7 @@ func (c *core) replaceStored(s stored, earlier wire.Aside) (next stored, changed
 	// The entry holds all addresses of s, and gatherHoldings takes those back that lie in our universe.
 	next.Aside = s.asideFor(0, netip.Prefix{})
 	next = c.gatherHoldings(next)
+	next.Aside = asideList(next.Aside).trimmed()
 	return next, true, cmp.Or(asideList(next.Aside).checkSize(), next.asideFor(c.self, c.prefix).checkSize())
 }
 
@@ -196,19 +197,25 @@ func (c *core) gatherHoldings(s stored) stored {
 }
 
 // forgetAside drops an owner's matching addresses from the data that was set aside under our name. The
-// owner has stopped using them, so a return to the former universe must not allocate them again.
-func (st *state) forgetAside(owner string, match func(netip.Prefix) bool) {
+// owner has stopped using them, so a return to the former universe must not allocate them again. It
+// reports whether there were any.
+func (st *state) forgetAside(owner string, match func(netip.Prefix) bool) (found bool) {
 	isFreed := func(h Holding) bool { return h.Owner == owner && match(h.Addr) }
+
+	// During a change of the universe, the store has such addresses among its ordinary holdings.
 	if st.former != nil {
-		st.former.holdings = slices.DeleteFunc(st.former.holdings, func(h Holding) bool {
+		for _, h := range st.former.holdings {
 			if isFreed(h) {
 				st.touch(h.Addr.Addr())
+				found = true
 			}
-			return isFreed(h)
-		})
+		}
+		st.former.holdings = slices.DeleteFunc(st.former.holdings, isFreed)
 	}
 
 	if freed := st.aside.takeHoldings(st.self, isFreed); len(freed) > 0 {
 		st.dirty.state = true
+		found = true
 	}
+	return found
 }

@@ -126,12 +126,31 @@ func TestRandomNamesDoNotDisplaceTheRealOne(t *testing.T) {
 	})
 }
 
+func TestStartDoesNotDisplaceItsOwnAddresses(t *testing.T) {
+	onHost(t, func(t *testing.T, h *host) {
+		before := h.allocate(1, "10.9.0.0/23", "db")
+		for _, universe := range []string{"10.9.1.0/24", "10.1.0.0/24", "10.2.0.0/24", "10.3.0.0/24"} {
+			h.allocate(1, universe, "a", "b")
+		}
+		require.Equal(t, before, h.allocate(1, "10.9.0.0/24"))
+	})
+}
+
+func TestStartWithoutBusDoesNotHideTheRealName(t *testing.T) {
+	onHost(t, func(t *testing.T, h *host) {
+		before := h.allocate(1, "10.9.0.0/24", "db")
+		h.allocate(9, "10.9.0.0/24")
+		h.allocate(0, "10.9.0.0/24", "web")
+		require.Equal(t, before, h.allocate(1, "10.9.0.0/24"))
+	})
+}
+
 func TestFreedAddressesDoNotReturn(t *testing.T) {
 	for _, wrong := range []string{"10.90.0.0/24", "10.9.0.128/25"} {
 		onHost(t, func(t *testing.T, h *host) {
 			before := h.allocate(1, "10.9.0.0/24", "db", "web")
 			h.run(1, wrong, func(a *ipam.Allocator) {
-				require.ErrorIs(t, a.FreeAll(t.Context(), "web"), ipam.ErrNotOwned)
+				require.NoError(t, a.FreeAll(t.Context(), "web"))
 			})
 			require.Equal(t, before[:1], h.allocate(1, "10.9.0.0/24"), wrong)
 		})
@@ -250,7 +269,10 @@ func TestWrongNameKeepsTheBlocks(t *testing.T) {
 		return a
 	}
 
-	db := allocate6(t, open(1), "db")
+	first := open(1)
+	for _, owner := range numbered("db", 50) {
+		allocate6(t, first, owner)
+	}
 	require.Empty(t, open(2).Owners())
 	web := allocate6(t, open(2), "web")
 
@@ -260,11 +282,17 @@ func TestWrongNameKeepsTheBlocks(t *testing.T) {
 	require.Equal(t, peer.Name(2).AppendBytes(nil), saved.State)
 	for _, h := range saved.Holdings {
 		require.Equal(t, peer.Name(2), ipam.BlockOwner(h.Addr.Addr()))
+		require.LessOrEqual(t, len(h.Owner), 1024)
 	}
 
 	require.Empty(t, open(3).Owners())
-	require.Equal(t, []ipam.Owned{{Owner: "db", Addrs: []netip.Prefix{db}}}, open(1).Owners())
-	require.Equal(t, []ipam.Owned{{Owner: "web", Addrs: []netip.Prefix{web}}}, open(2).Owners())
+	require.Equal(t, first.Owners(), open(1).Owners())
+	want := []ipam.Owned{{Owner: "web", Addrs: []netip.Prefix{web}}}
+	require.Equal(t, want, open(2).Owners())
+
+	// A program on release 0.8 frees an address that it does not know.
+	require.NoError(t, store.Commit(ipam.Change{Delete: []netip.Addr{netip.MustParseAddr("100::2:1")}}))
+	require.Equal(t, want, open(2).Owners())
 }
 
 func TestAllocatorsRefuseEachOthersStores(t *testing.T) {

@@ -33,7 +33,7 @@ type BlockConfig struct {
 	DefaultSubnet netip.Prefix
 	// Store persists the allocations. It must not be shared with an [Allocator]. If it is nil,
 	// addresses that are still in use may be allocated again after a restart. Addresses that were
-	// stored under another peer name are set aside, as [New] describes.
+	// stored under another peer name are set aside, as holdings in 100::/64, until that name returns.
 	Store Store
 	// Adopt lists addresses that are already in use on this host. IPv4 addresses are ignored.
 	Adopt []Holding

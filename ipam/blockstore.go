@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/overweave/overweave/ipam/internal/block"
 	"github.com/overweave/overweave/ipam/internal/wire"
@@ -12,11 +13,11 @@ import (
 )
 
 // The state of a [BlockAllocator] is its peer name. Release 0.8 clears a store with any other state, so the
-// set-aside data is stored as the owner of one extra holding.
+// set-aside data is stored as text in the owners of extra holdings.
 
-// asideAddr returns the address of that holding. It lies in the discard prefix (RFC 6666), and in the peer's own
-// block, so that release 0.8 neither uses nor announces it.
-func asideAddr(self peer.Name) netip.Prefix {
+// asideBlock returns the addresses of those holdings. They lie in the discard prefix (RFC 6666), and in the peer's
+// own block, so that release 0.8 neither uses nor announces them. The block has room for more than maxAsideSize.
+func asideBlock(self peer.Name) netip.Prefix {
 	discard := netip.MustParsePrefix("100::/64")
 	return block.Of(discard, self)
 }
@@ -39,46 +40,56 @@ func loadBlocks(store Store, self peer.Name) ([]Holding, error) {
 		return nil, fmt.Errorf("ipam: %w: it was not written by a BlockAllocator; give each allocator its own store", ErrCorrupt)
 	}
 
-	holdings, aside, err := splitAside(saved.Holdings, previous)
-	if err != nil || previous == self {
-		return holdings, err
+	holdings, aside := splitAside(saved.Holdings, previous)
+	if previous == self {
+		return holdings, nil
 	}
 
 	own, _ := aside.take(func(a wire.Aside) bool { return a.Peer == self })
 	if len(holdings) > 0 {
-		aside = aside.with(wire.Aside{Peer: previous, Holdings: toWireHoldings(holdings)})
+		aside = append(aside, wire.Aside{Peer: previous, Holdings: toWireHoldings(holdings)}).trimmed()
 	}
 	if err := aside.checkSize(); err != nil {
 		return nil, err
 	}
 
-	change := Change{Reset: true, State: self.AppendBytes(nil), Put: fromWireHoldings(own.Holdings)}
-	if len(aside) > 0 {
-		encoded := base64.StdEncoding.EncodeToString(wire.EncodeAside(aside))
-		change.Put = append(change.Put, Holding{Owner: encoded, Addr: asideAddr(self)})
-	}
+	holdings = fromWireHoldings(own.Holdings)
+	change := Change{Reset: true, State: self.AppendBytes(nil), Put: slices.Concat(holdings, asideHoldings(aside, self))}
 	if err := store.Commit(change); err != nil {
 		return nil, fmt.Errorf("ipam: %w: %w", ErrStore, err)
 	}
-	return fromWireHoldings(own.Holdings), nil
+	return holdings, nil
+}
+
+// asideHoldings returns the holdings that store a list. No owner is longer than a Store has to expect.
+func asideHoldings(aside asideList, self peer.Name) (list []Holding) {
+	text := base64.StdEncoding.AppendEncode(nil, wire.EncodeAside(aside))
+
+	next := asideBlock(self).Addr()
+	for piece := range slices.Chunk(text, maxOwner) {
+		list = append(list, Holding{Owner: string(piece), Addr: netip.PrefixFrom(next, block.Bits)})
+		next = next.Next()
+	}
+	return list
 }
 
 // splitAside separates the set-aside data from the holdings that a peer has stored.
-func splitAside(holdings []Holding, self peer.Name) ([]Holding, asideList, error) {
-	marker := asideAddr(self)
-	i := slices.IndexFunc(holdings, func(h Holding) bool { return h.Addr == marker })
-	if i < 0 {
-		return holdings, nil, nil
+func splitAside(all []Holding, self peer.Name) (holdings []Holding, aside asideList) {
+	marker := asideBlock(self)
+
+	var text strings.Builder
+	for _, h := range all {
+		if h.Addr.Masked() == marker {
+			text.WriteString(h.Owner) // a Store keeps the order
+		} else {
+			holdings = append(holdings, h)
+		}
 	}
 
-	encoded, err := base64.StdEncoding.DecodeString(holdings[i].Owner)
-	if err != nil {
-		return nil, nil, fmt.Errorf("ipam: %w: set-aside data: %w", ErrCorrupt, err)
+	// Under release 0.8, a program may have freed some of the pieces. That must not keep it from starting.
+	encoded, err := base64.StdEncoding.DecodeString(text.String())
+	if err == nil {
+		aside, _ = wire.DecodeAside(encoded)
 	}
-
-	aside, err := wire.DecodeAside(encoded)
-	if err != nil {
-		return nil, nil, fmt.Errorf("ipam: %w: %w", ErrCorrupt, err)
-	}
-	return slices.Delete(holdings, i, i+1), aside, nil
+	return holdings, aside
 }

@@ -49,7 +49,7 @@ func (x condition) String() string {
 // blocked returns the conditions in list that currently hold.
 func (st *state) blocked(list condition) (now condition) {
 	now = when(st.released, released) | when(!st.hasRing(), noRing) | when(st.duplicate.Detected(), duplicateName) |
-		when(st.liveness.Fenced(), fenced) | when(st.unconfirmed, unconfirmed) | when(st.liveness.CutOff(), cutOff) |
+		when(st.liveness.Fenced(), fenced) | when(st.unconfirmed || st.awaitsCluster(), unconfirmed) | when(st.liveness.CutOff(), cutOff) |
 		when(st.holdDown.Active() || st.holdDownDue(), holdDown)
 	if list&overlap != 0 && len(st.overlapping()) > 0 {
 		now |= overlap

@@ -57,8 +57,8 @@ type Config struct {
 	// as mesh.Router does, set Bootstrap or Targets too. A type that wraps a mesh.Router must forward
 	// the ExpectedPeers method.
 	//
-	// If Bus is nil, the allocator has the whole universe to itself. New then refuses the settings and
-	// the store of a cluster.
+	// If Bus is nil, the allocator has the whole universe to itself. New then refuses the settings of
+	// a cluster, and a store in which other peers own ranges.
 	Bus gossip.Bus
 	// Channel is the gossip channel that New joins. Empty means [Channel], or [Channel6] for IPv6.
 	// To run several pools on one bus, give each pool its own channel and its own Store, and use the

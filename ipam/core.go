@@ -44,6 +44,7 @@ func newCore(cfg Config, members liveness.Members, s stored) (*core, error) {
 	c.requests.eviction = eviction{wake: make(chan struct{}, 1), expected: make(map[addr.Addr]time.Time)}
 	c.spares = &spares{state: st, history: &c.requests.history, disabled: cfg.NoSpares || cfg.Bootstrap.mode == byObserving && cfg.Store == nil}
 	st.wake = c.requests.retry
+	st.needsPeers = c.boot.needsPeers
 	if cfg.Store == nil {
 		return c, nil
 	}
@@ -145,7 +146,7 @@ func (c *core) receive(from peer.Name, s wire.State, now time.Time) error {
 			defer c.takeover.collected(from, now)
 		}
 	}
-	c.meet(s)
+	c.meet(s, now)
 	c.checkReturning(from, s)
 	c.learnUniverse(from, s, now)
 	defer c.checkOverlap(now)

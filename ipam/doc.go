@@ -74,7 +74,8 @@
 // Weave Net 2.8.
 //
 // A store that was used without a bus can join a cluster under any name, and keeps its addresses. If
-// the cluster already uses one of them, [Status.Strays] reports the duplicate.
+// the cluster already uses one of them, [Status.Strays] reports the duplicate. If the settings expect
+// other peers, new addresses wait until the first of them has been reached.
 //
 // An Allocator can also divide an IPv6 prefix. For a /64 or larger, prefer a [BlockAllocator], which
 // derives addresses from the peer name and needs no ring. The rest of this page is about Allocator.

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/ipam/internal/ring"
@@ -33,15 +34,27 @@ func (st *state) reportsUnused() bool { return st.isLone() || st.alone() && st.i
 
 // meet ends the time as a lone host when the state of another peer arrives, unless that peer belongs to
 // a running cluster whose ring will replace ours. Between two single hosts, the ring that is really in use must win.
-func (st *state) meet(s wire.State) {
+func (st *state) meet(s wire.State, now time.Time) {
 	if s.IsQuery() || !st.isLone() {
 		return
 	}
+
+	// This peer was told to join other peers, so it takes their ring even if they are a single host.
+	if st.awaitsCluster() && st.competes(s.Ring) {
+		return
+	}
+
 	if s.Ring != nil && s.Ring.Range == st.universe && !s.Standing.Dormant() {
 		if _, sole := s.Ring.SoleOwner(); !sole {
 			return
 		}
 	}
+
+	// Other peers may have worked without a bus too, and their rings have concealed the addresses in use.
+	if st.awaitsCluster() {
+		st.holdDown.Begin(st.members.Names(), now)
+	}
+
 	st.met = true
 	before := st.ring
 	st.reportFree(false)

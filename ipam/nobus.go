@@ -37,12 +37,26 @@ func (c *Config) useSoloBus(s *stored) error {
 	return nil
 }
 
+// passesTo reports whether the content of a store is unnamed, and has to be converted for a peer.
+func (s stored) passesTo(self peer.Name, b Bootstrap) bool {
+	if !s.Unnamed {
+		return false
+	}
+	if s.Peer == self {
+		return s.Ring != nil && b.mode != byConsensus
+	}
+
+	// If the store has had that name before, then the start without a bus was the mistake.
+	return !slices.ContainsFunc(s.Aside, func(a wire.Aside) bool { return a.Peer == self })
+}
+
 // named returns the content of an unnamed store under a peer's name. The result has the same addresses, and a
-// ring in which the peer owns everything. Configured seeds define the ring, so a seeded peer gets none.
+// ring in which the peer owns everything, which protects those addresses from the peers that join it. An
+// observer and a seeded peer get no ring, because they must not create their own.
 func (s stored) named(self peer.Name, b Bootstrap) stored {
 	next := stored{holdings: s.holdings}
 	next.SavedState = wire.SavedState{Peer: self, Universe: s.Universe, Unnamed: true, Aside: slices.Clone(s.Aside)}
-	if s.Ring != nil && b.mode != bySeed {
+	if s.Ring != nil && b.mode == byConsensus {
 		next.Ring = ring.Divide(s.Ring.Range, []peer.Name{self})
 	}
 
@@ -61,4 +75,16 @@ func (s stored) named(self peer.Name, b Bootstrap) stored {
 // the current name. Until then, a mistake in the first start with a bus does no harm.
 func (st *state) isUnnamed() bool {
 	return st.unnamed && (st.isLone() || !st.hasRing() && st.members.Count() == 1)
+}
+
+// awaitsCluster reports whether the ring was created without a bus, and no peer of the configured cluster has
+// seen it yet. That cluster may have another ring, so we allocate nothing, like a peer with an empty store.
+func (st *state) awaitsCluster() bool { return st.unnamed && st.isLone() && st.needsPeers() }
+
+// needsPeers reports whether this peer's settings forbid it to create a ring alone.
+func (b *bootstrapper) needsPeers() bool {
+	if b.bootstrap.size > 0 {
+		return b.bootstrap.size > 1
+	}
+	return b.targetCount() > 0
 }

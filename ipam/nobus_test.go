@@ -1,6 +1,8 @@
 package ipam_test
 
 import (
+	"context"
+	"fmt"
 	"net/netip"
 	"testing"
 	"time"
@@ -9,6 +11,7 @@ import (
 
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/gossip/gossiptest"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 func TestWithoutBusNeverWaits(t *testing.T) {
@@ -98,4 +101,69 @@ func TestStoreWithoutBusJoinsCluster(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestJoiningStoreWaitsForItsCluster allocates on a host that has not reached its peers yet.
+func TestJoiningStoreWaitsForItsCluster(t *testing.T) {
+	settings := map[string]func(*ipam.Config){
+		"observer":  func(c *ipam.Config) { c.Bootstrap = ipam.Observer() },
+		"consensus": consensus(3),
+		"targets":   func(c *ipam.Config) { c.Targets = func() int { return 2 } },
+	}
+	for what, tweak := range settings {
+		for _, peers := range []int{0, 1, 2} { // that have allocated addresses
+			t.Run(fmt.Sprint(what, peers), func(t *testing.T) {
+				inWorld(t, "10.32.0.0/24", gossiptest.Config{}, func(t *testing.T, w *world) {
+					h := &host{t: t}
+					db := netip.MustParsePrefix("10.32.0.100/24")
+					h.run(0, "10.32.0.0/24", func(a *ipam.Allocator) { require.NoError(t, a.Claim(t.Context(), "db", db)) })
+
+					for i := range max(peers, 1) {
+						w.start(2+i, consensus(max(peers, 1)))
+					}
+					for _, n := range w.sorted()[:peers] {
+						for _, owner := range numbered("early", 20) {
+							w.allocate(n, owner)
+						}
+					}
+
+					w.bus.Partition([]peer.Name{name(1)}, []peer.Name{name(2), name(3)})
+					w.stores[name(1)] = &h.store
+					a := w.start(1, tweak)
+					require.Equal(t, db, w.allocate(a, "db"))
+					_, err := a.Allocate(w.within(time.Hour), "web", netip.Prefix{})
+					require.ErrorIs(t, err, context.DeadlineExceeded)
+
+					time.AfterFunc(time.Second, w.bus.Heal)
+					w.allocate(a, "web")
+					w.pass(time.Minute)
+					w.requireOneRing()
+					require.Equal(t, []netip.Prefix{db}, a.Lookup("db", netip.Prefix{}))
+				})
+			})
+		}
+	}
+}
+
+func TestStoresWithoutBusJoinEachOther(t *testing.T) {
+	inWorld(t, "10.32.0.0/24", gossiptest.Config{}, func(t *testing.T, w *world) {
+		for i := 1; i <= 3; i++ {
+			h := &host{t: t}
+			db := netip.MustParsePrefix(fmt.Sprintf("10.32.0.%d/24", i))
+			h.run(0, "10.32.0.0/24", func(a *ipam.Allocator) { require.NoError(t, a.Claim(t.Context(), "db", db)) })
+			w.stores[name(i)] = &h.store
+		}
+
+		for i := 1; i <= 3; i++ {
+			w.start(i, consensus(3))
+		}
+		for _, n := range w.sorted() {
+			for _, owner := range numbered("web", 20) {
+				w.allocate(n, owner)
+			}
+		}
+
+		w.pass(time.Minute)
+		w.requireOneRing()
+	})
 }

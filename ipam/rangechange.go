@@ -57,7 +57,7 @@ func (st *state) dropFormer() {
 	}
 
 	st.former.Aside = st.aside
-	st.aside = st.former.asideFor(st.self, st.prefix)
+	st.aside = st.former.asideFor(st.self, st.prefix).trimmed()
 	for _, h := range st.former.holdings {
 		st.touch(h.Addr.Addr()) // deletes the allocation, unless it has been adopted or claimed again
 	}

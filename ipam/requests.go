@@ -222,7 +222,7 @@ func (rq *requests) ask(w *waiter, want addr.Range, to []peer.Name, now time.Tim
 func (rq *requests) freeAddrs(owner string, match func(netip.Prefix) bool) bool {
 	found := rq.eraseAll(owner, match)
 	rq.forgetLost(owner, match)
-	rq.forgetAside(owner, match)
+	found = rq.forgetAside(owner, match) || found
 	for _, w := range rq.waiting.claims { // an adopted address may still be waiting to be recorded
 		if w.adopted && w.recordedFor() == owner && match(w.addr) {
 			w.answer(w.addr, nil)

@@ -142,7 +142,7 @@ func loadStored(store Store) (stored, error) {
 // claimStore returns the content of the store for this peer and universe. If the store had another
 // content, claimStore rewrites it in one commit.
 func (c *core) claimStore(store Store, s stored) (stored, error) {
-	renamed := s.Unnamed && (s.Peer != c.self || c.bootstrap.mode == bySeed)
+	renamed := s.passesTo(c.self, c.bootstrap)
 	if renamed {
 		s = s.named(c.self, c.bootstrap)
 	}

@@ -70,6 +70,8 @@ type state struct {
 
 	// wake retries the waiting calls. A part calls it after a change that may unblock them.
 	wake func(now time.Time)
+	// needsPeers is [bootstrapper.needsPeers].
+	needsPeers func() bool
 	// onReturn is [state.fence]. A test replaces it, to show that the fence is necessary.
 	onReturn func(now time.Time)
 }
