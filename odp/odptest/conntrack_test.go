@@ -261,6 +261,28 @@ func TestUnmodelledTrackingIsAnError(t *testing.T) {
 	}
 }
 
+// TestZeroWindow checks the error for gopacket's default window, and the remedy that the error names.
+func TestZeroWindow(t *testing.T) {
+	finish := func(window uint16) error {
+		frame := func(from path, flags, data string) []byte {
+			header := from.tcpHeader(flags, 0, 0)
+			header.Window = window
+			return from.frame(layers.IPProtocolTCP, header, []byte(data))
+		}
+
+		p, out, in := newProbe(t, "ct(commit)"), path4, path4.back()
+		p.send(frame(out, "S", ""))
+		p.send(frame(in, "SA", ""))
+		p.send(frame(out, "A", "request"))
+		p.send(frame(in, "A", "response"))
+		_, err := p.kernel.Inject("dp0", frame(out, "FA", ""))
+		return err
+	}
+
+	require.ErrorContains(t, finish(0), "Window, such as 65535")
+	require.NoError(t, finish(65535))
+}
+
 // FuzzConntrack checks that any two frames get a consistent state or an error that names a limit.
 func FuzzConntrack(f *testing.F) {
 	for _, out := range []path{path4, path6} {

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/overweave/overweave/internal/link/checksum"
 	"github.com/overweave/overweave/odp"
 )
 
@@ -181,7 +182,7 @@ func (d datagram) intact() bool {
 	b := d.payload
 	switch d.proto {
 	case odp.ProtoICMP:
-		return onesComplementSum(b) == 0xffff // ICMP has no pseudo-header
+		return checksum.Final(checksum.Sum(b, 0)) == 0 // ICMP has no pseudo-header
 	case odp.ProtoTCP:
 		if n := tcpDataOffset(b); n < tcpHeaderLen || n > len(b) {
 			return false
@@ -195,21 +196,9 @@ func (d datagram) intact() bool {
 		}
 	}
 
-	protoAndLen := []byte{0, d.proto, byte(len(b) >> 8), byte(len(b))}
-	return onesComplementSum(slices.Concat(d.src.AsSlice(), d.dst.AsSlice(), protoAndLen, b)) == 0xffff
-}
-
-// onesComplementSum adds up 16-bit words as the Internet checksum does (RFC 1071).
-func onesComplementSum(b []byte) uint16 {
-	var sum uint32
-	for word := range slices.Chunk(b, 2) {
-		sum += uint32(word[0]) << 8
-		if len(word) == 2 {
-			sum += uint32(word[1])
-		}
-		sum = sum>>16 + sum&0xffff
-	}
-	return uint16(sum)
+	addrs := slices.Concat(d.src.AsSlice(), d.dst.AsSlice())
+	pseudoHeader := checksum.Sum(addrs, uint32(d.proto)+uint32(len(b)))
+	return checksum.Final(checksum.Sum(b, pseudoHeader)) == 0
 }
 
 // quoted returns the tuple of the packet that caused an ICMP error, if the error quotes enough of it.

@@ -25,6 +25,8 @@
 // The fake behaves like Linux with its default settings, which can be surprising:
 //
 //   - A packet with a wrong TCP, UDP or ICMP checksum is invalid, so give your frames checksums.
+//   - A TCP window of zero, which is gopacket's default, admits no data. Give all of your TCP frames a
+//     Window such as 65535, or [Kernel.Inject] may return an error for a later segment such as a FIN.
 //   - IPv6 neighbour discovery is invalid, so let it bypass the CT action.
 //   - A committed connection stays new until a reply arrives.
 //   - A TCP segment with only the ACK flag can start a new connection.

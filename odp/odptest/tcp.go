@@ -369,7 +369,7 @@ func (c *tcpConnection) advance(s segment) error {
 }
 
 func errWindow(s segment) error {
-	return fmt.Errorf("%w; seq %d and ack %d must continue the connection, within the advertised window",
+	return fmt.Errorf("%w; seq %d and ack %d must continue the connection, and all TCP frames need a large enough Window, such as 65535",
 		unsupported("TCP window tracking"), s.seq, s.ack)
 }
 
