@@ -3,11 +3,12 @@
 // certificates. Package crypto itself has the lower-level parts: sealed datagrams and messages, replay
 // windows, key derivation and ciphers.
 //
-// This program connects a client to a server that has the same password:
+// This program connects a client to a server that has the same random password:
 //
 //	package main
 //
 //	import (
+//		"crypto/rand"
 //		"fmt"
 //		"io"
 //		"net"
@@ -16,14 +17,13 @@
 //	)
 //
 //	func main() {
-//		config := pake.Config{Password: "correct horse battery staple"}
+//		config := pake.Config{Password: rand.Text()} // in production, both ends read it from a file
 //		listener := pake.NewListener(must(net.Listen("tcp", "127.0.0.1:0")), config)
 //		go func() {
 //			server := must(listener.Accept())
 //			defer server.Close()
 //			must(fmt.Fprint(server, "hello over an encrypted connection"))
 //		}()
-//
 //		client := pake.Client(must(net.Dial("tcp", listener.Addr().String())), config)
 //		fmt.Println(string(must(io.ReadAll(client))))
 //	}

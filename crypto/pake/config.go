@@ -30,6 +30,9 @@ type Config struct {
 
 	// HandshakeTimeout limits the duration of the handshake, so that a silent peer cannot hold the
 	// connection open. Zero means 10 seconds, and a negative value means no limit.
+	//
+	// After this timeout, errors.Is(err, context.DeadlineExceeded) is true. The failure is permanent, so
+	// the error is not a [net.Error], and a loop that retries after timeouts ends.
 	HandshakeTimeout time.Duration
 }
 

@@ -16,7 +16,7 @@ import (
 	"github.com/overweave/overweave/internal/gcmchain"
 )
 
-// closeTimeout is how long Close waits for a peer that does not read. It is the same as in crypto/tls.
+// closeTimeout is the longest that Close waits for a peer that does not read. It is the same as in crypto/tls.
 const closeTimeout = 5 * time.Second
 
 var errHandshakeCancelled = errors.New("cancelled by the context of HandshakeContext")
@@ -30,7 +30,9 @@ var errHandshakeCancelled = errors.New("cancelled by the context of HandshakeCon
 // wraps [ErrMalformed].
 //
 // An expired deadline never breaks the connection, even during the handshake or in the middle of a
-// record. Extend the deadline, and continue as you would with TCP.
+// record. Extend the deadline, and continue as you would with TCP. Set deadlines on the Conn, because a
+// deadline of the underlying connection makes the handshake or Write fail permanently. A permanent
+// error never has a Timeout method that returns true, and never matches [os.ErrDeadlineExceeded].
 type Conn struct {
 	conn      net.Conn
 	closeConn func() error // closes conn once
@@ -75,6 +77,7 @@ func newConn(conn net.Conn, h handshake) *Conn {
 
 	// The handshake holds both gates from the start.
 	c.in = &reader{conn: conn, abort: c.abort, gate: gate{apply: conn.SetReadDeadline, held: true}}
+	c.in.idle = make([]byte, idleBufferSize)
 	c.out = &writer{conn: conn, gate: gate{apply: conn.SetWriteDeadline, held: true}}
 	return c
 }
@@ -88,7 +91,7 @@ func (c *Conn) runHandshake(ctx context.Context, h handshake) {
 	key, err := h.run(ctx, c.conn, c.abort)
 	if err != nil {
 		c.abort()
-		c.handshakeErr = fmt.Errorf("pake: handshake: %w", permanent(err))
+		c.handshakeErr = handshakeError(err)
 		c.in.err = c.handshakeErr
 		c.out.err = c.handshakeErr
 		return
@@ -100,6 +103,14 @@ func (c *Conn) runHandshake(ctx context.Context, h handshake) {
 	}
 	c.out.chain = gcmchain.New(key, own)
 	c.in.chain = gcmchain.New(key, remote)
+}
+
+// handshakeError returns the error that all calls report after the handshake has failed with err.
+func handshakeError(err error) error {
+	if errors.Is(err, ErrPassword) || errors.Is(err, ErrMalformed) {
+		return err // it already names the package
+	}
+	return fmt.Errorf("pake: handshake: %w", permanent(err))
 }
 
 // abort closes the underlying connection without a close record.
@@ -136,8 +147,8 @@ func (c *Conn) HandshakeContext(ctx context.Context) error {
 // Read reads decrypted data. It returns [io.EOF] only after the peer has called Close or CloseWrite and
 // all of its data has arrived. If the underlying connection ends before that, the error wraps
 // [io.ErrUnexpectedEOF]. If data was modified in transit, the error wraps
-// [github.com/overweave/overweave/crypto.ErrOpen]. Any error other than io.EOF or a timeout closes the
-// underlying connection.
+// [github.com/overweave/overweave/crypto.ErrOpen]. Any error other than io.EOF or an expired deadline
+// closes the underlying connection.
 func (c *Conn) Read(p []byte) (int, error) {
 	c.startHandshake()
 	return c.in.read(p)
@@ -153,21 +164,26 @@ func (c *Conn) Write(p []byte) (n int, err error) {
 // CloseWrite ends the sending direction, so that the peer reads [io.EOF] after the data. The peer can
 // still send. CloseWrite obeys the write deadline, and may be called again after a timeout. It does not
 // shut down the underlying connection.
+//
+// If the latest Write has failed, the data is incomplete, so CloseWrite fails too. Write the rest of the
+// data first, or call Close.
 func (c *Conn) CloseWrite() error {
 	c.startHandshake()
 	return c.out.closeWrite()
 }
 
 // Close interrupts all other calls, ends the sending direction as CloseWrite does, and closes the
-// underlying connection. If the peer is not reading, Close gives up after 5 seconds and returns a
-// timeout. Further calls return [net.ErrClosed].
+// underlying connection. If the peer is not reading, Close gives up and returns a timeout after 5
+// seconds, or at the write deadline if that is earlier. Close ignores a deadline that has already
+// expired, so that a peer that is reading still gets a clean end. Further calls return [net.ErrClosed].
 //
 // If Close interrupts a Write, or if the latest Write has failed, the data is incomplete. Close then
 // returns immediately, and the peer reads an error instead of [io.EOF]. To abort a connection in this
 // way on purpose, close [Conn.NetConn] first.
 //
-// TCP may drop data that is still in transit when a connection is closed with unread input. To be sure
-// that your data arrives, call CloseWrite, and read until io.EOF before you call Close.
+// Only a response from the peer's application confirms that your data has arrived. Reading io.EOF does
+// not confirm it, because the peer may have closed the connection without reading everything. TCP may
+// also drop data that is still in transit when a connection is closed with unread input.
 func (c *Conn) Close() error {
 	if c.closed.Swap(true) {
 		return net.ErrClosed
@@ -184,7 +200,7 @@ func (c *Conn) Close() error {
 	go c.in.discard()
 
 	// A timer also works with connections that do not support deadlines.
-	timer := time.AfterFunc(closeTimeout, c.abort)
+	timer := time.AfterFunc(c.out.gate.limit(closeTimeout), c.abort)
 	err := c.out.finish()
 	if !timer.Stop() {
 		c.abort()
@@ -210,5 +226,6 @@ func (c *Conn) SetDeadline(t time.Time) error {
 // SetReadDeadline sets the deadline for current and future calls of Read and HandshakeContext.
 func (c *Conn) SetReadDeadline(t time.Time) error { return c.in.gate.setDeadline(t) }
 
-// SetWriteDeadline sets the deadline for current and future calls of Write and CloseWrite.
+// SetWriteDeadline sets the deadline for current and future calls of Write and CloseWrite. It also
+// limits a later call of [Conn.Close].
 func (c *Conn) SetWriteDeadline(t time.Time) error { return c.out.gate.setDeadline(t) }

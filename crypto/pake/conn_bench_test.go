@@ -95,7 +95,11 @@ func BenchmarkAgainstTLS(b *testing.B) {
 		{"stream", oneWay, 1 << 20, 32},
 		{"pingpong", pingPong, 64, 1024},
 		{"pingpong", pingPong, 4 << 10, 1024},
-		{"pingpong", pingPong, 5000, 1024}, // the smallest records that need a second read are the worst case
+		{"pingpong", pingPong, 5000, 1024},
+		{"pingpong", pingPong, 8 << 10, 1024},
+		{"pingpong", pingPong, 16 << 10, 512},
+		{"pingpong", pingPong, 17_000, 512}, // the smallest messages that need a second read
+		{"pingpong", pingPong, 40_000, 256},
 	} {
 		b.Run(fmt.Sprintf("%s/%d", c.name, c.size), func(b *testing.B) {
 			rate := func(client, server net.Conn) float64 {

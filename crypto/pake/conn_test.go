@@ -14,6 +14,7 @@ import (
 	"runtime"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -86,6 +87,14 @@ func writeErr(c net.Conn, data []byte) error {
 	return err
 }
 
+// requirePermanent checks that err ends a loop that retries after timeouts.
+func requirePermanent(t *testing.T, err error) {
+	t.Helper()
+	require.Error(t, err)
+	require.False(t, isTimeout(err), "%v", err)
+	require.NotErrorIs(t, err, os.ErrDeadlineExceeded)
+}
+
 func randomData(n int) []byte {
 	b := make([]byte, n)
 	rand.Read(b)
@@ -136,7 +145,7 @@ func TestPasswordsAndContexts(t *testing.T) {
 				served := async(func() error { return readErr(server) })
 				require.ErrorIs(t, writeErr(client, []byte{1}), c.want)
 				require.ErrorIs(t, <-served, c.want)
-				require.ErrorIs(t, client.HandshakeContext(t.Context()), c.want)
+				require.Equal(t, c.want, client.HandshakeContext(t.Context()), "no second prefix")
 			})
 		}
 	}
@@ -200,8 +209,8 @@ func TestHandshakeTimeout(t *testing.T) {
 			began := time.Now()
 
 			err := readErr(Server(b, Config{Password: "a", HandshakeTimeout: timeout}))
-			require.ErrorContains(t, err, "timed out")
-			require.False(t, isTimeout(err), "a caller must not retry")
+			require.ErrorIs(t, err, context.DeadlineExceeded)
+			requirePermanent(t, err)
 			require.Equal(t, want, time.Since(began))
 			require.Equal(t, io.EOF, readErr(silent))
 		})
@@ -257,12 +266,78 @@ func TestDeadlineOfUnderlyingConnection(t *testing.T) {
 		go server.HandshakeContext(t.Context())
 		require.ErrorIs(t, readErr(client), os.ErrDeadlineExceeded)
 
-		// That deadline does break a handshake, so the error must not invite a retry.
+		// That deadline does break a write or a handshake, so the error must not invite a retry.
+		requirePermanent(t, writeErr(client, []byte{1}))
+		client.SetDeadline(time.Time{})
+		requirePermanent(t, writeErr(client, []byte{1}))
+
 		a, _ = pipePair(t)
 		a.SetDeadline(time.Now().Add(time.Second))
-		err := readErr(Client(a, testConfig))
-		require.Error(t, err)
-		require.False(t, isTimeout(err))
+		requirePermanent(t, readErr(Client(a, testConfig)))
+	})
+}
+
+// A failingConn returns the result of fail from the first Read or Write, and then works normally.
+type failingConn struct {
+	net.Conn
+	fail func() error
+}
+
+func (f *failingConn) do(op func([]byte) (int, error), p []byte) (int, error) {
+	if f.fail == nil {
+		return op(p)
+	}
+	err := f.fail()
+	f.fail = nil
+	return 0, err
+}
+
+func (f *failingConn) Read(p []byte) (int, error)  { return f.do(f.Conn.Read, p) }
+func (f *failingConn) Write(p []byte) (int, error) { return f.do(f.Conn.Write, p) }
+
+func TestDeadConnection(t *testing.T) {
+	timedOut := func() error { return &net.OpError{Err: syscall.ETIMEDOUT} }
+	for name, call := range map[string]func(net.Conn) error{
+		"read":  readErr,
+		"write": func(c net.Conn) error { return writeErr(c, []byte{1}) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				client, _ := established(t)
+				client.in.conn = &failingConn{client.conn, timedOut}
+				client.out.conn = &failingConn{client.conn, timedOut}
+
+				// Neither an earlier deadline nor a pending deadline explains the timeout.
+				client.SetDeadline(time.Now())
+				client.SetDeadline(time.Now().Add(time.Hour))
+				for range 2 {
+					err := call(client)
+					require.ErrorIs(t, err, syscall.ETIMEDOUT)
+					requirePermanent(t, err)
+				}
+			})
+		})
+	}
+}
+
+// Another goroutine may extend the deadline before the interrupted call has returned. Also, the timeout
+// of some connections does not wrap os.ErrDeadlineExceeded.
+func TestDeadlineExtendedAfterInterruption(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client, server := established(t)
+		interrupt := func(c *Conn) net.Conn {
+			return &failingConn{c.conn, func() error {
+				c.SetDeadline(time.Now())
+				c.SetDeadline(time.Time{})
+				return context.DeadlineExceeded
+			}}
+		}
+		client.out.conn = interrupt(client)
+		server.in.conn = interrupt(server)
+
+		require.NoError(t, writeErr(client, []byte{1}))
+		require.True(t, isTimeout(readErr(server)))
+		require.NoError(t, readErr(server))
 	})
 }
 
@@ -367,6 +442,30 @@ func TestCloseWriteResumesAfterTimeout(t *testing.T) {
 	})
 }
 
+func TestCloseWriteAfterFailedWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client, server := established(t)
+		received := async(func() error {
+			got, err := io.ReadAll(server)
+			assert.Equal(t, "data", string(got))
+			return err
+		})
+
+		client.SetWriteDeadline(time.Now())
+		require.ErrorIs(t, writeErr(client, []byte("data")), os.ErrDeadlineExceeded)
+		client.SetWriteDeadline(time.Time{})
+		require.ErrorIs(t, client.CloseWrite(), errIncomplete)
+
+		// An empty write does not complete the data.
+		require.NoError(t, writeErr(client, nil))
+		require.ErrorIs(t, client.CloseWrite(), errIncomplete)
+
+		require.NoError(t, writeErr(client, []byte("data")))
+		require.NoError(t, client.CloseWrite())
+		require.NoError(t, <-received)
+	})
+}
+
 func TestClose(t *testing.T) {
 	// run checks how long the test takes on the simulated clock.
 	run := func(name string, want time.Duration, test func(t *testing.T, client, server *Conn)) {
@@ -389,6 +488,34 @@ func TestClose(t *testing.T) {
 		require.ErrorIs(t, <-reading, net.ErrClosed)
 		require.ErrorIs(t, <-closed, os.ErrDeadlineExceeded)
 		require.ErrorIs(t, readErr(server), io.ErrUnexpectedEOF)
+	})
+
+	for deadline, want := range map[time.Duration]time.Duration{
+		-time.Second: closeTimeout,
+		time.Second:  time.Second,
+		time.Hour:    closeTimeout,
+	} {
+		run(fmt.Sprint("with a deadline in ", deadline), want, func(t *testing.T, client, _ *Conn) {
+			client.SetWriteDeadline(time.Now().Add(deadline))
+			require.ErrorIs(t, client.Close(), os.ErrDeadlineExceeded)
+		})
+	}
+
+	run("other calls do not wait for it", 0, func(t *testing.T, client, server *Conn) {
+		closed := async(client.Close)
+		synctest.Wait()
+
+		// Waiting for a mutex would stop the simulated clock, and the test would hang instead of failing.
+		for _, mu := range []*sync.Mutex{&client.in.mu, &client.out.mu} {
+			require.True(t, mu.TryLock())
+			mu.Unlock()
+		}
+		require.ErrorIs(t, readErr(client), net.ErrClosed)
+		require.ErrorIs(t, writeErr(client, []byte{1}), net.ErrClosed)
+		require.ErrorIs(t, client.CloseWrite(), net.ErrClosed)
+
+		require.Equal(t, io.EOF, readErr(server))
+		require.NoError(t, <-closed)
 	})
 
 	run("both ends at once", 0, func(t *testing.T, client, server *Conn) {
@@ -577,6 +704,11 @@ func TestRecordsDoNotAllocate(t *testing.T) {
 }
 
 func TestIdleMemory(t *testing.T) {
+	t.Run("small records", func(t *testing.T) { testIdleMemory(t, 4096, 11_000) })
+	t.Run("large records", func(t *testing.T) { testIdleMemory(t, 100_000, 25_000) })
+}
+
+func testIdleMemory(t *testing.T, burst, limit int) {
 	heap := func() int {
 		// The second collection empties the pool of buffers.
 		runtime.GC()
@@ -588,7 +720,8 @@ func TestIdleMemory(t *testing.T) {
 
 	synctest.Test(t, func(t *testing.T) {
 		const pairs = 50
-		data := make([]byte, 100_000)
+		data := make([]byte, burst)
+		defer runtime.KeepAlive(data) // otherwise its collection would lower the result
 		before := heap()
 
 		// Each end receives a burst, and then stays blocked in Read.
@@ -612,6 +745,6 @@ func TestIdleMemory(t *testing.T) {
 
 		each := (heap() - before) / (2 * pairs)
 		t.Logf("%d bytes for each end, including the pipe", each)
-		require.Less(t, each, 10_000)
+		require.Less(t, each, limit)
 	})
 }

@@ -2,11 +2,12 @@
 // It works like crypto/tls, but needs no certificates. Its password-authenticated key exchange (PAKE)
 // does not expose the password to offline guessing, and is also available by itself.
 //
-// This program connects a client to a server that has the same password:
+// This program connects a client to a server that has the same random password:
 //
 //	package main
 //
 //	import (
+//		"crypto/rand"
 //		"fmt"
 //		"io"
 //		"net"
@@ -15,14 +16,13 @@
 //	)
 //
 //	func main() {
-//		config := pake.Config{Password: "correct horse battery staple"}
+//		config := pake.Config{Password: rand.Text()} // in production, both ends read it from a file
 //		listener := pake.NewListener(must(net.Listen("tcp", "127.0.0.1:0")), config)
 //		go func() {
 //			server := must(listener.Accept())
 //			defer server.Close()
 //			must(fmt.Fprint(server, "hello over an encrypted connection"))
 //		}()
-//
 //		client := pake.Client(must(net.Dial("tcp", listener.Addr().String())), config)
 //		fmt.Println(string(must(io.ReadAll(client))))
 //	}

@@ -2,19 +2,21 @@ package pake_test
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
 	"log"
 	"net"
 	"net/http"
+	"sync"
 
 	"github.com/overweave/overweave/crypto/pake"
 )
 
 // An HTTP server and its clients, protected by a password instead of certificates.
 func ExampleNewListener() {
-	config := pake.Config{Password: "correct horse battery staple", Context: "greeter 1"}
+	config := pake.Config{Password: rand.Text(), Context: "greeter 1"}
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		log.Fatal(err)
@@ -63,6 +65,57 @@ func ExampleConn_HandshakeContext() {
 
 	fmt.Println(errors.Is(err, pake.ErrPassword), errors.Is(<-served, pake.ErrPassword))
 	// Output: true true
+}
+
+// A proxy must pass on how each direction has ended. With only io.Copy and a deferred Close, it would
+// turn a truncated input into a clean end.
+func ExampleConn_CloseWrite_proxy() {
+	forward := func(dst, src *pake.Conn) {
+		_, err := io.Copy(dst, src)
+		if err == nil {
+			err = dst.CloseWrite() // the other direction stays open
+		}
+		if err != nil {
+			// Closing the underlying connections makes both peers read an error instead of io.EOF.
+			dst.NetConn().Close()
+			src.NetConn().Close()
+		}
+	}
+	proxy := func(a, b *pake.Conn) {
+		defer a.Close()
+		defer b.Close()
+
+		var wg sync.WaitGroup
+		wg.Go(func() { forward(a, b) })
+		wg.Go(func() { forward(b, a) })
+		wg.Wait()
+	}
+
+	config := pake.Config{Password: rand.Text()}
+	connect := func() (client, server *pake.Conn) {
+		a, b := net.Pipe()
+		return pake.Client(a, config), pake.Server(b, config)
+	}
+
+	for _, message := range []string{"complete", "truncated"} {
+		client, front := connect()
+		back, server := connect()
+		go proxy(front, back)
+
+		fmt.Fprint(client, message)
+		io.ReadFull(server, make([]byte, len(message)))
+		if message == "truncated" {
+			client.NetConn().Close()
+		}
+		client.Close()
+
+		_, err := server.Read(make([]byte, 1))
+		fmt.Printf("%s: %v\n", message, err)
+		server.Close()
+	}
+	// Output:
+	// complete: EOF
+	// truncated: pake: read: connection ended without an authenticated close: unexpected EOF
 }
 
 // The key exchange by itself, with a responder that accepts two passwords.

@@ -20,6 +20,7 @@ type gate struct {
 	mu       sync.Mutex
 	deadline time.Time
 	wasSet   bool // if not, a deadline that the underlying connection came with stays in place
+	lapsed   bool // since the latest wait, a deadline has expired and was then replaced
 	held     bool
 	closed   bool
 	changed  chan struct{} // closed by the next change; nil unless somebody is waiting
@@ -34,14 +35,39 @@ func (g *gate) wait() error {
 		if g.closed {
 			return net.ErrClosed
 		}
-		if !g.deadline.IsZero() && time.Until(g.deadline) <= 0 {
+		if g.expired() {
 			return os.ErrDeadlineExceeded
 		}
 		if !g.held {
+			g.lapsed = false
 			return nil
 		}
 		g.sleep()
 	}
+}
+
+// expired reports whether the deadline has passed. The caller must hold g.mu.
+func (g *gate) expired() bool {
+	return !g.deadline.IsZero() && time.Until(g.deadline) <= 0
+}
+
+// caused reports whether the gate's deadline explains err, the result of I/O since the latest wait. The
+// error alone does not tell, because a dead connection reports a timeout too.
+func (g *gate) caused(err error) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return isTimeout(err) && (g.lapsed || g.expired())
+}
+
+// limit returns d, or the time until the deadline if the deadline is pending and comes first.
+func (g *gate) limit(d time.Duration) time.Duration {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	if left := time.Until(g.deadline); left > 0 {
+		return min(d, left)
+	}
+	return d
 }
 
 // sleep unlocks g.mu until the gate changes or the deadline passes.
@@ -79,6 +105,7 @@ func (g *gate) setDeadline(t time.Time) error {
 		return net.ErrClosed
 	}
 
+	g.lapsed = g.lapsed || g.expired()
 	g.deadline = t
 	g.wasSet = true
 	g.wake()
@@ -137,7 +164,15 @@ func isTimeout(err error) bool {
 // because a caller that retries after timeouts would spin.
 func permanent(err error) error {
 	if isTimeout(err) {
-		return errors.New(err.Error())
+		return permanentTimeout{err}
 	}
 	return err
+}
+
+// A permanentTimeout matches its cause in errors.Is, but hides both signs of a timeout that is worth a
+// retry: the Timeout method and os.ErrDeadlineExceeded. It therefore has no Unwrap method.
+type permanentTimeout struct{ error }
+
+func (e permanentTimeout) Is(target error) bool {
+	return target != os.ErrDeadlineExceeded && errors.Is(e.error, target)
 }

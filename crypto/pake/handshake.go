@@ -43,7 +43,8 @@ func (h handshake) run(ctx context.Context, conn net.Conn, abort func()) (crypto
 
 	if timeout := cmp.Or(h.config.HandshakeTimeout, defaultHandshakeTimeout); timeout > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, timeout, fmt.Errorf("timed out after %v", timeout))
+		cause := fmt.Errorf("timed out after %v: %w", timeout, context.DeadlineExceeded)
+		ctx, cancel = context.WithTimeoutCause(ctx, timeout, cause)
 		defer cancel()
 	}
 	stop := context.AfterFunc(ctx, abort)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"sync"
 	"time"
 
@@ -12,8 +13,8 @@ import (
 	"github.com/overweave/overweave/internal/gcmchain"
 )
 
-// idleBufferSize is the size of the buffer in which a connection waits for its next record. It holds the
-// 4 KiB that a bufio.Writer sends at a time, so such a record needs only one system call.
+// idleBufferSize is the initial size of the buffer in which a connection waits for its next record. It
+// holds the 4 KiB that a bufio.Writer sends at a time.
 const idleBufferSize = 4096 + recordOverhead
 
 var errTruncated = fmt.Errorf("pake: read: connection ended without an authenticated close: %w", io.ErrUnexpectedEOF)
@@ -31,7 +32,7 @@ type reader struct {
 	plain []byte  // decrypted, but not yet returned
 	raw   []byte  // received, but not yet decrypted
 	large *buffer // if not nil, plain and raw are in this buffer instead of idle
-	idle  [idleBufferSize]byte
+	idle  []byte
 }
 
 func (r *reader) read(p []byte) (int, error) {
@@ -106,11 +107,17 @@ func (r *reader) copyPlain(p []byte) int {
 // fill reads once from the underlying connection. The caller must have consumed r.plain and all
 // complete records. After a timeout, the incomplete record stays in r.raw for the next call.
 func (r *reader) fill() error {
+	// A record that exceeds the idle buffer needs a second system call, which slows a round trip by a
+	// tenth. A peer that has sent such a record will probably send more of them.
+	if payloadSize(r.raw)+recordOverhead > len(r.idle) {
+		r.idle = make([]byte, maxPayload+recordOverhead)
+	}
+
 	// The rest of an incomplete record is on its way, so the connection is not idle.
 	if r.large == nil && len(r.raw) > 0 {
 		r.large = buffers.Get().(*buffer)
 	}
-	buf := r.idle[:]
+	buf := r.idle
 	if r.large != nil {
 		buf = r.large[:]
 	}
@@ -124,12 +131,12 @@ func (r *reader) fill() error {
 		return nil // an error that came with data occurs again in the next read
 	case r.gate.isClosed():
 		return net.ErrClosed
-	case isTimeout(err):
+	case errors.Is(err, os.ErrDeadlineExceeded), r.gate.caused(err):
 		return err
 	case errors.Is(err, io.EOF):
 		r.fail(errTruncated)
 	default:
-		r.fail(err)
+		r.fail(permanent(err))
 	}
 	return r.err
 }
@@ -146,8 +153,7 @@ func (r *reader) releaseBuffer() {
 	r.raw = nil
 }
 
-// fail ends both directions. If the application could still send its close record, the peer might take
-// that as a sign that all of its data had arrived.
+// fail ends both directions, so that the peer learns of the failure and does not read a clean end.
 func (r *reader) fail(err error) {
 	r.err = err
 	r.abort()
@@ -155,11 +161,12 @@ func (r *reader) fail(err error) {
 
 // discard drops all input until the underlying connection is closed. The gate must be closed.
 func (r *reader) discard() {
+	// The lock waits for the current call. Later calls fail at the gate, and must not wait for the peer.
 	r.mu.Lock()
-	defer r.mu.Unlock()
-
 	err := r.conn.SetReadDeadline(time.Time{})
+	r.mu.Unlock()
+
 	for err == nil {
-		_, err = r.conn.Read(r.idle[:])
+		_, err = r.conn.Read(r.idle)
 	}
 }

@@ -26,7 +26,7 @@ const (
 	batchRecords = 4
 )
 
-// A buffer holds a batch of records. Connections borrow buffers only while data is in transit.
+// A buffer holds a batch of records. Connections borrow these buffers only while data is in transit.
 type buffer [batchRecords * (maxPayload + recordOverhead)]byte
 
 var buffers = sync.Pool{New: func() any { return new(buffer) }}

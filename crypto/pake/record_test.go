@@ -56,6 +56,7 @@ var recordKey = crypto.Key{1}
 // newRecordReader returns a reader for the records that a client has sealed with recordKey.
 func newRecordReader(input io.Reader) io.Reader {
 	r := &reader{conn: &memoryConn{input: input}, abort: func() {}, chain: gcmchain.New(recordKey, clientLabel)}
+	r.idle = make([]byte, idleBufferSize)
 	return &Conn{in: r, startHandshake: func() {}}
 }
 
@@ -125,6 +126,35 @@ func TestRearrangedRecords(t *testing.T) {
 		require.True(t, bytes.Equal(slices.Concat(payloads[:at]...), got), "seed %d", seed)
 		_, err = r.Read(make([]byte, 1))
 		require.ErrorIs(t, err, crypto.ErrOpen, "seed %d", seed)
+	}
+}
+
+// countedReads counts the calls of Read.
+type countedReads struct {
+	io.Reader
+	count int
+}
+
+func (c *countedReads) Read(p []byte) (int, error) {
+	c.count++
+	return c.Reader.Read(p)
+}
+
+func TestLargeRecordsNeedOneRead(t *testing.T) {
+	for _, size := range []int{5000, maxPayload} {
+		wire := new(memoryConn)
+		w := &writer{conn: wire, chain: gcmchain.New(recordKey, clientLabel)}
+		reads := &countedReads{Reader: wire}
+		r := newRecordReader(reads)
+
+		data := make([]byte, size)
+		for range 10 {
+			_, err := w.write(data)
+			require.NoError(t, err)
+			_, err = io.ReadFull(r, data)
+			require.NoError(t, err)
+		}
+		require.Equal(t, 11, reads.count, "only the first record of %d bytes needs a second read", size)
 	}
 }
 

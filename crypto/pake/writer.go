@@ -1,6 +1,7 @@
 package pake
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -10,7 +11,10 @@ import (
 	"github.com/overweave/overweave/internal/gcmchain"
 )
 
-var errWriteClosed = fmt.Errorf("pake: write after CloseWrite: %w", net.ErrClosed)
+var (
+	errWriteClosed = fmt.Errorf("pake: write after CloseWrite: %w", net.ErrClosed)
+	errIncomplete  = errors.New("pake: CloseWrite after a failed Write; write the rest of the data, or call Close")
+)
 
 // A writer is the sending half of a Conn.
 type writer struct {
@@ -18,12 +22,15 @@ type writer struct {
 	gate     gate
 	flushing sync.WaitGroup // the goroutine that finishes a batch after a timeout
 
-	mu         sync.Mutex
-	ended      bool // the close record has been sealed
-	incomplete bool // the latest write failed, so the stream lacks data that the application meant to send
+	mu    sync.Mutex
+	ended bool // the close record has been sealed
+
+	// incomplete means that the latest write has failed. An attacker can make a write time out by
+	// delaying packets, and a close record would then pass the truncated stream off as complete.
+	incomplete bool
 
 	// The handshake and the flushing goroutine set these fields while they hold the gate. At other
-	// times mu guards them.
+	// times mu guards them, until finish takes them over.
 	chain *gcmchain.Chain
 	err   error // returned by all further writes
 }
@@ -34,11 +41,11 @@ func (w *writer) write(p []byte) (n int, err error) {
 	if w.ended {
 		return 0, errWriteClosed
 	}
-	defer func() { w.incomplete = err != nil }()
-
 	if len(p) == 0 {
 		return 0, w.ready()
 	}
+
+	defer func() { w.incomplete = err != nil }()
 	for batch := range slices.Chunk(p, batchRecords*maxPayload) {
 		if err := w.ready(); err != nil {
 			return n, err
@@ -59,6 +66,10 @@ func (w *writer) closeWrite() error {
 	if err := w.ready(); err != nil || w.ended {
 		return err
 	}
+	if w.incomplete {
+		return errIncomplete
+	}
+
 	w.ended = true
 	if err := w.send(nil); err != nil {
 		return err
@@ -69,17 +80,16 @@ func (w *writer) closeWrite() error {
 // finish sends whatever the peer still needs for a clean end, regardless of the deadline. The gate must
 // be closed. It returns an error if data that Write had accepted could not be sent.
 func (w *writer) finish() error {
+	// The lock waits for the current call. Later calls fail at the gate, and must not wait for the peer.
 	w.mu.Lock()
-	defer w.mu.Unlock()
-
-	// An attacker can make a write time out by delaying packets. A close record would then pass the
-	// truncated stream off as complete.
-	if w.incomplete && !w.ended {
+	incomplete, ended := w.incomplete, w.ended
+	w.mu.Unlock()
+	if incomplete {
 		return nil
 	}
 
 	w.flushing.Wait()
-	if w.ended {
+	if ended {
 		return nil
 	}
 	if w.err != nil {
@@ -105,7 +115,7 @@ func (w *writer) ready() error {
 //
 // Sealed records cannot be taken back: the peer may have received a part of them, and their nonces
 // must not be used again. If the deadline passes, they therefore count as written, like data in a
-// socket's buffer, and a goroutine writes the rest.
+// socket's buffer, and a goroutine writes the rest. Any other timeout is permanent.
 func (w *writer) send(data []byte) error {
 	buf := buffers.Get().(*buffer)
 	records := buf[:0]
@@ -121,11 +131,11 @@ func (w *writer) send(data []byte) error {
 	case err == nil:
 	case w.gate.isClosed():
 		w.err = net.ErrClosed
-	case isTimeout(err):
+	case w.gate.caused(err):
 		w.flush(buf, records[n:])
 		return nil
 	default:
-		w.err = err
+		w.err = permanent(err)
 	}
 
 	buffers.Put(buf)
