@@ -12,7 +12,11 @@ import (
 // stored. The functions in [Config] must therefore not call it.
 //
 // The router keeps its passwords and revocations, but this peer misses later orders until it has a new
-// Manager. Afterwards, [Manager.Submit] and [Manager.Survey] fail with an error that wraps [net.ErrClosed].
+// Manager. Do not reuse the old Config unchanged: set [Config.State] to the value that was last saved,
+// because the new Manager replaces the router's revocations with the revocations that it knows.
+//
+// Later calls of [Manager.Submit] and [Manager.Survey], and surveys in progress, fail with an error that
+// wraps [net.ErrClosed].
 //
 // Close is idempotent. If the bus cannot leave channels, the manager stops anyway, and the error wraps
 // [errors.ErrUnsupported].

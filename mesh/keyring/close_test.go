@@ -82,3 +82,55 @@ func TestFailedNewLeavesItsChannels(t *testing.T) {
 		require.NoError(t, err)
 	})
 }
+
+// No other peer can repeat the revocation here, because the only other peer is the revoked one.
+func TestReplacementKeepsRevocations(t *testing.T) {
+	t.Parallel()
+	for name, withState := range map[string]bool{"last state": true, "first Config": false} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t, 2)
+				h, revoked := c.hosts[0], c.hosts[1]
+				require.NoError(t, c.operator().Revoke(c.within(10*time.Second), revoked.id))
+				require.NoError(t, h.manager.Close())
+				revoked.stop()
+
+				config := h.manager.cfg
+				if withState {
+					config.State = h.state
+				}
+				m, err := New(config)
+				require.NoError(t, err)
+				defer m.Close()
+
+				revoked.state = nil
+				c.start(revoked)
+				time.Sleep(time.Minute)
+				requireMembers(t, 1, h)
+
+				survey, err := m.Survey(t.Context())
+				require.NoError(t, err)
+				require.Equal(t, withState, len(survey.Revoked) == 1)
+			})
+		})
+	}
+}
+
+func TestCloseDuringSurvey(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 2)
+		m := c.hosts[0].manager
+		require.NoError(t, c.hosts[1].manager.Close()) // so that the survey waits for a response
+
+		result := make(chan error)
+		go func() {
+			_, err := m.Survey(t.Context())
+			result <- err
+		}()
+		synctest.Wait()
+
+		require.NoError(t, m.Close())
+		require.ErrorIs(t, <-result, net.ErrClosed)
+	})
+}

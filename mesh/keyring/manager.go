@@ -56,9 +56,12 @@ type Config struct {
 	// IdentityKey must be the same as in the router's configuration.
 	IdentityKey ed25519.PrivateKey
 	// Operator is the public key with which orders must be signed. If it is zero, the peer takes no
-	// orders. Stored orders that were signed with another key are dropped.
+	// orders. Stored revocations that were signed with another key are ignored, but they stay in the
+	// state, so that a later start with that key applies them again.
 	Operator peer.Key
-	// State is the last value that was passed to SaveState, or nil. It contains no secrets.
+	// State is the last value that was passed to SaveState, or nil. It contains no secrets. A Manager
+	// that replaces a closed Manager also needs the last value. With an older value, the router may admit
+	// revoked peers until a neighbour has sent the revocations again.
 	State []byte
 	// SaveState stores the revocations and the progress of rotations. If it is nil, a restarted peer
 	// admits revoked peers until a neighbour has sent it the revocations again.
@@ -146,7 +149,11 @@ func (m *Manager) joinOrders() error {
 		return err
 	}
 	m.sender = sender
-	m.cfg.Router.SetRevoked(m.revoked())
+
+	// The router may have the revocations of a closed Manager, which a missing state must not undo.
+	if revoked := m.revoked(); len(revoked) > 0 {
+		m.cfg.Router.SetRevoked(revoked)
+	}
 	return nil
 }
 

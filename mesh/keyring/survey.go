@@ -118,8 +118,12 @@ func (m *Manager) Survey(ctx context.Context) (Survey, error) {
 		})
 	}
 	_ = calls.Wait() // failures are in the survey
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if m.closed { // Close has aborted the calls, which says nothing about the peers
+		return Survey{}, errClosed
+	}
 	s.Revoked = m.revoked()
 	return s, ctx.Err()
 }
