@@ -49,7 +49,7 @@ func (a *access) mayUseZone(client netip.Addr, stranger bool) bool {
 
 	// The program's author may not know about this default. Log only once, because anyone can send queries.
 	a.warned.Do(func() {
-		a.log.Warn("DNS query from a public address refused; see Config.Allow and Config.AllowZone", "addr", client)
+		a.log.Warn("DNS client outside the private address ranges refused; see Config.Allow and Config.AllowZone", "addr", client)
 	})
 	return false
 }

@@ -224,14 +224,15 @@ func (a *answerer) local(query *dns.Msg, name string) *dns.Msg {
 	if wantsAddress || wantsAll {
 		reply.Answer = a.addresses(q, addrs)
 	}
-	if !wantsAddress {
-		records, err := a.selectRecords(q, name, texts)
-		if err != nil {
-			a.invalid(q.Name, err)
-			return newReply(query, dns.RcodeServerFailure)
-		}
-		reply.Answer = append(reply.Answer, records...)
+
+	// An address query selects none of these records, but an empty answer would hide an unsupported CNAME.
+	records, err := a.selectRecords(q, name, texts)
+	if err != nil {
+		a.invalid(q.Name, err)
+		return newReply(query, dns.RcodeServerFailure)
 	}
+	reply.Answer = append(reply.Answer, records...)
+
 	if apex && (wantsAll || q.Qtype == dns.TypeSOA) {
 		reply.Answer = append(reply.Answer, a.soa(q.Name))
 	}

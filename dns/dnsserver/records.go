@@ -35,9 +35,14 @@ func (a *answerer) selectRecords(q dns.Question, name string, texts []string) ([
 	var selected []dns.RR
 	for _, text := range texts {
 		// A client that uses the alias of the domain may be unable to resolve targets in the domain itself.
-		rr, err := parseRecord(text, a.apexOf(name))
+		origin := a.apexOf(name)
+		rr, err := parseRecord(text, origin)
 		if err != nil {
 			return nil, fmt.Errorf("parse record %q: %w", text, err)
+		}
+
+		if target := targetOf(rr); target != nil {
+			*target = a.withoutRepeatedDomain(*target, origin)
 		}
 
 		hdr := rr.Header()
@@ -48,6 +53,36 @@ func (a *answerer) selectRecords(q dns.Question, name string, texts []string) ([
 		}
 	}
 	return selected, nil
+}
+
+// targetOf returns the field of a record that names a host, or nil for other types of records.
+func targetOf(rr dns.RR) *string {
+	switch rr := rr.(type) {
+	case *dns.SRV:
+		return &rr.Target
+	case *dns.MX:
+		return &rr.Mx
+	case *dns.PTR:
+		return &rr.Ptr
+	case *dns.SVCB:
+		return &rr.Target
+	case *dns.HTTPS:
+		return &rr.Target
+	}
+	return nil
+}
+
+// withoutRepeatedDomain corrects a target such as "web.weave.local", to which the parser has appended
+// origin. Users omit the trailing dot, because it is optional in the names of a dns.Table.
+func (a *answerer) withoutRepeatedDomain(target, origin string) string {
+	written, appended := strings.CutSuffix(target, "."+origin)
+	written += "."
+
+	apex := a.apexOf(written)
+	if !appended || apex == "" {
+		return target
+	}
+	return written[:len(written)-len(apex)] + origin
 }
 
 // parseRecord parses the type and the data of one record. It appends origin to relative names.

@@ -144,6 +144,40 @@ func TestInvalidRecords(t *testing.T) {
 	}
 }
 
+func TestInvalidRecordOfNameWithoutAddresses(t *testing.T) {
+	var log strings.Builder
+	zone := newRecordZone(t)
+	zone.records["www.weave.local."] = []string{"CNAME one"}
+	s := newServer(t, Config{Zone: zone, Log: slog.New(slog.NewTextHandler(&log, nil))})
+
+	require.Equal(t, "SERVFAIL", summary(replyTo(t, s, "127.0.0.1", "www.weave.local.", dns.TypeA)))
+	require.Contains(t, log.String(), "unsupported type CNAME")
+}
+
+func TestTargetWithoutTrailingDot(t *testing.T) {
+	zone := newRecordZone(t)
+	s := newServer(t, Config{Zone: zone})
+
+	for _, apex := range []string{"weave.local.", "weave.internal."} {
+		for text, want := range map[string]string{
+			"SRV 0 0 1 web.weave.local":    "SRV 0 0 1 web." + apex,
+			"SRV 0 0 1 web.Weave.Internal": "SRV 0 0 1 web." + apex,
+			"SRV 0 0 1 web.weave.local.":   "SRV 0 0 1 web.weave.local.",
+			"SRV 0 0 1 myweave.local":      "SRV 0 0 1 myweave.local." + apex,
+			"SRV 0 0 1 @":                  "SRV 0 0 1 " + apex,
+			"SRV 0 0 0 .":                  "SRV 0 0 0 .",
+			"MX 1 weave.local":             "MX 1 " + apex,
+			"PTR web.weave.local":          "PTR web." + apex,
+			"HTTPS 1 web.weave.local":      "HTTPS 1 web." + apex,
+			"SVCB 1 web.weave.local":       "SVCB 1 web." + apex,
+			"TXT web.weave.local":          `TXT "web.weave.local"`,
+		} {
+			zone.records["x.weave.local."] = []string{text}
+			require.Equal(t, "NOERROR x."+apex+" 1 IN "+want, summary(replyTo(t, s, "127.0.0.1", "x."+apex, dns.TypeANY)), text)
+		}
+	}
+}
+
 func TestParseRecordRoundTrip(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	number := func() uint16 { return uint16(random.Uint32()) }

@@ -103,7 +103,8 @@ type Config struct {
 	Allow []netip.Prefix
 	// AllowZone reports whether a client that Allow does not admit may look up names in the zone. If it
 	// returns false, every query of that client gets REFUSED. It is called concurrently, once for each
-	// query of such a client. If it is nil, names in the zone are answered for all clients except strangers.
+	// query of such a client, and also when a stranger opens a TCP connection. If it is nil, names in the
+	// zone are answered for all clients except strangers.
 	AllowZone func(client netip.Addr) bool
 	// Restrict, if not nil, decides which names outside the zone a client may resolve. It is called
 	// concurrently for every query that would be forwarded or answered from the cache, and must not
@@ -127,7 +128,8 @@ type Config struct {
 	// wait for a [ReadyZone]. The default is 1024.
 	MaxForwards int
 	// MaxConns limits the number of TCP connections from clients, and separately the number of
-	// TCP connections to upstreams. The default is 256.
+	// TCP connections to upstreams. The default is 256. Strangers that neither Allow nor AllowZone
+	// admits do not count; they share 16 further connections.
 	MaxConns int
 	// Shuffle randomizes the order of the addresses in a response. It must be safe for concurrent
 	// use. The default is [rand.Shuffle].
@@ -151,6 +153,7 @@ type Server struct {
 	waiting   *quota                                      // limits the queries that wait for upstreams
 	early     *quota                                      // limits the queries that wait for the zone
 	conns     *quota                                      // limits the open TCP connections
+	strangers *quota                                      // replaces conns for strangers that are refused
 	ran       atomic.Bool
 	counts    counts
 	invalid   sync.Once // see logInvalid
@@ -179,13 +182,14 @@ func New(c Config) (*Server, error) {
 			zone: c.Zone, domain: domain, ranges: slices.Clone(c.Ranges), ttl: seconds(cmp.Or(c.TTL, defaultTTL)), shuffle: c.Shuffle,
 			partial: c.Partial, yield: c.Yield,
 		},
-		view:     c.View,
-		log:      cmp.Or(c.Log, slog.New(slog.DiscardHandler)),
-		screener: screenerOf(c),
-		tenant:   c.Tenant,
-		waiting:  newQuota(cmp.Or(c.MaxForwards, defaultMaxForwards)),
-		early:    newQuota(cmp.Or(c.MaxForwards, defaultMaxForwards)),
-		conns:    newQuota(cmp.Or(c.MaxConns, defaultMaxConns)),
+		view:      c.View,
+		log:       cmp.Or(c.Log, slog.New(slog.DiscardHandler)),
+		screener:  screenerOf(c),
+		tenant:    c.Tenant,
+		waiting:   newQuota(cmp.Or(c.MaxForwards, defaultMaxForwards)),
+		early:     newQuota(cmp.Or(c.MaxForwards, defaultMaxForwards)),
+		conns:     newQuota(cmp.Or(c.MaxConns, defaultMaxConns)),
+		strangers: newQuota(maxStrangerConns),
 	}
 	s.drainTimeout = drainTimeout
 	s.access = access{allow: slices.Clone(c.Allow), allowZone: c.AllowZone, log: s.log}

@@ -19,6 +19,9 @@ const (
 	// maxPipelined is the number of queries of one connection that may wait for upstreams or for the zone.
 	// After one more such query, the server stops reading the connection until a response has been sent.
 	maxPipelined = 32
+	// maxStrangerConns limits the connections of strangers that get only REFUSED. A few suffice to tell a
+	// misconfigured client why it gets no answers.
+	maxStrangerConns = 16
 )
 
 // serveTCP accepts connections until the socket is closed or interrupted, and serves each connection in a goroutine of wg.
@@ -33,9 +36,16 @@ func (s *Server) serveTCP(reading, ctx context.Context, wg *sync.WaitGroup, sock
 		}
 		c := &clientConn{server: s, conn: conn, client: clientOf(conn.RemoteAddr().(*net.TCPAddr).AddrPort())}
 		c.stranger = s.access.isStranger(c.client, sockets)
+
+		// Strangers have so many addresses that fair sharing would give them every slot.
+		c.quota = s.conns
+		if c.stranger && !s.access.mayUseZone(c.client, c.stranger) {
+			c.quota = s.strangers
+		}
+
 		ctx, cancel := context.WithCancel(ctx)
 		c.cancel = cancel
-		c.slot = s.conns.take(s.tenantOf(c.client), cancel)
+		c.slot = c.quota.take(s.tenantOf(c.client), cancel)
 		if c.slot == nil {
 			s.counts.refused.Add(1)
 			cancel()
@@ -44,7 +54,7 @@ func (s *Server) serveTCP(reading, ctx context.Context, wg *sync.WaitGroup, sock
 		}
 		wg.Go(func() {
 			c.serve(reading, ctx)
-			if s.conns.release(c.slot) {
+			if c.quota.release(c.slot) {
 				s.counts.refused.Add(1)
 			}
 		})
@@ -57,6 +67,7 @@ type clientConn struct {
 	conn     *net.TCPConn
 	client   netip.Addr
 	stranger bool
+	quota    *quota // the source of slot
 	slot     *grant
 	cancel   context.CancelFunc // closes the connection, and abandons its queries
 	idle     *time.Timer        // stops the reading of queries
@@ -104,7 +115,7 @@ func (c *clientConn) serve(reading, ctx context.Context) {
 // is not a query.
 func (c *clientConn) handle(ctx context.Context, raw []byte, pending *sync.WaitGroup, pipeline chan struct{}) bool {
 	c.idle.Reset(idleTimeout)
-	c.server.conns.touch(c.slot)
+	c.quota.touch(c.slot)
 	response, forward := c.server.reply(raw, "tcp", c.client, c.stranger)
 	if forward == nil {
 		c.send(ctx, response)

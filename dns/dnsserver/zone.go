@@ -27,14 +27,16 @@ type RecordZone interface {
 	// Records returns the further records of a name in the domain. The name has the form described at
 	// [Zone.Lookup]. Each record is a type and its data in the syntax of a zone file (RFC 1035, section 5),
 	// such as "SRV 0 0 8080 web" or `TXT "path=/api"`. In the data, a name without a trailing dot is
-	// relative to the domain. The records get [Config.TTL]. The server does not modify the slice.
+	// relative to the domain. The target of an SRV, MX, PTR, SVCB or HTTPS record may also end with the
+	// domain, as in "web.weave.local". The records get [Config.TTL]. The server does not modify the slice.
 	//
 	// The result ok reports whether the name exists, even if it has no records. It must be true for a name
 	// that only has names below it, such as "_tcp.weave.local.", because a resolver may take NXDOMAIN to
 	// mean that those names do not exist either (RFC 8020). A name also exists if Lookup says so.
 	//
 	// The types A, AAAA, CNAME, DNAME, DS, NS and SOA are not supported. If a name has an unsupported or
-	// malformed record, all queries for it except address queries get SERVFAIL. The first such record is logged.
+	// malformed record, queries for it get SERVFAIL, except address queries for a name that has addresses.
+	// The first such record is logged.
 	Records(name string) (records []string, ok bool)
 }
 

@@ -27,6 +27,9 @@ import (
 // its goroutines must be in the host's namespace. The value lists the addresses of its first upstreams.
 const serverVariable = "OVERWEAVE_TEST_DNS_UPSTREAMS"
 
+// maxConns is the server's limit of TCP connections.
+const maxConns = 16
+
 func TestMain(m *testing.M) {
 	if upstreams, isServer := os.LookupEnv(serverVariable); isServer {
 		serve(strings.Fields(upstreams))
@@ -52,6 +55,7 @@ func runServer(listen, domain string, upstreams []netip.AddrPort) *dnsserver.Ser
 	server := must(dnsserver.New(dnsserver.Config{
 		Sockets:   must(dnsserver.Listen(listen)),
 		Zone:      table,
+		MaxConns:  maxConns,
 		Upstreams: func() []netip.AddrPort { return upstreams },
 	}))
 	go server.Run(context.Background())
@@ -169,4 +173,33 @@ func TestKernelWithoutIPv6(t *testing.T) {
 		}
 		return nil
 	}))
+}
+
+// Each stranger has only one connection, so fair sharing alone would not free a slot.
+func TestStrangersLeaveTCPSlotsFree(t *testing.T) {
+	l := labtest.New(t)
+	server, client := must(l.Host("server")), must(l.Host("client"))
+	must(l.Link(server, client, lab.LinkConfig{}))
+	addAddrs(t, server, "10.0.0.1/24", "203.0.113.1/24")
+	addAddrs(t, client, "10.0.0.9/24")
+	startServer(t, server, "")
+
+	for i := range maxConns {
+		source := net.IPv4(203, 0, 113, byte(10+i))
+		addAddrs(t, client, source.String()+"/24")
+
+		stranger := dns.Client{Net: "tcp", Timeout: 20 * time.Second, Dialer: &net.Dialer{LocalAddr: &net.TCPAddr{IP: source}}}
+		var conn *dns.Conn
+		require.NoError(t, client.Do(func() (err error) {
+			conn, err = stranger.Dial("203.0.113.1:53")
+			return err
+		}))
+		defer conn.Close()
+
+		response, _, err := stranger.ExchangeWithConn(new(dns.Msg).SetQuestion("web.weave.local.", dns.TypeA), conn)
+		require.NoError(t, err)
+		require.Equal(t, dns.RcodeRefused, response.Rcode)
+	}
+
+	requireCode(t, dns.RcodeSuccess, client, "10.0.0.9", "10.0.0.1")
 }
