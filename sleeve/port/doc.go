@@ -22,6 +22,9 @@
 // Otherwise the port drops every frame that is longer than the previous frame in the same buffer,
 // and counts it in [Status.TooLong]. Each port reports the first such drop with [log/slog.Warn].
 //
+// If you cut the buffers from one allocation, limit their capacity with slab[i:j:j]. Otherwise the
+// restored buffers overlap.
+//
 // # Offloads
 //
 // Both kinds of port use the kernel's segmentation and checksum offloads, so a single system call
