@@ -85,13 +85,16 @@ type Request struct {
 	Network string
 	// Subnet is a part of the default network to allocate from. It cannot be combined with Network.
 	// The workload gets a resolver only if the host's address is in that subnet or DefaultRoute is
-	// set.
+	// set. If a workload that is not kept restarts with a Subnet in which it has no address, it gives
+	// up its previous addresses of that IP family.
 	Subnet netip.Prefix
 	// Addresses are the addresses to claim, with the prefix lengths of their subnets. If the list
 	// is empty, the node allocates one address of each IP family.
 	//
-	// A running workload gets them in addition to its addresses. For a parked workload, Attach fails if
-	// Addresses or Subnet would replace a kept address of the same IP family; call [Node.Detach] first.
+	// A running workload gets them in addition to its addresses. For a parked workload, and for a guest
+	// whose device no hypervisor has open, Attach fails if Addresses or Subnet would replace an address of
+	// the same IP family. To change an address, attach the workload with both addresses, and then remove
+	// the old address with [Node.Update]. Unlike [Node.Detach], that keeps its names and access rules.
 	Addresses []netip.Prefix
 	// AllowNetworkAddress accepts an address such as 10.2.1.0/24, which is otherwise refused as a likely typo.
 	AllowNetworkAddress bool

@@ -61,13 +61,14 @@ func TestParkedWithOtherAddresses(t *testing.T) {
 		"other IPv6 address":  {first: with(old, old6), next: with(old, other6)},
 		"allocated address":   {first: node.Request{}, next: with(other)},
 		"other subnet":        {first: within("10.34.1.0/24"), next: within("10.34.2.0/24")},
-		"smaller subnet":      {first: with(old), next: within("10.32.5.0/24")},
+		"smaller subnet":      {first: with(old), next: within("10.32.6.0/24")},
 		"other IPv6 subnet":   {first: within("fd00:1:0:1::/64"), next: within("fd00:1:0:2::/64")},
 		"named network":       {first: node.Request{Network: "shop", Addresses: prefixList("10.33.0.51/24")}, next: with("10.33.0.53/24")},
 
 		"same address":   {first: with(old), next: with(old), want: []string{old}},
 		"no address":     {first: with(old), next: with(), want: []string{old}},
 		"same subnet":    {first: with("10.34.1.7/24"), next: within("10.34.1.0/24"), want: []string{"10.34.1.7/24"}},
+		"subnet around":  {first: with(old), next: within("10.32.5.0/24"), want: []string{old, "10.32.5.1/24"}},
 		"subset":         {first: with(old, second), next: with(second), want: []string{old, second}},
 		"superset":       {first: with(old), next: with(old, second), want: []string{old, second}},
 		"further family": {first: with(old), next: with(old6), want: []string{old, old6}},
@@ -96,7 +97,7 @@ func TestParkedWithOtherAddresses(t *testing.T) {
 					next.NetNS = before.NetNS
 					next.Names = []string{"renamed"}
 					_, err := a.Attach(t.Context(), next)
-					require.ErrorContains(t, err, "vm is kept with the addresses [")
+					require.ErrorContains(t, err, "vm already has the addresses [")
 					require.ErrorContains(t, err, "detach it")
 
 					after, _ := a.Workload("vm")
@@ -118,9 +119,73 @@ func TestParkedWithOtherAddresses(t *testing.T) {
 
 func TestRunningGuestGetsFurtherAddress(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
-		c.attach("a", node.Request{ID: "vm", TAP: true, Keep: true, Addresses: prefixList("10.32.5.1/12")})
+		c.Host("a").StartGuest(c.attach("a", node.Request{ID: "vm", TAP: true, Keep: true, Addresses: prefixList("10.32.5.1/12")}))
 		vm := c.attach("a", node.Request{ID: "vm", TAP: true, Addresses: prefixList("10.32.5.2/12")})
 		require.Equal(t, prefixList("10.32.5.1/12", "10.32.5.2/12"), vm.Addresses)
+	})
+}
+
+// The guest has its device, but no hypervisor has the device open.
+func TestStoppedGuestWithOtherAddress(t *testing.T) {
+	for _, keep := range []bool{false, true} {
+		inCluster(t, func(t *testing.T, c *cluster) {
+			r := node.Request{ID: "vm", TAP: true, Keep: keep, Addresses: prefixList("10.32.5.1/12")}
+			before := c.attach("a", r)
+
+			r.Addresses = prefixList("10.32.5.2/12")
+			_, err := c.nodes["a"].Attach(t.Context(), r)
+			require.ErrorContains(t, err, "vm already has the addresses [10.32.5.1/12]")
+			require.Equal(t, before.Addresses, c.nodes["a"].Parts().IPAM.Lookup("vm", netip.Prefix{}))
+
+			r.Addresses = prefixList("10.32.5.1/12", "10.32.5.2/12")
+			require.Equal(t, r.Addresses, c.attach("a", r).Addresses)
+		})
+	}
+}
+
+func TestMovableGuestInSubnetAroundItsAddress(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		vm := c.attach("a", node.Request{ID: "vm", TAP: true, Movable: true, Addresses: prefixList("10.32.5.1/12")})
+		require.NoError(t, c.nodes["a"].Unplug(t.Context(), "vm"))
+
+		r := node.Request{ID: "vm", TAP: true, Subnet: netip.MustParsePrefix("10.32.5.0/24")}
+		require.Equal(t, vm.Addresses, c.attach("a", r).Addresses)
+		time.Sleep(time.Second)
+
+		r.Incoming = true
+		require.Equal(t, vm.Addresses, c.attach("b", r).Addresses)
+	})
+}
+
+func TestRestartInSubnetAroundItsAddress(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		c.attach("a", node.Request{ID: "web", Addresses: prefixList("10.32.5.77/12")})
+		c.Host("a").RemoveNetNS("web")
+		time.Sleep(time.Second)
+
+		web := c.attach("a", node.Request{ID: "web", Subnet: netip.MustParsePrefix("10.32.5.0/24")})
+		require.Equal(t, prefixList("10.32.5.77/12", "10.32.5.77/24"), web.Addresses)
+	})
+}
+
+func TestReplaceAddressWithUpdate(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		a := c.nodes["a"]
+		c.attach("a", node.Request{
+			ID: "vm", TAP: true, Keep: true, Names: []string{"vm"},
+			Addresses: prefixList("10.32.5.1/12"), AllowFrom: mustParse(t, "none"),
+		})
+		require.NoError(t, a.Unplug(t.Context(), "vm"))
+
+		c.attach("a", node.Request{ID: "vm", TAP: true, Addresses: prefixList("10.32.5.1/12", "10.32.5.2/12")})
+		require.NoError(t, a.Update(t.Context(), "vm", func(w *node.Workload) error {
+			w.Addresses = w.Addresses[1:]
+			return nil
+		}))
+
+		vm, _ := a.Workload("vm")
+		require.Equal(t, []netip.Addr{netip.MustParseAddr("10.32.5.2")}, c.Host("a").Resolve(vm, "vm"))
+		require.NotNil(t, vm.AllowFrom)
 	})
 }
 
@@ -181,7 +246,7 @@ func TestRefusedAddressLeavesTheInterface(t *testing.T) {
 		c.Host("a").AddNetNS("web")
 
 		_, err := c.nodes["a"].Attach(t.Context(), node.Request{ID: "web", NetNS: "web", Addresses: prefixList("10.32.5.2/12")})
-		require.ErrorContains(t, err, "web is kept with the addresses")
+		require.ErrorContains(t, err, "web already has the addresses")
 		require.Len(t, c.Host("a").Interfaces("held"), 1)
 	})
 }

@@ -139,17 +139,18 @@ func (a Attach) check(r Record) error {
 		return fmt.Errorf("%s is kept with the MAC address %s; configure that address, or detach it first", r.ID, r.MAC)
 	}
 
-	if err := a.checkFixedAddresses(r); err != nil {
-		return err
+	if r.Movable() {
+		return a.checkFixedAddresses(r)
 	}
 	return a.checkKeptAddresses(r)
 }
 
-// checkKeptAddresses returns an error if the request means to replace an address of a parked workload.
-// A request removes nothing, so the workload would get both addresses. Callers expect that only if
-// the workload is running.
+// checkKeptAddresses returns an error if the request means to replace an address of a parked workload
+// or of a stopped guest. A request removes nothing, so the workload would get both addresses. Callers
+// expect that only if the workload is running.
 func (a Attach) checkKeptAddresses(r Record) error {
-	if !r.Keep || r.Phase.Forwards() {
+	parked := r.Keep && !r.Phase.Forwards()
+	if !parked && !a.Stopped {
 		return nil
 	}
 
@@ -159,19 +160,25 @@ func (a Attach) checkKeptAddresses(r Record) error {
 	replaces := slices.ContainsFunc(added, func(p netip.Prefix) bool { return len(ofFamily(omitted, p)) > 0 })
 
 	if replaces || len(a.leftBehind(r)) > 0 {
-		return fmt.Errorf("%s is kept with the addresses %v; to change them, detach it, and attach it again with all of its options", r.ID, r.Addresses)
+		return fmt.Errorf("%s already has the addresses %v; to change them, detach it, and attach it again with all of its options", r.ID, r.Addresses)
 	}
 	return nil
 }
 
 // leftBehind returns the addresses of a workload that the requested subnet would replace. Those are all
-// addresses of the subnet's IP family, unless one of them has that subnet and its prefix length.
+// addresses of the subnet's IP family, unless one of them is in that subnet.
 func (a Attach) leftBehind(r Record) []netip.Prefix {
-	hasSubnet := func(p netip.Prefix) bool { return p.Masked() == a.Subnet.Masked() }
-	if !a.Subnet.IsValid() || len(a.Addresses) > 0 || slices.ContainsFunc(r.Addresses, hasSubnet) {
+	if len(a.Addresses) > 0 || !a.wantsOtherSubnet(r) {
 		return nil
 	}
 	return ofFamily(r.Addresses, a.Subnet)
+}
+
+// wantsOtherSubnet reports whether the request names a subnet in which the workload has no address. Prefix
+// lengths do not matter, because the allocator reuses any address of the workload in that subnet.
+func (a Attach) wantsOtherSubnet(r Record) bool {
+	inSubnet := func(p netip.Prefix) bool { return a.Subnet.Contains(p.Addr()) }
+	return a.Subnet.IsValid() && !slices.ContainsFunc(r.Addresses, inSubnet)
 }
 
 // ofFamily returns the addresses that have the same IP family as p.
@@ -185,13 +192,7 @@ func ofFamily(addrs []netip.Prefix, p netip.Prefix) []netip.Prefix {
 
 // checkFixedAddresses returns an error if the request asks for an address that a movable workload lacks.
 func (a Attach) checkFixedAddresses(r Record) error {
-	if !r.Movable() {
-		return nil
-	}
-
-	inSubnet := func(p netip.Prefix) bool { return a.Subnet.Contains(p.Addr()) }
-	otherSubnet := a.Subnet.IsValid() && !slices.ContainsFunc(r.Addresses, inSubnet)
-	if otherSubnet || len(Without(a.Addresses, r.Addresses)) > 0 {
+	if a.wantsOtherSubnet(r) || len(Without(a.Addresses, r.Addresses)) > 0 {
 		return fixedAddressesError(r)
 	}
 	return nil
