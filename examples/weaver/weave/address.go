@@ -2,6 +2,7 @@ package weave
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -160,6 +161,38 @@ func (h Host) recorded(ctx context.Context, owner string, args []string) (list [
 				return nil, err
 			}
 			list = append(list, addr)
+		}
+	}
+	return list, nil
+}
+
+// allocatedTo returns an owner's IPv4 addresses in all subnets. The list is empty if no daemon runs, or if
+// address allocation is disabled.
+func (h Host) allocatedTo(ctx context.Context, owner string) (list []netip.Addr, err error) {
+	text, err := h.Client.WeaveNet(ctx, http.MethodGet, "/ip")
+	if notFound(err) || errors.Is(err, api.ErrNoDaemon) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	var response struct {
+		Owned []struct {
+			ID    string         `json:"containerid"`
+			Addrs []netip.Prefix `json:"addrs"`
+		} `json:"owned"`
+	}
+	if err := json.Unmarshal([]byte(text), &response); err != nil {
+		return nil, fmt.Errorf("list allocated addresses: %w", err)
+	}
+
+	for _, o := range response.Owned {
+		if o.ID != owner {
+			continue
+		}
+		for _, addr := range o.Addrs {
+			list = append(list, addr.Addr())
 		}
 	}
 	return list, nil

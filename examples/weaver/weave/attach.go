@@ -35,6 +35,13 @@ func (h Host) Attach(ctx context.Context, a Attachment) ([]netip.Prefix, error) 
 	if c.HostsPath == "" {
 		a.RewriteHosts = false
 	}
+
+	// A parked or restarted container already has addresses, which must outlast a failure.
+	before, err := h.allocatedTo(ctx, c.ID)
+	if err != nil {
+		return nil, err
+	}
+
 	addrs, err := h.obtain(ctx, c.ID, a.Addresses)
 	if errors.Is(err, api.ErrNoDaemon) {
 		if addrs, fixed := fixedAddresses(a.Addresses); fixed && c.AllowFrom+c.AllowTo == "" { // access rules need the daemon
@@ -57,20 +64,24 @@ func (h Host) Attach(ctx context.Context, a Attachment) ([]netip.Prefix, error) 
 		_, err = h.Client.Attach(ctx, request)
 	}
 	if err != nil {
-		return nil, errors.Join(err, h.freeUnused(ctx, c))
+		return nil, errors.Join(err, h.freeUnused(context.WithoutCancel(ctx), c, before))
 	}
 	return addrs, nil
 }
 
-// freeUnused frees the addresses of a container that could not be attached.
-func (h Host) freeUnused(ctx context.Context, c container.Container) error {
+// freeUnused frees the addresses of a container that could not be attached, except the addresses that it
+// had before. It asks the daemon for them, because a request that was canceled may have allocated an address.
+func (h Host) freeUnused(ctx context.Context, c container.Container, before []netip.Addr) error {
 	if found, err := h.interfacesOf(c); err != nil || len(found) > 0 {
-		return nil // it keeps those that it had before, or has ended, which the daemon notices itself
+		return nil // it may be using the addresses, or has ended, which the daemon notices itself
 	}
-	_, err := h.Client.WeaveNet(context.WithoutCancel(ctx), http.MethodDelete, "/ip/"+c.ID)
-	var refused *api.Error
-	if errors.As(err, &refused) || errors.Is(err, api.ErrNoDaemon) {
-		return nil // it had none
+
+	addrs, err := h.allocatedTo(ctx, c.ID)
+	for _, addr := range addrs {
+		if !slices.Contains(before, addr) {
+			_, errFree := h.Client.WeaveNet(ctx, http.MethodDelete, fmt.Sprintf("/ip/%s/%s", c.ID, addr))
+			err = errors.Join(err, errFree)
+		}
 	}
 	return err
 }

@@ -3,6 +3,7 @@ package e2e
 import (
 	"net/http"
 	"net/netip"
+	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
@@ -200,4 +202,26 @@ You must pick another range and set it on all hosts.
 	require.Zero(t, code)
 	require.Equal(t, "10.33.2.1\n", stdout)
 	require.Equal(t, "Address 10.33.2.1 overlaps with existing route 10.33.0.0/16 on host\n", stderr)
+}
+
+// TestWeaveAttachRefused checks that a refused command frees its own addresses, and no others.
+func TestWeaveAttachRefused(t *testing.T) {
+	t.Parallel()
+	h := newCLIHost(t)
+	h.alone()
+	h.run("c1", "")
+	h.run("c2", "")
+	h.prints("10.32.6.1\n", "attach", "10.32.6.1/12", "c1")
+	daemon := api.NewClient(filepath.Join(h.dir, "weave", "weaver.sock"))
+	require.NoError(t, daemon.Detach(t.Context(), api.DetachRequest{ID: h.containers["c1"].ID, Keep: true}))
+
+	for _, args := range [][]string{{"10.32.6.2/12"}, {"net:10.32.0.0/12", "10.32.6.2/12", "10.32.6.999/12"}} {
+		_, _, code := h.weave(append(append([]string{"attach"}, args...), "c1")...)
+		require.NotZero(t, code)
+	}
+
+	_, stderr, _ := h.weave("attach", "10.32.6.1/12", "c2")
+	require.Contains(t, stderr, "Unable to claim")
+	h.prints("10.32.6.2\n", "attach", "10.32.6.2/12", "c2")
+	h.prints("10.32.6.1\n", "attach", "c1")
 }
