@@ -95,7 +95,7 @@ func testKubernetesIsNotUpgraded(t *testing.T, _ *workspace, m *mirror) {
 	}
 	p.imports(packages...)
 	p.run(append([]string{"get", sdk + "@main"}, packages[1:]...)...)
-	p.run("list", "-deps", ".")
+	p.run("get", ".") // adds the checksums that the newer golang.org/x modules need
 	after := p.versions()
 	require.Contains(t, after, sdk)
 	for path, version := range before {

@@ -47,6 +47,9 @@ func scenarioToolsWithoutIPv6(t *testing.T, c *pathCluster) {
 	c.a.peers = append(c.a.peers, "--flow-records", "--spoof-guard", "--metrics-addr=:9100", "--status-addr=[::]:9101", "--ui-addr=localhost:9102")
 	c.a.startDaemon()
 	c.awaitRoute(c.a, c.b)
+
+	// The control socket and the kernel's flows outlast a restart, so only a response shows that the daemon has started.
+	c.a.report()
 	for _, port := range []string{"9100", "9101", "9102"} {
 		conn, err := c.a.DialContext(t.Context(), "tcp", "127.0.0.1:"+port)
 		require.NoError(t, err)
