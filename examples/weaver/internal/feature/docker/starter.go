@@ -176,7 +176,17 @@ func (s *starter) start(ctx context.Context, id string) error {
 		return nil
 	}
 
-	_, err = s.docker.API().ContainerStart(ctx, id, dockerclient.ContainerStartOptions{})
+	// Docker aborts a start that is canceled before it reaches the driver. Its error would then replace the
+	// error by which the next daemon recognizes the container, so a stop gives the request some time.
+	request, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	stop := context.AfterFunc(ctx, func() {
+		_ = backoff.Sleep(request, starterPause) // it ends early if the request has returned
+		cancel()
+	})
+	defer stop()
+
+	_, err = s.docker.API().ContainerStart(request, id, dockerclient.ContainerStartOptions{})
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}

@@ -45,6 +45,8 @@ type fakeEngine struct {
 	requests   int
 	wait       string // if not empty, the error with which all starts fail after 30 seconds
 
+	setup time.Duration // how long a start can be canceled before it reaches the driver
+
 	api       *dockerclient.Client
 	down      bool // the watcher is not connected
 	obstacles []obstacle
@@ -118,6 +120,14 @@ func (e *fakeEngine) RoundTrip(r *http.Request) (*http.Response, error) {
 	case r.Method == http.MethodGet:
 		out = e.containers[i]
 	default:
+		e.mu.Unlock()
+		time.Sleep(e.setup)
+		e.mu.Lock()
+
+		if err := r.Context().Err(); err != nil {
+			e.containers[i].State.Error = err.Error()
+			return nil, err
+		}
 		if failure := e.start(e.containers[i]); failure != "" {
 			w.WriteHeader(http.StatusInternalServerError)
 			out = map[string]string{"message": failure}
@@ -193,6 +203,17 @@ func listed(s *starter) (list []string) {
 		list = append(list, string(p.Code)+" "+p.Subject)
 	}
 	return list
+}
+
+func TestStopDoesNotCancelAStart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := &fakeEngine{setup: 1200 * time.Millisecond, refusals: map[string][]string{"app": {ipamAbsent}}}
+		app := e.add("app", container.RestartPolicyAlways, paused)
+
+		_, stop := e.launch(t) // the start has 200 ms to go
+		stop()
+		require.Regexp(t, waitError, app.State.Error, "the next daemon must find the container waiting")
+	})
 }
 
 func TestStarterSelects(t *testing.T) {
