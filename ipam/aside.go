@@ -168,7 +168,8 @@ func (c *core) replaceStored(s stored, earlier wire.Aside) (next stored, changed
 
 	next.Unnamed = s.Unnamed && !next.isShared()
 
-	// The entry holds all addresses of s, and gatherHoldings takes those back that lie in our universe.
+	// No peer has the name 0, so the entry holds all addresses of s. Then gatherHoldings takes those back
+	// that lie in our universe.
 	next.Aside = s.asideFor(0, netip.Prefix{})
 	next = c.gatherHoldings(next)
 	next.Aside = asideList(next.Aside).trimmed()

@@ -91,8 +91,8 @@ type Request struct {
 	// Addresses are the addresses to claim, with the prefix lengths of their subnets. If the list
 	// is empty, the node allocates one address of each IP family.
 	//
-	// A running workload gets them in addition to its addresses. For a parked workload, and for a guest
-	// whose device no hypervisor has open, Attach fails if Addresses or Subnet would replace an address of
+	// A workload that has its device gets them in addition to its addresses, even if it is a guest that is
+	// switched off. For a parked workload, Attach fails if Addresses or Subnet would replace an address of
 	// the same IP family. To change an address, attach the workload with both addresses, and then remove
 	// the old address with [Node.Update]. Unlike [Node.Detach], that keeps its names and access rules.
 	Addresses []netip.Prefix

@@ -125,20 +125,15 @@ func TestRunningGuestGetsFurtherAddress(t *testing.T) {
 	})
 }
 
-// The guest has its device, but no hypervisor has the device open.
-func TestStoppedGuestWithOtherAddress(t *testing.T) {
+// A script may add a guest's addresses one by one before it starts the hypervisor.
+func TestGuestGetsFurtherAddressBeforeItStarts(t *testing.T) {
 	for _, keep := range []bool{false, true} {
 		inCluster(t, func(t *testing.T, c *cluster) {
 			r := node.Request{ID: "vm", TAP: true, Keep: keep, Addresses: prefixList("10.32.5.1/12")}
-			before := c.attach("a", r)
+			c.attach("a", r)
 
 			r.Addresses = prefixList("10.32.5.2/12")
-			_, err := c.nodes["a"].Attach(t.Context(), r)
-			require.ErrorContains(t, err, "vm already has the addresses [10.32.5.1/12]")
-			require.Equal(t, before.Addresses, c.nodes["a"].Parts().IPAM.Lookup("vm", netip.Prefix{}))
-
-			r.Addresses = prefixList("10.32.5.1/12", "10.32.5.2/12")
-			require.Equal(t, r.Addresses, c.attach("a", r).Addresses)
+			require.Equal(t, prefixList("10.32.5.1/12", "10.32.5.2/12"), c.attach("a", r).Addresses)
 		})
 	}
 }

@@ -152,7 +152,6 @@ func (m *Manager) resolveDevice(att workload.Record, a *workload.Attach, ns targ
 	// A guest may have outlasted the state file.
 	if att.Phase.HasDevice() {
 		a.Found = att.TAP && att.Port == a.Port
-		a.Stopped = a.Found && !m.machine.Held(a.Port)
 	} else {
 		a.Found = m.machine.IsGuest(a.Port)
 	}

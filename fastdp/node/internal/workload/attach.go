@@ -145,12 +145,11 @@ func (a Attach) check(r Record) error {
 	return a.checkKeptAddresses(r)
 }
 
-// checkKeptAddresses returns an error if the request means to replace an address of a parked workload
-// or of a stopped guest. A request removes nothing, so the workload would get both addresses. Callers
-// expect that only if the workload is running.
+// checkKeptAddresses returns an error if the request means to replace an address of a parked workload.
+// A request removes nothing, so the workload would get both addresses. Callers expect that only if
+// the workload has its device.
 func (a Attach) checkKeptAddresses(r Record) error {
-	parked := r.Keep && !r.Phase.Forwards()
-	if !parked && !a.Stopped {
+	if !r.Keep || r.Phase.Forwards() {
 		return nil
 	}
 

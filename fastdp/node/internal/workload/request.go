@@ -52,8 +52,6 @@ type Attach struct {
 
 	// Found says that the device exists already.
 	Found bool
-	// Stopped says that a guest has its device, but that no hypervisor has the device open.
-	Stopped bool
 	// Reusable lists those recorded addresses that a new device may use again.
 	Reusable []netip.Prefix
 	// Ignored lists those recorded names that are outside the domain.
