@@ -42,6 +42,7 @@ const (
 type bootOrders struct {
 	Modules  []string // paths in the initramfs, in load order; empty if the root is already the host's
 	Modprobe []string // optional command that loads further modules, as arguments for env(1)
+	Preload  []string // modules that this command loads at boot
 	Shared   string   // directory in which the guest sees changes by the host immediately
 	Lifeline string   // optional serial line that hangs up when the guest's parent process exits
 	Scratch  string   // optional directory to remove at shutdown
@@ -144,7 +145,7 @@ func (orders bootOrders) run(end func()) (code int, err error) {
 		}()
 	}
 	if orders.Modprobe != nil {
-		if err := useModules(orders.Modprobe); err != nil {
+		if err := useModules(orders.Modprobe, orders.Preload); err != nil {
 			return 0, err
 		}
 	}
@@ -177,7 +178,7 @@ func RelaxTimers() error {
 	return nil
 }
 
-// guestModules are the modules that a guest loads at boot. Loading them on demand, one by one, is
+// guestModules are the modules that a guest for tests loads at boot. Loading them on demand, one by one, is
 // slow on an emulated CPU. tun cannot be loaded on demand at all, because its device file does not
 // exist until then.
 var guestModules = []string{
@@ -186,9 +187,9 @@ var guestModules = []string{
 	"hmac", "sha512_generic", "drbg", "jitterentropy_rng", "sch_netem", "sch_tbf", "nf_tables", "nft_chain_nat", "nft_compat", "nft_ct", "nft_masq", "xt_comment", "xt_conntrack",
 }
 
-// useModules loads guestModules with the given command, and makes that command the kernel's
+// useModules loads the modules in preload with the given command, and makes that command the kernel's
 // modprobe helper for any further modules.
-func useModules(modprobe []string) error {
+func useModules(modprobe, preload []string) error {
 	const helper = "/run/modprobe" // a script, because the kernel calls it without the necessary arguments
 	script := "#!/bin/sh\nexec env '" + strings.Join(modprobe, "' '") + "' \"$@\"\n"
 	if err := os.WriteFile(helper, []byte(script), 0o755); err != nil {
@@ -197,7 +198,7 @@ func useModules(modprobe []string) error {
 	if err := os.WriteFile("/proc/sys/kernel/modprobe", []byte(helper), 0); err != nil {
 		return err
 	}
-	out, err := exec.Command(helper, append([]string{"-a", "-q"}, guestModules...)...).CombinedOutput()
+	out, err := exec.Command(helper, append([]string{"-a", "-q"}, preload...)...).CombinedOutput()
 	if _, missing := os.Stat("/dev/net/tun"); missing != nil {
 		return fmt.Errorf("modprobe: %w: %s", errors.Join(err, missing), out)
 	}

@@ -77,7 +77,7 @@ func InGuest() bool { return slices.Contains(os.Environ(), GuestMark) }
 // The error wraps [ErrNoGuest] if no guest is available.
 func Guests() ([]Guest, error) {
 	if kernel, ok := SelectedKernel(); ok {
-		guest, err := stockGuest(kernel)
+		guest, err := stockGuest(kernel, testMachine())
 		if err != nil {
 			return nil, fmt.Errorf("%w (%w)", ErrNoGuest, err)
 		}

@@ -26,10 +26,12 @@ func setMTU(end, int) error              { return errors.ErrUnsupported }
 func addBlackhole(end) error             { return errors.ErrUnsupported }
 func removeBlackhole(end) error          { return errors.ErrUnsupported }
 
-func probe(f Feature) error                { return fmt.Errorf("%s: %w (%w)", f, ErrNoFeature, errors.ErrUnsupported) }
-func QemuGuest() (Guest, error)            { return Guest{}, errors.ErrUnsupported }
-func qemuWithKernel(string) (Guest, error) { return Guest{}, errors.ErrUnsupported }
-func UMLGuest() (Guest, error)             { return Guest{}, errors.ErrUnsupported }
+func probe(f Feature) error                         { return fmt.Errorf("%s: %w (%w)", f, ErrNoFeature, errors.ErrUnsupported) }
+func QemuGuest() (Guest, error)                     { return Guest{}, errors.ErrUnsupported }
+func qemuWithKernel(string, machine) (Guest, error) { return Guest{}, errors.ErrUnsupported }
+func UMLGuest() (Guest, error)                      { return Guest{}, errors.ErrUnsupported }
+
+func testMachine() machine { return machine{} }
 
 func startPinned(cmd *exec.Cmd) error { return cmd.Start() }
 

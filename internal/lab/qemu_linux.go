@@ -18,7 +18,7 @@ import (
 const (
 	qemuProgram = "qemu-system-x86_64"
 	qemuMemory  = "1G"
-	// Guests have two CPUs, to exercise concurrency in the kernel.
+	// Guests for tests have two CPUs, to exercise concurrency in the kernel.
 	qemuProcessors = "2"
 	// qemuAccel emulates all CPUs in one thread. With one thread per CPU, qemu 7.2 can keep a stale
 	// translation of code that the kernel patches, which hangs the guest. On a busy machine, one
@@ -45,24 +45,33 @@ var bootModules = [...]string{"virtio_pci", "9pnet_virtio", "9p"}
 // kernelArgs are the arguments of the guest's kernel.
 var kernelArgs = [...]string{
 	"console=ttyS0", "quiet", "panic=-1",
-	"no_timer_check", // otherwise the kernel may mistake a slow CPU for a broken timer
-	"tsc=reliable",   // otherwise each clock read is a system call that accesses an emulated device
-	// Hardening and self-tests cost much time in emulation, and the guest runs only our tests.
-	"mitigations=off", "init_on_alloc=0", "hardened_usercopy=off", "lsm=capability", "cryptomgr.notests", "nowatchdog",
+	"no_timer_check",                  // otherwise the kernel may mistake a slow CPU for a broken timer
+	"tsc=reliable",                    // otherwise each clock read is a system call that accesses an emulated device
+	"cryptomgr.notests", "nowatchdog", // they cost much time in emulation
+}
+
+// testMachine returns the machine for tests, which is as fast as emulation allows.
+func testMachine() machine {
+	return machine{
+		options: []string{"-smp", qemuProcessors, "-cpu", qemuModel},
+		// Hardening costs much time in emulation, and the guest runs only our tests.
+		kernelArgs: []string{"mitigations=off", "init_on_alloc=0", "hardened_usercopy=off", "lsm=capability"},
+		preload:    guestModules,
+	}
 }
 
 // QemuGuest returns a guest that runs the [toolbox.DefaultKernel] in qemu. If that kernel has not been
 // downloaded, it uses a kernel that is installed on this machine.
 func QemuGuest() (Guest, error) {
-	guest, err := stockGuest(toolbox.DefaultKernel())
+	guest, err := stockGuest(toolbox.DefaultKernel(), testMachine())
 	if err != nil {
-		return qemuWithKernel("/")
+		return qemuWithKernel("/", testMachine())
 	}
 	return guest, nil
 }
 
 // qemuWithKernel returns a guest with qemu and the kernel below a root directory.
-func qemuWithKernel(root string) (Guest, error) {
+func qemuWithKernel(root string, m machine) (Guest, error) {
 	if runtime.GOARCH != "amd64" {
 		return Guest{}, fmt.Errorf("qemu guests require amd64: %w", errors.ErrUnsupported)
 	}
@@ -75,6 +84,7 @@ func qemuWithKernel(root string) (Guest, error) {
 		return Guest{}, err
 	}
 	v.qemu = qemu
+	v.machine = m
 	return Guest{name: "qemu with " + v.kernel, launch: v.launch, emulated: true}, nil
 }
 
@@ -97,7 +107,10 @@ func findKernel(root string) (vm, error) {
 
 // vm holds the paths of qemu, of a kernel and its modules, and of the root directory that contains
 // the kernel and the modules.
-type vm struct{ qemu, kernel, modules, root string }
+type vm struct {
+	qemu, kernel, modules, root string
+	machine                     machine
+}
 
 // launch starts the virtual machine. Its initramfs and console log are unlinked files, so they need
 // no cleanup.
@@ -125,18 +138,18 @@ func (v vm) launch(c GuestCommand) (p *GuestProcess, err error) {
 }
 
 func (v vm) options(c GuestCommand) []string {
-	return []string{
-		"-accel", qemuAccel, "-cpu", qemuModel, "-smp", qemuProcessors, "-m", qemuMemory,
+	return slices.Concat(v.machine.options, []string{
+		"-accel", qemuAccel, "-m", qemuMemory,
 		"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot",
 		"-kernel", v.kernel, "-initrd", "/proc/self/fd/3",
-		"-append", strings.Join(slices.Concat(kernelArgs[:], c.kernelArgs, []string{bootMark + "=" + bootFile, "--"}, c.BootArgs), " "),
+		"-append", strings.Join(slices.Concat(kernelArgs[:], v.machine.kernelArgs, c.kernelArgs, []string{bootMark + "=" + bootFile, "--"}, c.BootArgs), " "),
 		"-fsdev", "local,id=root,path=/,security_model=none,multidevs=remap",
 		"-device", "virtio-9p-pci,fsdev=root,mount_tag=" + rootTag,
 		"-fsdev", "local,id=shared,path=" + os.TempDir() + ",security_model=none,multidevs=remap",
 		"-device", "virtio-9p-pci,fsdev=shared,mount_tag=" + sharedTag,
 		"-serial", "file:/proc/self/fd/4", // ttyS0, the kernel's console
 		"-chardev", "stdio,id=out,signal=off", "-serial", "chardev:out", // ttyS1, the command's output
-	}
+	})
 }
 
 // writeInitramfs writes the initramfs: this program as init, its libraries, the modules for booting, and bootFile.
@@ -157,7 +170,10 @@ func (v vm) writeInitramfs(w io.Writer, c GuestCommand) error {
 	if err != nil {
 		return err
 	}
-	orders, err := json.Marshal(bootOrders{Modules: files, Modprobe: modprobe(v.root), Shared: os.TempDir(), Args: c.Args, Env: c.Env, Dir: dir})
+	orders, err := json.Marshal(bootOrders{
+		Modules: files, Modprobe: modprobe(v.root), Preload: v.machine.preload,
+		Shared: os.TempDir(), Args: c.Args, Env: c.Env, Dir: dir,
+	})
 	if err != nil {
 		return err
 	}

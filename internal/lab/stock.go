@@ -1,10 +1,18 @@
 package lab
 
 import (
+	"context"
 	"os"
 
 	"github.com/overweave/overweave/internal/lab/toolbox"
 )
+
+// A machine holds the settings in which qemu's guests differ.
+type machine struct {
+	options    []string // for qemu
+	kernelArgs []string
+	preload    []string // the modules to load at boot
+}
 
 // SelectedKernel returns the stock kernel that OVERWEAVE_GUEST names, if any.
 func SelectedKernel() (k toolbox.StockKernel, ok bool) {
@@ -17,10 +25,37 @@ func SelectedKernel() (k toolbox.StockKernel, ok bool) {
 }
 
 // stockGuest returns a guest that runs a stock kernel in qemu.
-func stockGuest(k toolbox.StockKernel) (Guest, error) {
+func stockGuest(k toolbox.StockKernel, m machine) (Guest, error) {
 	root, err := k.Tool().Path()
 	if err != nil {
 		return Guest{}, err
 	}
-	return qemuWithKernel(root)
+	return qemuWithKernel(root, m)
+}
+
+// CountingGuest returns a guest whose clock advances by one nanosecond for each instruction, so that
+// the time for which its only CPU is busy does not depend on this machine's speed or load. While the
+// CPU is idle, the clock follows real time.
+//
+// The guest runs the [toolbox.NewestKernel] with its default hardening. CountingGuest downloads that
+// kernel and qemu if they are missing.
+func CountingGuest(ctx context.Context) (Guest, error) {
+	kernel := toolbox.NewestKernel()
+	for _, tool := range []toolbox.Tool{toolbox.Qemu(), kernel.Tool()} {
+		if err := tool.Fetch(ctx); err != nil {
+			return Guest{}, err
+		}
+	}
+
+	return stockGuest(kernel, machine{
+		// With ERMS or FSRM, the kernel copies with "rep movsb", and qemu counts each byte as an instruction.
+		//
+		// The option sleep=off would skip idle time. But the guest is also idle while it waits for this
+		// machine's files, so its timeouts would expire on a busy machine.
+		options:    []string{"-icount", "shift=0", "-smp", "1", "-cpu", "max,-erms,-fsrm"},
+		kernelArgs: []string{"nokaslr"},
+		// A real machine loads these two at boot. Other modules, such as br_netfilter, add work to each
+		// packet, so they must load only on demand.
+		preload: []string{"tun", "aesni_intel"},
+	})
 }

@@ -22,13 +22,14 @@ type StockKernel struct {
 
 // StockKernels returns the kernels of Debian 11, 12 and 13.
 func StockKernels() []StockKernel {
-	return []StockKernel{{"5.10", "bullseye"}, DefaultKernel(), newestKernel()}
+	return []StockKernel{{"5.10", "bullseye"}, DefaultKernel(), NewestKernel()}
 }
 
 // DefaultKernel returns the kernel that qemu runs unless a test names another kernel.
 func DefaultKernel() StockKernel { return StockKernel{"6.1", "bookworm"} }
 
-func newestKernel() StockKernel { return StockKernel{"6.12", "trixie"} }
+// NewestKernel returns the kernel of Debian's current stable release.
+func NewestKernel() StockKernel { return StockKernel{"6.12", "trixie"} }
 
 // Name returns the name of the kernel's tool, such as "linux-6.1".
 func (k StockKernel) Name() string { return "linux-" + k.Version }
@@ -94,7 +95,7 @@ var (
 // UML has User Mode Linux as the program "linux". It is built from the source of Debian's newest stable kernel.
 // Debian's own build lacks the nftables families for IP, so it cannot run the data path suite.
 func UML() Tool {
-	return Tool{name: "uml", version: newestKernel().Version, recipe: umlConfig + umlScript, build: buildUML}
+	return Tool{name: "uml", version: NewestKernel().Version, recipe: umlConfig + umlScript, build: buildUML}
 }
 
 func buildUML(ctx context.Context, scratch string) (string, error) {
@@ -115,7 +116,7 @@ func buildUML(ctx context.Context, scratch string) (string, error) {
 		return "", err
 	}
 
-	kernel := newestKernel()
+	kernel := NewestKernel()
 	source, err := debian.Packages{
 		Release: kernel.Release,
 		Bare:    []string{"linux-source-" + kernel.Version},
