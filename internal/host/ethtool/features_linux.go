@@ -40,8 +40,13 @@ func Active(fd int, device string, f Feature) (bool, error) {
 	return request.blocks[bit/blockBits].active&(1<<(bit%blockBits)) != 0, err
 }
 
+// Enable asks a device to use a feature. Some devices ignore the request, which [Active] shows.
+func Enable(fd int, device string, f Feature) error { return set(fd, device, f, true) }
+
 // Disable asks a device to stop using a feature. Some devices ignore the request, which [Active] shows.
-func Disable(fd int, device string, f Feature) error {
+func Disable(fd int, device string, f Feature) error { return set(fd, device, f, false) }
+
+func set(fd int, device string, f Feature, on bool) error {
 	bit, blocks, err := locate(fd, device, f)
 	if err != nil {
 		return err
@@ -49,9 +54,14 @@ func Disable(fd int, device string, f Feature) error {
 
 	request := struct { // struct ethtool_sfeatures
 		command, size uint32
-		blocks        [maxFeatures / blockBits]struct{ valid, _ uint32 }
+		blocks        [maxFeatures / blockBits]struct{ valid, requested uint32 }
 	}{command: unix.ETHTOOL_SFEATURES, size: blocks}
-	request.blocks[bit/blockBits].valid = 1 << (bit % blockBits)
+
+	block := &request.blocks[bit/blockBits]
+	block.valid = 1 << (bit % blockBits)
+	if on {
+		block.requested = block.valid
+	}
 
 	return ioctl(fd, device, unsafe.Pointer(&request))
 }
