@@ -88,6 +88,20 @@ func Open(ctx context.Context, dir, release string) (Source, error) {
 	return s.firstOf(ctx, lines)
 }
 
+// AddSecurityUpdates adds the security updates to a source that was opened for the given release.
+func (s Source) AddSecurityUpdates(ctx context.Context, release string) error {
+	line, err := os.ReadFile(s.list)
+	if err != nil {
+		return err
+	}
+
+	security := strings.Replace(string(line), "/debian "+release, "/debian-security "+release+"-security", 1)
+	if err := os.WriteFile(s.list, append(line, security...), 0o644); err != nil {
+		return err
+	}
+	return s.update(ctx)
+}
+
 // newSource prepares the directory of a source that has no package lists yet.
 func newSource(dir string) (Source, error) {
 	for _, sub := range []string{"state/lists/partial", "cache/archives/partial", "packages"} {

@@ -36,8 +36,17 @@ func (k StockKernel) Name() string { return "linux-" + k.Version }
 
 // Tool returns a tool with the kernel in "boot", and its modules in "lib/modules".
 func (k StockKernel) Tool() Tool {
-	return Tool{name: k.Name(), version: k.Release, build: k.download}
+	tool := Tool{name: k.Name(), version: k.Release, build: k.download}
+	if k.hasSecurityUpdates() {
+		tool.recipe = "with security updates"
+	}
+	return tool
 }
+
+// hasSecurityUpdates reports whether the kernel comes from the security archive, as on a maintained host. The
+// kernel of a point release can be months older, and Linux 6.12.114 to 6.12.120 cannot use GSO with the ESP offload.
+// The older releases stand for hosts that are not up to date.
+func (k StockKernel) hasSecurityUpdates() bool { return k == NewestKernel() }
 
 func (k StockKernel) download(ctx context.Context, scratch string) (string, error) {
 	if err := Qemu().Fetch(ctx); err != nil {
@@ -46,6 +55,9 @@ func (k StockKernel) download(ctx context.Context, scratch string) (string, erro
 
 	// The name of the kernel's package changes with each update, so ask the metapackage.
 	source, err := debian.Open(ctx, scratch, k.Release)
+	if err == nil && k.hasSecurityUpdates() {
+		err = source.AddSecurityUpdates(ctx, k.Release)
+	}
 	if err != nil {
 		return "", err
 	}
