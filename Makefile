@@ -140,8 +140,8 @@ test-oldest-kernel: ## on Linux 5.10, flush the firewall, and run the quick scen
 ##@ The nightly tier
 
 # test-extra-guest passes without doing anything unless there is such a guest.
-STAGES ?= cross test-all test-qemu test-extra-guest test-docker ordinary-days test-kubernetes test-package test-minimum \
-          test-importers test-race soak-fresh fuzz
+STAGES ?= cross test-all test-qemu test-extra-guest test-instructions test-docker ordinary-days test-kubernetes \
+          test-package test-minimum test-importers test-race soak-fresh fuzz
 
 nightly: ## run the stages below, or those in STAGES, as root; it continues after a failure
 	@.ci/stages --keep-going $(STAGES)
@@ -183,6 +183,11 @@ else
 	@$(FETCH) nft
 	@OVERWEAVE_GUEST="$$OVERWEAVE_EXTRA_GUEST" $(NAMED) -timeout=25m -run='TestDataPaths/ovs-esp/(guests|gate)' $(E2E)
 endif
+
+INSTRUCTIONS := internal/bench/instructions.json
+
+test-instructions: ## count the instructions of kernel forwarding in qemu, and fail if a row has grown by 5 %
+	go run ./internal/bench instructions --check $(INSTRUCTIONS)
 
 test-docker: ## test the network driver and the proxy with three Docker engines, and Podman; needs root
 	@$(FETCH) nft keepalived $(DOCKER_TOOLS) weaver-33b41f34 weaver-13f03ddf weaver-$(PREVIOUS)
@@ -315,6 +320,9 @@ vulncheck: ## look for calls of vulnerable code, and for advisories about the SD
 
 docs: ## regenerate flags.md, metrics.md, problems.md and the kernel table of host.md in docs/reference from the code
 	go test ./examples/weaver/internal/cli ./examples/weaver/status ./examples/weaver/internal/problems ./examples/weaver/check -run TestReference -args -update
+
+record-instructions: ## rewrite the record that test-instructions compares with, and print the table for docs/reference/benchmarks.md
+	go run ./internal/bench instructions --record $(INSTRUCTIONS)
 
 tidy: ## tidy all go.mod files; use this instead of "go mod tidy"
 	@$(WORKSPACE) tidy

@@ -24,17 +24,18 @@ const childGrace = 5 * time.Second
 // runChild runs a child process. It gets its configuration in JSON, and writes a CPU profile unless profile is empty.
 func runChild(ctx context.Context, kind, config, profile string) error {
 	run := map[string]func(context.Context, string) error{
-		"sink":      configured(runSink),
-		"source":    configured(runSource),
-		"count":     configured(runCount),
-		"blast":     configured(blaster(packetPayload)),
-		"flood":     configured(blaster(floodPayload)),
-		"spin":      configured(runSpin),
-		"weaver":    configured(runWeaver),
-		"switch":    configured(runLearner),
-		"wireguard": configured(runWireGuard),
-		"cluster":   configured(runCluster),
-		"victim":    configured(runVictim),
+		"sink":         configured(runSink),
+		"source":       configured(runSource),
+		"count":        configured(runCount),
+		"blast":        configured(blaster(packetPayload)),
+		"flood":        configured(blaster(floodPayload)),
+		"spin":         configured(runSpin),
+		"weaver":       configured(runWeaver),
+		"switch":       configured(runLearner),
+		"wireguard":    configured(runWireGuard),
+		"cluster":      configured(runCluster),
+		"instructions": configured(runCounter),
+		"victim":       configured(runVictim),
 	}[kind]
 	if run == nil {
 		return fmt.Errorf("no part of the measurement is called %q", kind)

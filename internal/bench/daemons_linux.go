@@ -43,6 +43,9 @@ func daemons(c weaverConfig) func(context.Context, *pair) error {
 	}
 }
 
+// attachedAddr returns the address of the container with an index.
+func attachedAddr(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 47, 0, byte(i + 1)}) }
+
 func (p *pair) attachToDaemon(ctx context.Context, i int, c weaverConfig) (err error) {
 	host := i
 	if c.oneHost {
@@ -59,10 +62,17 @@ func (p *pair) attachToDaemon(ctx context.Context, i int, c weaverConfig) (err e
 	if p.containers[i], err = p.hosts[host].Container(fmt.Sprintf("c%d", i+1)); err != nil {
 		return err
 	}
-	p.addrs[i] = netip.AddrFrom4([4]byte{10, 47, 0, byte(i + 1)})
-	_, err = p.clients[host].Attach(ctx, api.AttachRequest{
+	p.addrs[i] = attachedAddr(i)
+
+	request := api.AttachRequest{
 		NetNS: p.containers[i].Path(), ID: p.containers[i].Name(), Network: c.Network, Addresses: []netip.Prefix{netip.PrefixFrom(p.addrs[i], 24)},
-	})
+	}
+	if c.restricted {
+		request.AllowFrom = attachedAddr(1 - i).String()
+		request.AllowTo = request.AllowFrom
+	}
+
+	_, err = p.clients[host].Attach(ctx, request)
 	return err
 }
 

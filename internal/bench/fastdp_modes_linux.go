@@ -29,7 +29,7 @@ func fastdpModes() []mode {
 			bars: map[string]float64{"stream": 0.95, "ping": 1.05}, setup: setupFastDP(plainMTU, false, false)},
 		{name: "fastdp-bridged", about: "fastdp, containers on a bridge", reference: "vxlan",
 			bars: map[string]float64{"stream": 0.85}, setup: setupFastDP(plainMTU, true, false)},
-		{name: "vxlan-esp", about: "the kernel's VXLAN and bridge in hand-made ESP", setup: kernelVXLAN(espMTU)},
+		{name: "vxlan-esp", about: "the kernel's VXLAN and bridge in hand-made ESP", setup: kernelVXLANInESP(espMTU)},
 		{name: "fastdp-esp", about: "fastdp encrypted, containers attached to the datapath", reference: "vxlan-esp",
 			bars: map[string]float64{"stream": 0.95}, setup: setupFastDP(espMTU, false, true)},
 	}
@@ -69,8 +69,7 @@ func (p *pair) addContainer(ctx context.Context, i int, at string, join func(str
 
 const benchBridge = "bridge"
 
-// kernelVXLAN puts the containers onto bridges, and a VXLAN device of the kernel between these;
-// with the MTU for encryption in ESP that is made by hand.
+// kernelVXLAN puts the containers onto bridges, and a VXLAN device of the kernel between these.
 func kernelVXLAN(mtu int) func(context.Context, *pair) error {
 	return func(ctx context.Context, p *pair) error {
 		p.mtu = mtu
@@ -78,16 +77,24 @@ func kernelVXLAN(mtu int) func(context.Context, *pair) error {
 			if err := h.Do(func() error { return p.addVXLAN(i) }); err != nil {
 				return err
 			}
-			if mtu == espMTU {
-				if err := h.Do(func() error { return handMadeESP(p.underlay[i], p.underlay[1-i]) }); err != nil {
-					return fmt.Errorf("ESP: %w", err)
-				}
-			}
 			if err := p.addContainer(ctx, i, benchBridge, nil); err != nil {
 				return err
 			}
 		}
 		return nil
+	}
+}
+
+// kernelVXLANInESP is like kernelVXLAN, with ESP that is set up by hand.
+func kernelVXLANInESP(mtu int) func(context.Context, *pair) error {
+	return func(ctx context.Context, p *pair) error {
+		for i, h := range p.hosts {
+			if err := h.Do(func() error { return handMadeESP(p.underlay[i], p.underlay[1-i]) }); err != nil {
+				return fmt.Errorf("ESP: %w", err)
+			}
+		}
+
+		return kernelVXLAN(mtu)(ctx, p)
 	}
 }
 
@@ -114,16 +121,16 @@ func (p *pair) addVXLAN(i int) error {
 
 // handMadeESP encrypts all UDP between two addresses, with the algorithm and the options that fastdp uses.
 func handMadeESP(local, remote netip.Addr) error {
-	one := func(a netip.Addr) *net.IPNet { return &net.IPNet{IP: a.AsSlice(), Mask: net.CIDRMask(32, 32)} }
+	one := func(a netip.Addr) *net.IPNet { return netlink.NewIPNet(a.AsSlice()) }
 	key := make([]byte, 36)
 	for _, d := range []struct {
 		src, dst netip.Addr
 		dir      netlink.Dir
 	}{{local, remote, netlink.XFRM_DIR_OUT}, {remote, local, netlink.XFRM_DIR_IN}} {
-		spi := 0x1000 + int(d.dst.As4()[3])
+		spi := 0x1000 + int(d.dst.As16()[15])
 		err := netlink.XfrmStateAdd(&netlink.XfrmState{
 			Src: d.src.AsSlice(), Dst: d.dst.AsSlice(), Proto: netlink.XFRM_PROTO_ESP, Mode: netlink.XFRM_MODE_TRANSPORT, Spi: spi,
-			Reqid: 1, ESN: true, ReplayWindow: 256, Aead: &netlink.XfrmStateAlgo{Name: "rfc4106(gcm(aes))", Key: key, ICVLen: 128},
+			Reqid: 1, ESN: true, ReplayWindow: 4096, Aead: &netlink.XfrmStateAlgo{Name: "rfc4106(gcm(aes))", Key: key, ICVLen: 128},
 		})
 		if err != nil {
 			return err

@@ -46,7 +46,7 @@ func kernelModes(encrypted bool, before string) []mode {
 	}
 	if encrypted {
 		modes = []mode{
-			{name: "vxlan-esp", about: "the kernel's VXLAN, bridge and ESP, set up by hand", setup: kernelVXLAN(espMTU)},
+			{name: "vxlan-esp", about: "the kernel's VXLAN, bridge and ESP, set up by hand", setup: kernelVXLANInESP(espMTU)},
 			{name: "encrypted", about: "the daemon with a password", setup: kernelDaemons("", benchPassword, espMTU, "any")},
 		}
 	}

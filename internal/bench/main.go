@@ -35,6 +35,7 @@ func measurements() []measurement {
 		{"failover", "how long traffic stops when a path, a relay or a daemon fails", runFailover},
 		{"fastdp", "two containers on two hosts in the kernel: fastdp next to VXLAN, in the clear and in ESP; many MACs", runFastDP},
 		{"flows", "real daemons with and without flow records: throughput and new connections", runFlows},
+		{"instructions", "instructions per byte, packet and round trip on Debian's kernel in qemu: Open vSwitch and ESP next to hand-made tunnels", runInstructions},
 		{"kernel", "two containers on two hosts without Open vSwitch: bridge and eBPF next to the host network and VXLAN", runKernel},
 		{"memberlist", "package mesh next to hashicorp/memberlist: convergence, failure detection, traffic and memory", runMemberlist},
 		{"mesh", "many peers in one process over TCP: time and cost to agree on who is there", runMesh},
@@ -69,7 +70,7 @@ func main() {
 func run(ctx context.Context, args []string, out io.Writer) error {
 	if len(args) == 0 || args[0] == "list" {
 		for _, m := range measurements() {
-			fmt.Fprintf(out, "%-8s %s\n", m.name, m.about)
+			fmt.Fprintf(out, "%-12s %s\n", m.name, m.about)
 		}
 		return nil
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -61,14 +62,23 @@ func (p *pair) open() (err error) {
 		return err
 	}
 	p.add(p.lab.Close)
+
+	subnet := netip.MustParsePrefix("10.99.0.0/24")
+	if p.mode.ipv6 {
+		subnet = netip.MustParsePrefix("fd99::/64")
+	}
+	p.underlay[0] = subnet.Addr().Next()
+	p.underlay[1] = p.underlay[0].Next()
+
 	for i := range p.hosts {
-		p.underlay[i] = netip.AddrFrom4([4]byte{10, 99, 0, byte(i + 1)})
 		if p.hosts[i], err = p.lab.Host(fmt.Sprintf("host%d", i+1)); err != nil {
 			return err
 		}
 	}
 	link, err := p.lab.Link(p.hosts[0], p.hosts[1], lab.LinkConfig{
-		MTU: underlayMTU, A: netip.PrefixFrom(p.underlay[0], 24), B: netip.PrefixFrom(p.underlay[1], 24),
+		MTU: cmp.Or(p.mode.underlayMTU, underlayMTU),
+		A:   netip.PrefixFrom(p.underlay[0], subnet.Bits()),
+		B:   netip.PrefixFrom(p.underlay[1], subnet.Bits()),
 	})
 	if err != nil {
 		return err

@@ -26,6 +26,9 @@ type headline struct {
 
 func (h headline) String() string { return h.name }
 
+// instructionsGroup is the only group whose figures repeat so well that one round decides.
+const instructionsGroup = "instructions"
+
 const (
 	// Two processes of one program can differ by a few percent, for example because of where their memory lies.
 	processNoise = 0.05
@@ -52,6 +55,7 @@ func headlines() []headline {
 		{"dns", "DNS queries, with 32 in flight", processNoise, compareQueries},
 		{"dense", fmt.Sprintf("a host with %d workloads", fullHost), idleNoise, compareFullHosts},
 		{"failover", "the gap in the traffic after a fault", processNoise, compareGaps},
+		{instructionsGroup, "instructions on Debian's kernel in qemu, counted once", allowedGrowth, compareInstructions},
 	}
 }
 
@@ -119,4 +123,53 @@ func compareGaps(ctx context.Context, o *options, versions []mode) (*table, erro
 		}
 		return gaps, running.Wait()
 	})
+}
+
+// releaseRows are the rows of the instruction counts that cover the daemon's different paths.
+const releaseRows = "ovs,ovs-esp,bridged-esp,rules,ovs-esp-offload,host-daemon"
+
+// compareInstructions counts for all versions at the same time, because the machine's load does not
+// affect the counts.
+func compareInstructions(ctx context.Context, o *options, versions []mode) (*table, error) {
+	rows, err := choose("row", releaseRows, countedRows())
+	if err != nil {
+		return nil, err
+	}
+
+	counts := make([]*table, len(versions))
+	running, ctx := errgroup.WithContext(ctx)
+	for i, v := range versions {
+		running.Go(func() (err error) {
+			counts[i], err = countInstructions(ctx, v.program, rows)
+			if err != nil {
+				return fmt.Errorf("%s: %w", v.name, err)
+			}
+			return nil
+		})
+	}
+	if err := running.Wait(); err != nil {
+		return nil, err
+	}
+
+	var figures []figure
+	for _, row := range rows {
+		for _, f := range countedFigures() {
+			f.name = row.name + ", " + f.name
+			figures = append(figures, f)
+		}
+	}
+
+	t := o.newTable(figures, versions...)
+	for i, count := range counts {
+		var medians []float64
+		for _, row := range count.Modes {
+			for _, f := range row.Figures {
+				medians = append(medians, f.Median)
+			}
+		}
+		t.Modes[i].add(medians)
+	}
+
+	t.summarize()
+	return t, nil
 }

@@ -7,9 +7,11 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
@@ -32,6 +34,11 @@ func runRelease(ctx context.Context, args []string, out io.Writer) error {
 	}
 	if o.profile != "" {
 		return errors.New("release: the weaver command writes no profiles; use perf")
+	}
+
+	// Without root, the lab has no network, so the guest's tools must be downloaded first.
+	if slices.Contains(namesOf(groups), instructionsGroup) {
+		_, _ = lab.CountingGuest(ctx) // the group reports an error, and the other groups still run
 	}
 	if err := enterLab(); err != nil {
 		return err

@@ -58,6 +58,23 @@ func TestVerdicts(t *testing.T) {
 	require.Regexp(t, `group: stream, Gbit/s .* 0\.75 \| +0\.70 to 0\.90 \| +WORSE`, text.String())
 }
 
+func TestOneRoundOfInstructionsDecides(t *testing.T) {
+	groups, err := choose("group", instructionsGroup, headlines())
+	require.NoError(t, err)
+
+	for count, want := range map[float64]change{94: better, 96: withinNoise, 104: withinNoise, 106: worse} {
+		counts := newOptions("test", 1, 1).newTable(countedFigures()[:1], mode{name: "0.8"}, mode{name: checkout, reference: "0.8"})
+		counts.Modes[0].add([]float64{100})
+		counts.Modes[1].add([]float64{count})
+		counts.summarize()
+
+		var result verdicts
+		result.add(groups[0], counts)
+		require.Equal(t, want, result.Figures[0].Change, count)
+		require.Equal(t, want == worse, result.check() != nil, count)
+	}
+}
+
 func TestFailedRoundFailsTheComparison(t *testing.T) {
 	result := verdictsFor(streamFigure, 1, 1, 1, 0, 1, 1, 1)
 	require.Equal(t, withinNoise, result.Figures[0].Change)

@@ -28,18 +28,22 @@ type verdict struct {
 	Change change  `json:"change"`
 }
 
-// judge calls a figure changed if its ratio differs from 1 by more than noise, and by more than chance explains.
-func judge(f figure, base, checkout *figureResult, noise float64) verdict {
-	v := verdict{Base: base, Checkout: checkout, Change: undecided}
+// judge calls a figure changed if its ratio differs from 1 by more than the group's noise, and by more than chance explains.
+func (g headline) judge(f figure, base, checkout *figureResult) verdict {
+	v := verdict{Group: g.name, Base: base, Checkout: checkout, Change: undecided}
 
 	var enough bool
 	v.Low, v.High, enough = stats.MedianInterval(checkout.ratios(base))
-	if !enough {
+	if g.name == instructionsGroup {
+		// Chance hardly affects a count, so its only round decides.
+		v.Low = checkout.Ratio
+		v.High = checkout.Ratio
+	} else if !enough {
 		return v
 	}
 
-	rose := v.Low > 1 && checkout.Ratio > 1+noise
-	fell := v.High < 1 && checkout.Ratio < 1-noise
+	rose := v.Low > 1 && checkout.Ratio > 1+g.noise
+	fell := v.High < 1 && checkout.Ratio < 1-g.noise
 	switch {
 	case !rose && !fell:
 		v.Change = withinNoise
@@ -65,9 +69,7 @@ type verdicts struct {
 func (r *verdicts) add(g headline, t *table) {
 	r.groups = append(r.groups, g)
 	for i, f := range t.figures {
-		v := judge(f, t.Modes[0].Figures[i], t.Modes[1].Figures[i], g.noise)
-		v.Group = g.name
-		r.Figures = append(r.Figures, v)
+		r.Figures = append(r.Figures, g.judge(f, t.Modes[0].Figures[i], t.Modes[1].Figures[i]))
 
 		for _, m := range t.Modes {
 			for _, why := range m.Figures[i].Failed {
@@ -97,7 +99,7 @@ func (r *verdicts) print(out io.Writer) error {
 	for _, v := range r.Figures {
 		name := fmt.Sprintf("%s: %s, %s", v.Group, v.Base.Name, v.Base.Unit)
 		interval := "-"
-		if v.Change != undecided {
+		if v.Change != undecided && v.Group != instructionsGroup {
 			interval = fmt.Sprintf("%.2f to %.2f", v.Low, v.High)
 		}
 		rows = append(rows, []string{

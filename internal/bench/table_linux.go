@@ -21,6 +21,8 @@ type mode struct {
 	reference   string                             // the mode with which it is compared, if any
 	bars        map[string]float64                 // the targets for the ratios, by figure
 	program     string                             // the weaver command; empty runs the daemon that this program contains
+	underlayMTU int                                // of the link between the hosts; 0 means 1500
+	ipv6        bool                               // the hosts have IPv6 addresses instead of IPv4 addresses
 	setup       func(context.Context, *pair) error // joins the containers, in a comparison of pairs
 }
 
@@ -72,11 +74,15 @@ type figureResult struct {
 	Failed []string  `json:"failed,omitempty"` // the causes of the failures
 }
 
-func (o *options) newTable(figures []figure, modes ...mode) *table {
+func kernelRelease() string {
 	var u unix.Utsname
 	_ = unix.Uname(&u) // otherwise the kernel has no name
+	return unix.ByteSliceToString(u.Release[:])
+}
+
+func (o *options) newTable(figures []figure, modes ...mode) *table {
 	t := &table{
-		CPUs: runtime.NumCPU(), Kernel: unix.ByteSliceToString(u.Release[:]), Go: runtime.Version(),
+		CPUs: runtime.NumCPU(), Kernel: kernelRelease(), Go: runtime.Version(),
 		Rounds: o.rounds, Seconds: o.seconds, figures: figures,
 	}
 	for _, m := range modes {

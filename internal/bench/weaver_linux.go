@@ -51,9 +51,11 @@ type weaverConfig struct {
 	// These fields apply only to a weaver command.
 	program    string
 	policyFile string
+	defaultDNS bool // the DNS server chooses its addresses; DNSListen must be empty
 
 	kernelPath string // the path on which the kernel must forward; "any" accepts all
 	oneHost    bool   // both containers are on the first host
+	restricted bool   // each container has both lists of access rules, which name the other container
 }
 
 // startWeaver starts the daemon in a namespace, and waits until its control socket answers or ctx ends.
@@ -130,7 +132,7 @@ func (c weaverConfig) commandLine() []string {
 	add(c.Range.IsValid(), "--ipalloc-range="+c.Range.String())
 	add(!c.Range.IsValid(), "--ipalloc-range=")
 	add(c.Seed != 0, "--ipalloc-init=seed="+c.Seed.String())
-	add(c.DNSListen == "", "--no-dns")
+	add(c.DNSListen == "" && !c.defaultDNS, "--no-dns")
 	add(c.DNSListen != "", "--dns-listen-address="+c.DNSListen)
 	add(c.Expose, "--expose")
 	add(c.FlowRecords, "--flow-records")
