@@ -14,5 +14,10 @@ func (l probedLink) Quality() liveness.Quality { return l.quality.Get() }
 
 // Survey implements optional.MeasuredLink.
 func (l probedLink) Survey(until time.Time) {
-	l.Update(func(now time.Time) { l.tester.Survey(now, until) })
+	l.Update(func(now time.Time) {
+		l.tester.Survey(now, until)
+		if until.After(l.awakeUntil) {
+			l.awakeUntil = until
+		}
+	})
 }

@@ -62,6 +62,7 @@ type vxlanLink struct {
 	// guarded by Mu, which is not held during calls to other packages
 	protocol   link.Protocol
 	tester     *v2.Machine // the same as protocol for fastdp2, otherwise nil
+	awakeUntil time.Time   // the link does not rest before then; see staysAwake
 	protection Protection
 	controls   [][]byte  // messages that wait for the protection
 	retry      time.Time // when to retry a failed protection, or zero
@@ -153,7 +154,7 @@ func (l *vxlanLink) Send(frames []overlay.Frame) {
 		l.tunnel.Sent.Add(1, uint64(len(frames[i].Data)))
 		if !frames[i].Flooded {
 			l.tunnel.Use(1)
-		} else if l.d.translator.Rests() { // otherwise the heartbeat is fast enough
+		} else {
 			l.tunnel.Flood()
 		}
 	}

@@ -67,17 +67,38 @@ func (l *vxlanLink) pace(now time.Time) {
 	if l.params.IdleInterval != nil {
 		rest = l.params.IdleInterval(frames > 0 || m.IsBusy(now))
 	}
+	onDemand := l.d.translator.OnDemand()
+	if !onDemand && l.staysAwake(now) {
+		rest = 0
+	}
+
 	resting := m.Rest(now, rest)
-	m.Used(now, frames, l.d.cfg.Sweep*3/2) // until the next sweep has updated the count
+	m.Used(now, frames, l.useSpan())
 	t.Resting.Store(resting && !m.IsBusy(now))
+	t.Idle.Store(l.params.FastFailover && !m.IsBusy(now))
 
 	// The flag stays set while a probe is pending, so that a stream does not wake the link with every frame.
-	if !m.OwesProbe() && t.Flooded.Swap(false) {
+	if onDemand && !m.OwesProbe() && t.Flooded.Swap(false) {
 		m.Sent()
 	}
 	if t.Dropping.Swap(false) {
 		m.Doubt()
 	}
+}
+
+// useSpan returns for how long frames count as current traffic: until the next sweep has updated the counters.
+func (l *vxlanLink) useSpan() time.Duration { return l.d.cfg.Sweep * 3 / 2 }
+
+// staysAwake reports whether a tunnel of a full mesh needs its normal heartbeat although it carries no unicast
+// frames. The caller holds Mu.
+//
+// A flood enters all tunnels of the host at once, so a probe for each frame would cost more than the heartbeat.
+func (l *vxlanLink) staysAwake(now time.Time) bool {
+	// The flag stays set meanwhile, so that a stream does not wake the link with every frame.
+	if !now.Before(l.awakeUntil) && l.tunnel.Flooded.Swap(false) {
+		l.awakeUntil = now.Add(l.useSpan())
+	}
+	return now.Before(l.awakeUntil) || l.tunnel.Unreported.Load()
 }
 
 // tickProtection takes the next step in the life of the protection: it sets the protection up, passes

@@ -84,7 +84,6 @@ func (s *Switch) Prepare(p Params, send func(tag byte, payload []byte) error, re
 		ReportLoss: p.ReportLoss, Send: send, Receive: s.forwarder.detours.Receive,
 	})
 	sendBulk := p.SendBulk
-	p.IdleInterval = b.IdleInterval
 	p.Receive = func(frames []Frame) { s.receive(p.Remote, frames) }
 	for i, name := range common {
 		p.SendControl = func(tag byte, payload []byte) error { return send(b.Wrap(i, tag, payload)) }
@@ -93,6 +92,7 @@ func (s *Switch) Prepare(p Params, send func(tag byte, payload []byte) error, re
 		}
 		p.Report = func(e Event) { b.Handle(i, e.internal()) }
 		p.ReportLoss = func(lossy bool) { b.SetLossy(i, lossy) }
+		p.IdleInterval = func(busy bool) time.Duration { return b.IdleInterval(i, busy) }
 		p.HasAlternative = func() bool { return b.HasAlternative(i) }
 		link, err := tableLink(s.overlays[name].Prepare(p))
 		b.Add(name, link, err)

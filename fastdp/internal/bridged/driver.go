@@ -16,6 +16,7 @@ import (
 	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/internal/engine/fdstore"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 const (
@@ -82,6 +83,7 @@ type Driver struct {
 	wake       chan struct{}
 	active     chan struct{} // a link that is not resting has sent a probe or a frame
 	verify     atomic.Bool   // the next update reads the kernel first
+	sending    atomic.Bool   // the kernel is sending frames through tunnels; see markUnreported
 	suspected  atomic.Int64  // when a frame last set verify, in Unix nanoseconds
 	started    atomic.Bool
 	problem    atomic.Pointer[string]
@@ -265,10 +267,15 @@ func (d *Driver) update(k kernel, p *planner, sweep bool) error {
 		if withPorts {
 			p.learnLocal(r, time.Now())
 		}
-		d.account(r, p)
+		d.account(r, p, sweep)
 	}
-	s, err := k.write(p.plan(time.Now()))
+
+	want := p.plan(time.Now())
+	want.reportUse = d.translator.OnDemand() || !d.sending.Load()
+	s, err := k.write(want)
 	d.publish(s)
+	d.markUnreported(s, want.reportUse && err == nil)
+
 	if verify && d.cfg.CheckTunnel != nil {
 		for local := range s.Senders {
 			d.cfg.CheckTunnel(senderName(d.cfg.Bridge, local))
@@ -278,10 +285,11 @@ func (d *Driver) update(k kernel, p *planner, sweep bool) error {
 }
 
 // account adds the frames that the kernel has forwarded to the counters of their tunnels.
-func (d *Driver) account(r reading, p *planner) {
-	now := time.Now()
+func (d *Driver) account(r reading, p *planner, sweep bool) {
+	now, sending := time.Now(), false
 	for mac, o := range d.snapshot.Load().Remote {
 		sent, received := r.traffic[mac].sent, r.traffic[mac].received
+		sending = sending || sent.Frames > 0
 		d.count.hits.Add(sent.Frames + received.Frames)
 		if received.Frames > 0 {
 			p.refresh(mac, o.Peer, now)
@@ -293,6 +301,31 @@ func (d *Driver) account(r reading, p *planner) {
 			t.Sent.Add(sent.Frames, sent.Bytes-min(sent.Bytes, sent.Frames*overhead))
 			t.Received.Add(received.Frames, received.Bytes-min(received.Bytes, received.Frames*overhead))
 			t.Use(sent.Frames)
+		}
+	}
+
+	// A reading between two sweeps may cover too short a time to show that the traffic has ended.
+	if sending || sweep {
+		d.sending.Store(sending)
+	}
+}
+
+// markUnreported tells the links whether they would miss the first frame after a pause.
+//
+// The watcher of first uses costs a copy of each frame's header, whichever tunnel the frame takes. In a full mesh,
+// it is therefore open only while no tunnel carries frames. At other times, only the tunnels without offloads
+// can rest, because their first frame passes through user space.
+func (d *Driver) markUnreported(s Snapshot, watching bool) {
+	unreported := map[peer.Name]bool{}
+	if !watching {
+		for _, o := range s.Remote {
+			unreported[o.Peer] = true
+		}
+	}
+
+	for _, t := range d.translator.Tunnels.All() {
+		if now := unreported[t.Remote]; t.Unreported.Swap(now) != now && now {
+			t.Wake()
 		}
 	}
 }
@@ -309,8 +342,14 @@ func (d *Driver) tunnelOf(o Offload) *translate.Tunnel {
 
 // used wakes the link to an address to which the kernel has begun to send frames.
 func (d *Driver) used(mac overlay.MAC) {
-	if t := d.tunnelOf(d.snapshot.Load().Remote[mac]); t != nil {
-		t.Use(1)
+	t := d.tunnelOf(d.snapshot.Load().Remote[mac])
+	if t == nil {
+		return
+	}
+
+	t.Use(1)
+	if !d.sending.Swap(true) && !d.translator.OnDemand() {
+		d.Changed(overlay.Change{}) // closes the watcher
 	}
 }
 

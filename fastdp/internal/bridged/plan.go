@@ -39,7 +39,7 @@ type plan struct {
 	paths   map[Path]bool // from which the kernel accepts packets
 	targets map[netip.Addr]target
 	echoes  map[overlay.MAC]Offload // the reflectors, by echo address
-	// reportUse asks for calls of handler.used. They are needed only while idle tunnels are hardly probed.
+	// reportUse asks for calls of handler.used. See Driver.markUnreported.
 	reportUse bool
 }
 
@@ -124,7 +124,6 @@ func (p *planner) refresh(mac overlay.MAC, at peer.Name, now time.Time) {
 func (p *planner) plan(now time.Time) plan {
 	f := p.t.Forwarder
 	want := plan{remote: map[overlay.MAC]Offload{}, local: map[overlay.MAC]int{}, paths: map[Path]bool{}}
-	want.reportUse = p.t.Rests()
 
 	p.learnAdopted(now)
 	for _, m := range f.MACs() {

@@ -39,8 +39,8 @@ type SimulatedProcess interface {
 }
 
 // Simulated is a kernel in memory that forwards frames as the VXLAN devices and the nftables table do.
-// Its state outlives a Driver. It does not simulate GSO, the resolver, the reports of first use in a sparse
-// mesh, or damage by other programs. It is safe for concurrent use.
+// Its state outlives a Driver. It does not simulate GSO, the resolver, or damage by other
+// programs. It is safe for concurrent use.
 type Simulated struct {
 	host SimulatedHost
 
@@ -49,11 +49,12 @@ type Simulated struct {
 	state     plan
 	receivers map[uint16]int
 	traffic   map[overlay.MAC]traffic // since the last reading
+	muted     map[overlay.MAC]bool    // see useWatcher
 }
 
 // NewSimulated returns the kernel of a host that has just booted.
 func NewSimulated(host SimulatedHost) *Simulated {
-	return &Simulated{host: host, traffic: map[overlay.MAC]traffic{}}
+	return &Simulated{host: host, traffic: map[overlay.MAC]traffic{}, muted: map[overlay.MAC]bool{}}
 }
 
 // For returns the value of [Config.Kernel] for one process.
@@ -79,8 +80,15 @@ func (s *Simulated) Send(frame []byte) bool {
 		t.sent.Frames++
 		s.traffic[dst] = t
 	}
+	first := offloaded && s.state.reportUse && !s.muted[dst]
+	if first {
+		s.muted[dst] = true
+	}
 	s.mu.Unlock()
 
+	if first {
+		s.upcall(nil, func(h handler) { h.used(dst) })
+	}
 	if offloaded {
 		s.host.Transmit(o.Path, encapsulate(nil, o.VNI, frame))
 	}
@@ -174,6 +182,7 @@ func (a *simulatedAccess) read(withPorts bool) (reading, error) {
 	r.echoes = withoutPeers(a.state.echoes)
 	r.paths = slices.Collect(maps.Keys(a.state.paths))
 	r.traffic, a.traffic = a.traffic, map[overlay.MAC]traffic{}
+	maps.DeleteFunc(a.muted, func(mac overlay.MAC, _ bool) bool { return r.traffic[mac].sent.Frames == 0 })
 	return r, nil
 }
 

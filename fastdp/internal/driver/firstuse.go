@@ -1,7 +1,7 @@
 package driver
 
 import (
-	"slices"
+	"context"
 
 	"github.com/overweave/overweave/fastdp/internal/flowtable"
 	"github.com/overweave/overweave/fastdp/internal/translate"
@@ -9,31 +9,57 @@ import (
 	"github.com/overweave/overweave/odp"
 )
 
-// A sparse mesh or a leaf hardly probes an idle tunnel, and a sweep would take seconds to notice new traffic. An
-// idle flow into a tunnel therefore has a last action that reports its frames. The action is removed when
+// An idle tunnel is hardly probed, and a sweep would take seconds to notice new traffic. An idle flow into
+// such a tunnel therefore has a last action that reports its frames. The action is removed when
 // the flow becomes busy. The kernel forwards the frames whether or not anybody reads the reports.
 //
 // A driver that stops removes the action from all flows. Otherwise the kernel would copy every frame of a
 // resumed stream in vain, and after a rollback release 0.4 would delete the flows instead of adopting them.
+//
+// A driver that crashes cannot do that. The reports therefore have their own socket, which closes with the
+// process, so that they cannot displace the frames that wait for the next driver. In a full mesh, a meter also
+// limits the copies. It would be too tight for the many idle flows of a sparse mesh.
+const (
+	reportRate  = 200 // per second
+	reportBurst = 64  // twice the neighbours in the largest default full mesh
+	reportBatch = 8   // saves memory; each upcall needs a buffer of 68 KiB
+)
+
+// setReportMeter creates the meter for the reports. They are not limited if the kernel has no meters.
+func (s *instance) setReportMeter(ctx context.Context) {
+	meter := odp.MeterInfo{ID: uint32(translate.ReportMeter), Rate: reportRate, Burst: reportBurst}
+	err := s.datapath.conn.SetMeter(ctx, s.datapath.index, meter)
+	if err != nil {
+		s.cfg.Log.Debug("fastdp: reports of idle flows are not rate-limited", "err", err)
+	}
+	s.hasMeter.Store(err == nil)
+}
 
 // reportSocket returns the upcall socket to which a flow should report its frames, or 0.
 func (s *state) reportSocket(k translate.FlowKey, e *flowtable.Entry) uint32 {
-	intoTunnel := func(a translate.Action) bool { return a.Kind == translate.OutputTunnel }
-	if s.stopping.Load() || e.Recent >= k.BusyFrames() || k.Reflects() || !s.translator.Rests() || !slices.ContainsFunc(e.Actions, intoTunnel) {
+	busy := e.Recent >= s.translator.BusyFrames(k)
+	if busy || s.stopping.Load() || k.Reflects() || !s.translator.NeedsReports(e.Actions) {
 		return 0
 	}
-	return s.translator.UpcallPID.Load()
+	return s.reportPID.Load()
 }
 
 // withReport appends the reporting action to the actions of an idle flow that is about to be written.
 func (s *state) withReport(k translate.FlowKey, actions []odp.Action) []odp.Action {
+	var socket uint32
 	s.flows.Update(k, func(e *flowtable.Entry) {
-		e.ReportsTo = s.reportSocket(k, e)
-		if e.ReportsTo != 0 {
-			actions = append(actions, translate.ReportUse(e.ReportsTo))
-		}
+		socket = s.reportSocket(k, e)
+		e.ReportsTo = socket
 	})
-	return actions
+	if socket == 0 {
+		return actions
+	}
+
+	// The meter drops only what is left of the frame after its outputs.
+	if s.hasMeter.Load() && !s.translator.OnDemand() {
+		actions = append(actions, translate.ReportMeter)
+	}
+	return append(actions, translate.ReportUse(socket))
 }
 
 // updateReport writes a flow again if it has become idle or busy, or if the driver is stopping.
@@ -52,7 +78,7 @@ func (h *handler) reported(f *translate.FrameKey) {
 		return // the flow is held for a peer that has left; the next sweep ends its reports
 	}
 	h.translator.NoteReport(k, flow.Actions, flow.Recent)
-	if flow.Recent == k.BusyFrames() {
+	if flow.Recent == h.translator.BusyFrames(k) {
 		h.Changed(overlay.Change{Station: k.MAC})
 	}
 }

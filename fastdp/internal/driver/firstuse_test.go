@@ -11,6 +11,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/odp"
+	"github.com/overweave/overweave/odp/odptest"
 )
 
 type sparseRoutes struct{ overlaytest.Routes }
@@ -51,6 +52,70 @@ func TestNoReportsBetweenRuns(t *testing.T) {
 			require.Zero(t, r.reportingFlows())
 			require.Subset(t, r.Flows(), before)
 		}
+	})
+}
+
+// idleFlowToB starts a driver in a full mesh, and returns its tunnel to B when the flow into it is idle.
+func (r *bench) idleFlowToB() *translate.Tunnel {
+	r.stop()
+	r.start(func(c *Config) { c.Sweep = time.Second })
+	r.Mesh()
+	r.Forwarder.LearnRemote(time.Now(), testbed.AtB, testbed.NameB)
+	r.sendToB()
+	r.afterSweeps()
+	return r.translator.Tunnels.Arriving(testbed.FromB, 6784)[0]
+}
+
+func (r *bench) sendToB() odptest.Result {
+	result, err := r.Kernel.Inject("a", testbed.Frame(testbed.AtB, testbed.Here1))
+	require.NoError(r.T, err)
+	return result
+}
+
+func (r *bench) afterSweeps() {
+	time.Sleep(2 * time.Second)
+	r.Settle()
+}
+
+func TestFullMeshReportsOnlyForIdleTunnels(t *testing.T) {
+	bubble(t, func(t *testing.T, r *bench) {
+		tunnel := r.idleFlowToB()
+		require.Zero(t, r.reportingFlows(), "another flow may keep the tunnel busy")
+
+		tunnel.Idle.Store(true)
+		r.afterSweeps()
+		require.Equal(t, 1, r.reportingFlows())
+
+		uses := tunnel.Uses.Load()
+		r.sendToB()
+		time.Sleep(2 * settleTime)
+		require.Greater(t, tunnel.Uses.Load(), uses)
+		require.Zero(t, r.reportingFlows(), "the second frame is not copied")
+	})
+}
+
+func TestCrashLeavesFewReports(t *testing.T) {
+	bubble(t, func(t *testing.T, r *bench) {
+		r.idleFlowToB().Idle.Store(true)
+		r.afterSweeps()
+
+		// Undo the clean-up of the orderly stop.
+		flow, err := r.Conn.GetFlow(t.Context(), r.Index(), odp.Flow{UFID: translate.FlowKey{Kind: translate.KindToPeer, MAC: testbed.AtB}.UFID()})
+		require.NoError(t, err)
+		r.stop()
+		require.NoError(t, r.Conn.ModifyFlow(t.Context(), r.Index(), flow))
+
+		for range 10_000 {
+			require.Len(t, r.sendToB().Outputs, 1)
+			time.Sleep(100 * time.Microsecond)
+		}
+		dp, err := r.Conn.DatapathByIndex(t.Context(), r.Index())
+		require.NoError(t, err)
+		require.InDelta(t, reportBurst+reportRate, dp.Stats.Lost, 2, "the copies of one second")
+
+		r.start(nil)
+		require.Zero(t, r.count.flowsOrphaned.Load(), "the next driver adopts the flow")
+		require.Zero(t, r.reportingFlows())
 	})
 }
 

@@ -20,6 +20,15 @@ const (
 	handlerStuck = 15 * time.Second
 )
 
+// An upcallSource says which upcalls a handler receives.
+type upcallSource uint8
+
+const (
+	fromLocalPorts upcallSource = iota
+	fromTunnels
+	fromIdleFlows // see firstuse.go
+)
+
 // handler serves one upcall socket. It receives the frames that miss the flow table and the frames
 // that flows pass to user space. Each handler has its own netlink connection, so that handlers do
 // not wait for each other.
@@ -28,9 +37,9 @@ type handler struct {
 	conn     *odp.Conn
 	writer   *writer
 	slowPath *quota.RateLimiter // shared by all handlers
-	tunnels  bool               // for tunnels, not for the ports of this host
-	entry    string             // the name of the socket in Config.Files
-	renewed  func()             // called after the socket has been replaced
+	source   upcallSource
+	entry    string // the name of the socket in Config.Files
+	renewed  func() // called after the socket has been replaced
 	upcalls  [upcallBatch]odp.Upcall
 	busy     atomic.Int64 // when the current batch was read, in Unix nanoseconds; 0 while idle
 	replaced atomic.Bool  // another handler has taken its place
@@ -41,6 +50,11 @@ type handler struct {
 
 func (h *handler) open() (*odp.UpcallReader, error) {
 	c := odp.UpcallConfig{Batch: upcallBatch, KeepQueueing: true}
+	if h.source == fromIdleFlows {
+		c.Batch = reportBatch
+		return h.conn.OpenUpcalls(c)
+	}
+
 	resume := func(files []*os.File) (*odp.UpcallReader, error) { return h.conn.FileUpcalls(c, files) }
 	return fdstore.Open(h.cfg.Files, h.entry, resume, func() (*odp.UpcallReader, error) { return h.conn.OpenUpcalls(c) })
 }

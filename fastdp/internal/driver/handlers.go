@@ -17,7 +17,7 @@ import (
 )
 
 // handlers is the pool of a datapath's upcall handlers. It has one handler for tunnels for every
-// two handlers for local ports.
+// two handlers for local ports, and one handler for the reports of idle flows.
 type handlers struct {
 	*state
 	datapath *kernel
@@ -40,8 +40,14 @@ func (h *handlers) open(ctx context.Context) error {
 	const kind = "upcalls "
 	prefix := fmt.Sprintf("%sdatapath=%d local=%d ", kind, h.datapath.index, local)
 	h.cfg.Files.DropOutdated(kind, prefix)
-	for i := range local + (local+1)/2 {
-		next, err := h.openOne(ctx, prefix+strconv.Itoa(i), i >= local)
+
+	sources := slices.Concat(
+		slices.Repeat([]upcallSource{fromLocalPorts}, local),
+		slices.Repeat([]upcallSource{fromTunnels}, (local+1)/2),
+		[]upcallSource{fromIdleFlows},
+	)
+	for i, source := range sources {
+		next, err := h.openOne(ctx, prefix+strconv.Itoa(i), source)
 		if err != nil {
 			return err
 		}
@@ -62,13 +68,13 @@ func possibleCPUs() int {
 	return runtime.NumCPU()
 }
 
-func (h *handlers) openOne(ctx context.Context, entry string, tunnels bool) (*handler, error) {
+func (h *handlers) openOne(ctx context.Context, entry string, source upcallSource) (*handler, error) {
 	conn, err := odp.Open(ctx, h.cfg.ODP)
 	if err != nil {
 		return nil, err
 	}
 	next := &handler{
-		state: h.state, conn: conn, writer: newWriter(h.state, conn, h.datapath.index), slowPath: h.slowPath, tunnels: tunnels,
+		state: h.state, conn: conn, writer: newWriter(h.state, conn, h.datapath.index), slowPath: h.slowPath, source: source,
 		entry: entry, renewed: h.publishSockets,
 	}
 	if next.socket, err = next.open(); err != nil {
@@ -98,10 +104,13 @@ func (h *handlers) publishSockets() {
 	defer h.mu.Unlock()
 	var now sockets
 	for _, one := range h.list {
-		if pid := one.upcallReader().PID(); one.tunnels {
-			now.tunnels = append(now.tunnels, pid)
-		} else {
+		switch pid := one.upcallReader().PID(); one.source {
+		case fromLocalPorts:
 			now.local = append(now.local, pid)
+		case fromTunnels:
+			now.tunnels = append(now.tunnels, pid)
+		case fromIdleFlows:
+			h.reportPID.Store(pid)
 		}
 	}
 	h.datapath.sockets.Store(&now)
@@ -118,7 +127,7 @@ func (h *handlers) replaceStuck(ctx context.Context, now time.Time) error {
 		}
 		h.count.handlersReplaced.Add(1)
 		h.cfg.Log.Warn("fastdp: upcall handler stuck, replacing it")
-		next, err := h.openOne(ctx, stuck.entry, stuck.tunnels)
+		next, err := h.openOne(ctx, stuck.entry, stuck.source)
 		if err != nil {
 			return err
 		}
@@ -143,8 +152,11 @@ type HandlerStatus struct {
 
 func (h *handlers) status() (out []HandlerStatus) {
 	for _, one := range h.all() {
+		if one.source == fromIdleFlows {
+			continue // it forwards no frames
+		}
 		socket := one.upcallReader()
-		out = append(out, HandlerStatus{Tunnels: one.tunnels, Socket: socket.PID(), Stats: socket.Stats()})
+		out = append(out, HandlerStatus{Tunnels: one.source == fromTunnels, Socket: socket.PID(), Stats: socket.Stats()})
 	}
 	return out
 }

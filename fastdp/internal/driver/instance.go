@@ -58,6 +58,7 @@ func (d *Driver) runInstance(ctx context.Context) (up bool, err error) {
 	if err := s.setUp(ctx); err != nil {
 		return false, err
 	}
+	s.setReportMeter(ctx)
 	d.kernel.Store(k) // the adopted tunnels get echo frames at once
 	defer d.kernel.Store(nil)
 	s.revalidator = newRevalidator(s.state, k)

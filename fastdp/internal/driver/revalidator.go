@@ -78,9 +78,7 @@ func (r *revalidator) revalidate(k translate.FlowKey, now time.Time) {
 	case flowtable.Replace:
 		r.count.flowsReplaced.Add(1)
 		r.writer.replace(k, rev.UFID, rev.Actions)
-		if r.translator.Rests() { // the new path may be idle, or a relay that a session has to replace
-			r.translator.NoteUse(k, rev.Actions, 1)
-		}
+		r.translator.NoteMove(k, rev.Actions)
 	}
 }
 

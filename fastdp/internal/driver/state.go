@@ -36,6 +36,8 @@ type state struct {
 	sweeps       atomic.Uint64          // number of the last sweep
 	resync       atomic.Bool            // forces the next sweep to be a full sweep
 	stopping     atomic.Bool            // the driver is preparing the flows for its exit
+	reportPID    atomic.Uint32          // the upcall socket for the reports of idle flows
+	hasMeter     atomic.Bool            // the datapath has translate.ReportMeter
 }
 
 // kernel is a running datapath: the connection to the kernel, and the datapath's index there.

@@ -43,6 +43,9 @@ const (
 	// reportMark is the userdata of [ReportUse].
 	reportMark = 2
 
+	// ReportMeter is the meter that limits the rate of [ReportUse], if it precedes that action.
+	ReportMeter odp.Meter = 1
+
 	// MaxActions is the maximum number of actions in a flow or an execute request. It keeps their
 	// netlink attribute within 64 KiB, even with IPv6 addresses. Frames that need more actions take
 	// the slow path, which splits the list over several requests.
@@ -120,6 +123,10 @@ func ParseActions(list []odp.Action) (actions []Action, ok bool) {
 			actions = append(actions, Action{Kind: Output, Port: uint32(a)})
 		case odp.Recirc:
 			actions = append(actions, Action{Kind: Recirc, Port: uint32(a)})
+		case odp.Meter:
+			if a != ReportMeter {
+				return nil, false
+			}
 		case odp.Userspace:
 			if IsReport(a.Data) {
 				continue

@@ -57,9 +57,10 @@ func (t *Translator) Sparse() bool {
 	return ok && r.Sparse()
 }
 
-// Rests reports whether some idle tunnels are hardly probed, so that their links must learn of new traffic at
-// once. That is the case in a sparse mesh, and for the tunnels of a leaf.
-func (t *Translator) Rests() bool {
+// OnDemand reports whether frames open paths or trigger single probes, so that every idle flow has to report
+// them. That is the case in a sparse mesh, and in a mesh with leaves. In other meshes, only a tunnel that is
+// idle as a whole needs a report.
+func (t *Translator) OnDemand() bool {
 	r, ok := t.Forwarder.Routes().(optional.LeafRoutes)
 	return t.Sparse() || (ok && r.HasLeaves())
 }
@@ -95,13 +96,29 @@ func (t *Translator) Account(k FlowKey, actions []Action, packets, bytes uint64)
 	t.NoteUse(k, actions, packets) // last, because the counters decide on the length of the probe
 }
 
-// BusyFrames returns the number of frames per sweep at which a flow marks its tunnels as busy. For
+// BusyFrames returns the number of frames per sweep at which a flow is busy, and stops reporting them. For
 // a flow that floods fewer frames, one probe per frame is cheaper than probing at the busy rate.
-func (k FlowKey) BusyFrames() uint64 {
-	if k.Floods() {
+func (t *Translator) BusyFrames(k FlowKey) uint64 {
+	if k.Floods() && t.OnDemand() {
 		return 16
 	}
 	return 1
+}
+
+// NeedsReports reports whether a link depends on hearing of the next frame of an idle flow with these actions.
+func (t *Translator) NeedsReports(actions []Action) bool {
+	for _, a := range actions {
+		if a.Kind != OutputTunnel {
+			continue
+		}
+		if t.OnDemand() {
+			return true
+		}
+		if tunnel := t.tunnelTo(a); tunnel != nil && tunnel.Idle.Load() {
+			return true
+		}
+	}
+	return false
 }
 
 // Floods reports whether a flow may send its frames to several peers.
@@ -109,17 +126,31 @@ func (k FlowKey) Floods() bool { return k.Kind != KindToPeer && k.Kind != KindRe
 
 // NoteUse records that a flow has sent a number of frames into its tunnels, which are then probed sooner.
 func (t *Translator) NoteUse(k FlowKey, actions []Action, frames uint64) {
-	t.noteUse(k, actions, frames, frames >= k.BusyFrames())
+	t.noteUse(k, actions, frames, frames >= t.BusyFrames(k))
 }
 
 // NoteReport is like NoteUse for one frame of a flow that has recently sent the given number of frames.
 func (t *Translator) NoteReport(k FlowKey, actions []Action, recent uint64) {
-	t.noteUse(k, actions, 1, recent >= k.BusyFrames())
+	t.noteUse(k, actions, 1, recent >= t.BusyFrames(k))
+}
+
+// NoteMove records that a flow has new actions. Their tunnels may be resting, and a busy flow reports no frames.
+func (t *Translator) NoteMove(k FlowKey, actions []Action) {
+	if t.OnDemand() { // the new path may also be a relay that a session has to replace
+		t.NoteUse(k, actions, 1)
+		return
+	}
+
+	for _, a := range actions {
+		if tunnel := t.tunnelTo(a); tunnel != nil {
+			tunnel.Flood()
+		}
+	}
 }
 
 func (t *Translator) noteUse(k FlowKey, actions []Action, frames uint64, busy bool) {
-	if k.Floods() && !t.Rests() {
-		return // the heartbeat of a full mesh is fast enough
+	if k.Floods() && !t.OnDemand() {
+		busy = false // the normal heartbeat is fast enough
 	}
 	if k.Kind == KindToPeer {
 		t.Forwarder.NoteSent(k.MAC, 1)

@@ -31,6 +31,8 @@ type Tunnel struct {
 	Received    Counter
 	Uses        atomic.Uint64 // grows whenever unicast frames are seen to enter the tunnel
 	Resting     atomic.Bool   // the link looks at Uses only when Wake is called
+	Idle        atomic.Bool   // the link is not busy, and may rest soon; it needs a report of the next frame
+	Unreported  atomic.Bool   // the kernel can send frames without a report, so the link must not rest
 	Flooded     atomic.Bool   // flooded frames have entered the tunnel; the link clears it
 	Dropping    atomic.Bool   // the host has dropped packets that may belong to the tunnel; the link clears it
 	Wake        func()
@@ -47,8 +49,8 @@ func (t *Tunnel) Use(frames uint64) {
 	}
 }
 
-// Flood records that a flooded frame has entered the tunnel. That causes a single probe. With Use, one
-// ARP request would make every tunnel on the broadcast tree busy for seconds.
+// Flood records that a flooded frame has entered the tunnel. That causes a single probe, or in a full
+// mesh the normal heartbeat. With Use, one ARP request would make every tunnel on the broadcast tree busy for seconds.
 func (t *Tunnel) Flood() {
 	if !t.Flooded.Load() && !t.Flooded.Swap(true) {
 		t.Wake()

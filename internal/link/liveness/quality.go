@@ -31,6 +31,8 @@ type Quality struct {
 	// Congested is true if the path has a queue while it carries enough frames to have caused that queue.
 	Congested bool
 	Answered  time.Time // when the last answer arrived
+	// Suspect is true if the path still counts as up, but two probes in a row have timed out.
+	Suspect bool
 }
 
 // A Count is a number of probes, and how many of them got no answer. An outage counts as two lost probes.
@@ -70,8 +72,14 @@ func (m *Monitor) Quality() Quality {
 	return Quality{
 		Base: f.base, Smoothed: m.srtt, Queue: m.QueueDelay(), Recent: m.window.count(), Total: m.window.total,
 		Congested: f.loaded && f.hasQueue(max(m.srtt, f.current())), Answered: m.lastReply,
-		Carried: f.carried,
+		Carried: f.carried, Suspect: m.suspect(),
 	}
+}
+
+// suspect compares times as well as counts. On a long path, a burst sends several probes before the answer to
+// its second probe can arrive.
+func (m *Monitor) suspect() bool {
+	return m.up && m.unanswered > 2 && m.lastProbe.Sub(m.loss.began) >= 2*m.timeout()
 }
 
 // Carried records how many bytes of frames the path has carried so far, in both directions.

@@ -113,3 +113,28 @@ func TestMeteredPathGetsNoProbesForLoss(t *testing.T) {
 
 	require.Less(t, p.probes, 200, "144 heartbeats, and one more probe for each loss")
 }
+
+func TestSuspicionNeedsTwoLostProbes(t *testing.T) {
+	for _, rtt := range []time.Duration{time.Millisecond, 300 * time.Millisecond} {
+		p := newPath(rtt)
+		p.run(time.Minute)
+		for len(p.inFlight) > 0 {
+			p.step()
+		}
+
+		p.loss = 1
+		p.step()
+		p.loss = 0
+		for p.Unanswered() > 0 {
+			require.False(t, p.Quality().Suspect, "after one lost probe, with a round trip of %v", rtt)
+			p.step()
+		}
+
+		p.run(time.Minute)
+		p.loss = 1
+		for p.Up() && !p.Quality().Suspect {
+			p.step()
+		}
+		require.True(t, p.Up(), "the suspicion precedes the verdict, with a round trip of %v", rtt)
+	}
+}

@@ -101,4 +101,6 @@ type Pacing interface {
 type KernelLink interface {
 	// SetReceiveOnly tells the link that it will not be given frames. It is called before Confirm.
 	SetReceiveOnly()
+	// Wake makes the link call Params.IdleInterval again soon. It takes no lock.
+	Wake()
 }

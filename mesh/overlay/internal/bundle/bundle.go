@@ -23,7 +23,7 @@ import (
 const (
 	// ControlTag is the tag of the mesh messages that carry the control messages of links.
 	ControlTag = 7
-	// TagFilter marks a message of package floodfilter. Package detour has the lower tags.
+	// TagFilter marks a message of package floodfilter. Package detour has the lower tags, and package table the next.
 	TagFilter = 3
 	// ownIndex takes the place of a link's index in the messages of those packages. Older peers ignore it.
 	ownIndex = 255
@@ -67,8 +67,10 @@ type Bundle struct {
 	current atomic.Pointer[table.Connection] // a copy of entries, for readers
 	failing sync.WaitGroup                   // closes failed links; added to with mu held
 
-	created    time.Time
-	awakeUntil atomic.Int64 // as the time since created
+	created     time.Time
+	receiveOnly bool         // the kernel's links get no frames; constant after Start
+	awakeUntil  atomic.Int64 // as the time since created
+	warnedUntil atomic.Int64 // likewise; see suspectPeer
 
 	mu        sync.Mutex // also orders the calls of Report
 	entries   table.Connection
@@ -136,6 +138,7 @@ func isPaced(p table.Path) bool {
 // restrictTunnels keeps frames out of the kernel's links. The peer still sends through them, so only one
 // direction passes through user space.
 func (b *Bundle) restrictTunnels() {
+	b.receiveOnly = true
 	for i, p := range b.entries.Paths {
 		if !p.Handle.InKernel() {
 			continue
@@ -165,6 +168,9 @@ func (b *Bundle) Entries() *table.Connection { return b.current.Load() }
 // maxQueueAge is how long the last queue of a link that has stopped answering still counts.
 const maxQueueAge = time.Minute
 
+// restingLag is the longest time between two answers on a kernel tunnel that does not rest.
+const restingLag = time.Second
+
 // QueueDelay returns how long the probes of the link in use wait in queues.
 func (b *Bundle) QueueDelay() time.Duration {
 	c := b.Entries()
@@ -173,6 +179,11 @@ func (b *Bundle) QueueDelay() time.Duration {
 	}
 
 	q := c.Paths[c.Current].Handle.Quality()
+
+	// A resting tunnel has no current measurements, but its watcher shares its line.
+	if fresh := watcher(c).Quality(); fresh.Answered.Sub(q.Answered) > restingLag {
+		q = fresh
+	}
 	if time.Since(q.Answered) > maxQueueAge {
 		return 0
 	}
@@ -195,6 +206,10 @@ func (b *Bundle) Confirm() {
 	b.publish(true)
 	b.mu.Unlock()
 	b.Each(table.Methods.Confirm)
+
+	if c := b.Entries(); c.Tell != nil && c.HasTunnel() {
+		c.Tell(table.TagWarning, nil)
+	}
 }
 
 // endWaiting lets the fallback link start, unless the mesh has turned out to be sparse and needs more patience.
@@ -238,6 +253,8 @@ func (b *Bundle) Control(tag byte, payload []byte) {
 	case index != ownIndex:
 	case tag == TagFilter:
 		b.setFilter(floodfilter.Parse(payload))
+	case tag == table.TagWarning:
+		b.handleWarning(payload)
 	case b.cfg.Receive != nil:
 		b.cfg.Receive(b.cfg.Remote, tag, payload)
 	}

@@ -101,6 +101,7 @@ func (b *Bundle) update(change func() Event) {
 	b.choose()
 	if !slices.Equal(before.Paths, after.Paths) || before.Established != after.Established || before.Lossy != after.Lossy {
 		b.publish(false)
+		b.repaceTunnel() // it may have lost its watcher
 	}
 	if before.Lossy != after.Lossy && b.cfg.ReportLoss != nil {
 		b.cfg.ReportLoss(after.Lossy)
@@ -190,6 +191,7 @@ func (b *Bundle) Verify() <-chan struct{} {
 		})
 	})
 	b.verifying = timer
+	b.WakeTunnel() // a resting link would take seconds for a verdict
 	b.links[index].prober.Probe()
 	return b.verified
 }

@@ -10,9 +10,9 @@ import (
 // The usual cause is an overloaded peer, which cannot recover while all its neighbours probe it rapidly.
 const unansweredInterval = 4 * time.Second
 
-// IdleInterval implements overlay.Params.IdleInterval. A busy link wakes the other links of its bundle
-// and the relays to its peer, because they would take over its frames.
-func (b *Bundle) IdleInterval(busy bool) time.Duration {
+// IdleInterval implements overlay.Params.IdleInterval for the link with an index. In a sparse mesh, a busy link
+// wakes the other links of its bundle and the relays to its peer, because they would take over its frames.
+func (b *Bundle) IdleInterval(index int, busy bool) time.Duration {
 	tables, c := b.cfg.Tables.Load(), b.Entries()
 	if busy {
 		tables.NoteUse(b.cfg.Remote, tables.Table(b.cfg.Remote))
@@ -22,7 +22,7 @@ func (b *Bundle) IdleInterval(busy bool) time.Duration {
 		return b.leafInterval(busy)
 	}
 	if !tables.OnDemand(b.cfg.Remote) {
-		return 0
+		return b.fullMeshInterval(index, busy)
 	}
 
 	if busy {

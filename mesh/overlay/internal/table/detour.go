@@ -78,7 +78,7 @@ func (s *Snapshot) NeighbourLink(name peer.Name) *Link {
 	return c.Paths[c.Current].Handle
 }
 
-// Tell sends a message of package detour to a neighbour, unless the neighbour is too old for that.
+// Tell sends a control message of the connection itself to a neighbour, unless the neighbour is too old for that.
 func (s *Snapshot) Tell(name peer.Name, tag byte, payload []byte) {
 	if c := s.connections[name]; c != nil && c.Tell != nil {
 		c.Tell(tag, payload)

@@ -88,6 +88,7 @@ type Connection struct {
 	Lossy         bool // the current link loses many probes
 	SetsUpKernel  bool // a kernel link that is preferred to Best has reported neither success nor failure yet
 	BPDUs         bool // the peer forwards spanning tree frames
+	Warns         bool // the peer sends and handles [TagWarning]
 
 	Filter *floodfilter.Filter // as the peer has announced it; see [Snapshot.Filter]
 }
@@ -98,6 +99,8 @@ type Verifier interface {
 	Verify() <-chan struct{}
 	// Wake gives the links their normal heartbeat for AwakeTime. It takes no lock.
 	Wake()
+	// WakeTunnel does the same for the kernel tunnel of a full mesh, and has no effect on other connections.
+	WakeTunnel()
 }
 
 // Down reports whether no link other than TCP works, although one may recover.
@@ -189,6 +192,7 @@ type Set struct {
 	changed  func()
 	mu       sync.Mutex // serializes writers
 	snapshot atomic.Pointer[Snapshot]
+	warnings warningLimit
 }
 
 // NewSet returns a Set without paths. It calls changed when a choice may have changed, without holding its lock.

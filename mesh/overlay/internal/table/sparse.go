@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// AwakeTime is how long a path of a sparse mesh keeps its normal heartbeat after its last frame. It
-	// spans two sweeps of a kernel datapath, which reports traffic only once in each sweep.
+	// AwakeTime is how long a path of a sparse mesh, or a kernel tunnel of a full mesh, keeps its normal heartbeat
+	// after its last frame. It spans two sweeps of a kernel datapath, which reports traffic only once in each sweep.
 	AwakeTime = 10 * time.Second
 	// IdleHeartbeat is the probe interval after that. NAT routers keep a UDP mapping for at least 30 s.
 	IdleHeartbeat = 20 * time.Second

@@ -1,0 +1,82 @@
+package table
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/overweave/overweave/internal/engine/ratelimit"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// TagWarning marks the message that names a peer whose answers are overdue. Without a name, the message only
+// announces the support for warnings. See section 8 of docs/protocol/failover.md.
+const TagWarning = 4
+
+// warningBurst is the number of peers about which a host may warn at once. If more peers fall silent, the
+// cause is probably the host's own uplink, which has no room for a message from each link to each neighbour.
+const warningBurst = 2
+
+type warningLimit struct {
+	mu      sync.Mutex
+	limiter ratelimit.Limiter
+}
+
+func (w *warningLimit) allow() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	w.limiter.Interval = AwakeTime
+	w.limiter.Burst = warningBurst
+	return w.limiter.Allow(time.Now())
+}
+
+// HasTunnel reports whether one of the connection's links is a kernel tunnel.
+func (c *Connection) HasTunnel() bool {
+	return slices.ContainsFunc(c.Paths, func(p Path) bool { return p.Handle.InKernel() })
+}
+
+// AllWarn reports whether all neighbours that probe a working tunnel quickly also send warnings. A neighbour of
+// release 0.8 or older notices a dead peer within a second, and expects the same of every possible relay.
+func (s *Snapshot) AllWarn() bool {
+	works := func(p Path) bool { return p.Handle.InKernel() && p.State.Works() }
+
+	for name, c := range s.connections {
+		hasFastFailover := c.Tell != nil
+		if hasFastFailover && !c.Warns && !s.OnDemand(name) && slices.ContainsFunc(c.Paths, works) {
+			return false
+		}
+	}
+	return true
+}
+
+// WakeTunnel gives the kernel tunnel to a neighbour in a full mesh its normal heartbeat for AwakeTime.
+func (s *Snapshot) WakeTunnel(name peer.Name) {
+	if c := s.connections[name]; c != nil {
+		c.Owner.WakeTunnel()
+	}
+}
+
+// Warn asks the other neighbours to probe their tunnels to a peer that has stopped answering. A peer counts
+// as present for as long as any relay claims to reach it, so the slowest neighbour determines when names and
+// routes move.
+func (s *Set) Warn(suspect peer.Name) {
+	if !s.warnings.allow() {
+		return
+	}
+
+	tables := s.Load()
+	for name, c := range tables.connections {
+		if name != suspect && c.Warns && !tables.OnDemand(name) {
+			tables.Tell(name, TagWarning, suspect.AppendBytes(nil))
+		}
+	}
+}
+
+// Warned handles the message that [Set.Warn] sends. It ignores a short payload, and any bytes after the name.
+func (s *Snapshot) Warned(payload []byte) {
+	suspect, err := peer.FromBytes(payload[:min(len(payload), peer.NameSize)])
+	if err == nil {
+		s.WakeTunnel(suspect)
+	}
+}
