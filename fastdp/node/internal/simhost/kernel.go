@@ -129,6 +129,9 @@ func (k *kernel) transmit(remote netip.Addr, packet []byte) {
 		network.observer.Traced(to, NoKeyToAccept, frame)
 	default:
 		k.trace(Tunnelled, frame)
+		if !trace.Exposed {
+			network.meter.Load().countESP(k.host.addr, remote, len(packet))
+		}
 		message := sleeve.Message{Data: packet, Remote: netip.AddrPortFrom(remote, fastdp.DefaultPort)}
 		_, _ = k.tunnels.WriteBatch([]sleeve.Message{message}) // it fails only if the kernel has halted
 	}

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/node/nodetest"
 	"github.com/overweave/overweave/internal/rig/udpsim"
 	"github.com/overweave/overweave/mesh/meshtest"
@@ -57,9 +58,15 @@ type Network struct {
 type Protocol uint8
 
 const (
-	UDP Protocol = iota // sleeve and the kernel's tunnels
-	TCP                 // the connections of the mesh
+	UDP         Protocol = iota // sleeve and the kernel's tunnels
+	TCP                         // the connections of the mesh
+	Sleeve                      // only the overlay in user space
+	Tunnels                     // only the kernel's tunnels
+	LongPackets                 // only the kernel's tunnel packets above longPacket bytes
 )
+
+// longPacket is the path MTU while LongPackets are blocked.
+const longPacket = 1000
 
 // A blockade is the traffic of one protocol from one host to another.
 type blockade struct {
@@ -132,10 +139,16 @@ func (n *Network) shape(from, to netip.AddrPort, size int) time.Duration {
 		n.observer.Stormed(from, to)
 	}
 
-	if stormy || n.isBlocked(UDP, from.Addr(), to.Addr()) {
-		return -1
+	blocked := func(p Protocol) bool { return n.isBlocked(p, from.Addr(), to.Addr()) }
+	switch inTunnel := to.Port() == fastdp.DefaultPort; {
+	case stormy || blocked(UDP):
+	case !inTunnel && blocked(Sleeve):
+	case inTunnel && blocked(Tunnels):
+	case inTunnel && size > longPacket && blocked(LongPackets):
+	default:
+		return n.delay
 	}
-	return n.delay
+	return -1
 }
 
 func (n *Network) isBlocked(p Protocol, from, to netip.Addr) bool {

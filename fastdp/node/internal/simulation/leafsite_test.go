@@ -31,6 +31,7 @@ type leafLayout struct {
 	mode   hostnet.Mode
 	sparse bool
 	ipv6   bool
+	noLeaf bool
 }
 
 // siteDelay is the one-way delay between any two hosts.
@@ -41,7 +42,9 @@ func newLeafSite(t *testing.T, l leafLayout) *leafSite {
 	for range l.size {
 		c.servers = append(c.servers, c.addHost())
 	}
-	c.leaf = c.addHost()
+	if !l.noLeaf {
+		c.leaf = c.addHost()
+	}
 
 	for _, h := range c.s.hosts {
 		c.start(h)
