@@ -12,19 +12,31 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/fastdp"
 )
 
-// restTime is how long a kernel tunnel of a sparse mesh takes at most to slow its probes down.
+// restTime is how long a kernel tunnel takes at most to slow its probes down.
 const restTime = 27 * time.Second
 
 // allHosts is a multicast group that every container has joined. Like a broadcast, it always takes the tree.
 var allHosts = netip.MustParseAddrPort("224.0.0.1:9")
 
-// idleThenCut pauses the ping, and cuts the path between hosts 1 and 2 once it is idle.
-func (c *site) idleThenCut() {
+// idle pauses the ping until the path between hosts 1 and 2 is idle.
+func (c *site) idle() {
 	c.ping.paused.Store(true)
 	c.sleep(restTime)
+}
+
+func (c *site) idleThenCut() {
+	c.idle()
 	c.drop(between...)
+}
+
+// dropTunnel breaks the unencrypted kernel tunnel between hosts 1 and 2, and leaves their other links alone.
+func (c *site) dropTunnel() {
+	vxlan := fmt.Sprint(" udp dport ", fastdp.DefaultPort)
+	c.drop(between[0]+vxlan, between[1]+vxlan)
 }
 
 func (c *site) resume() {

@@ -44,6 +44,7 @@ func runFailover(ctx context.Context, args []string, out io.Writer) error {
 	jobs := fs.Int("jobs", 1, "scenarios to run at the same time")
 	fs.StringVar(&o.shortcut, "shortcut", "", "the daemons' --shortcut")
 	fs.BoolVar(&o.verbose, "verbose", false, "print the logs of the daemons to standard error")
+	kernel := fs.Bool("kernel", false, "use Open vSwitch and ESP, in a guest kernel if this kernel lacks them")
 	if err := fs.Parse(args); err != nil {
 		return err
 	}
@@ -54,7 +55,7 @@ func runFailover(ctx context.Context, args []string, out io.Writer) error {
 	if *jobs < 1 || o.watch <= 0 {
 		return errors.New("failover: --jobs and --watch must be positive")
 	}
-	if err := enterLab(); err != nil {
+	if err := enterLab(stockFeatures(*kernel)...); err != nil {
 		return err
 	}
 	results := make([]failoverResult, len(chosen))

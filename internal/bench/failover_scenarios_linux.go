@@ -57,6 +57,8 @@ func scenarios() []scenario {
 		{name: "blackhole-all", fault: func(c *site) { c.drop(between...) }},
 		{name: "blackhole-udp", fault: func(c *site) { c.drop(between[0]+" meta l4proto != tcp", between[1]+" meta l4proto != tcp") }},
 		{name: "blackhole-one-way", fault: func(c *site) { c.drop(between[0]) }},
+		{name: "blackhole-kernel", clear: true, fault: (*site).breakSteadyPath},
+		{name: "blackhole-tunnel", clear: true, fault: (*site).dropTunnel},
 		{name: "partition-90s", fault: func(c *site) {
 			c.drop("iifname r2", "oifname r2")
 			c.sleep(90 * time.Second)
@@ -86,6 +88,17 @@ func scenarios() []scenario {
 		{name: "guest-moves", target: time.Second / 2, fault: (*site).moveGuest},
 		{name: "guest-moves-clear", clear: true, target: time.Second / 2, fault: (*site).moveGuest},
 		{name: "dead-name", target: 3 * time.Second, fault: (*site).deadName},
+		{name: "dead-name-kernel", clear: true, target: 3 * time.Second, fault: func(c *site) {
+			c.attach(3, 3)
+			c.sleep(restTime) // until the tunnels of host 3 rest
+			c.timeDeadName()
+		}},
+		{name: "idle-full-path", clear: true, fault: (*site).breakIdleTunnel},
+		{name: "idle-full-tunnel", clear: true, fault: func(c *site) {
+			c.idle()
+			c.dropTunnel()
+			c.resume()
+		}},
 		{name: "idle-tunnel", clear: true, sparse: true, target: 1500 * time.Millisecond, fault: (*site).breakIdleTunnel},
 		{name: "idle-session", clear: true, sparse: true, relays: 1, target: 1500 * time.Millisecond, fault: (*site).breakIdleTunnel},
 		{name: "idle-arp", clear: true, sparse: true, relays: 1, target: 2 * time.Second, fault: func(c *site) {
@@ -124,8 +137,13 @@ func (c *site) load() {
 	c.spawn(c.containers[1], "source", loadConfig{Addr: at, Streams: 1})
 }
 
-// deadName measures how long DNS still returns the address of a dead host's container beside a live one.
 func (c *site) deadName() {
+	c.attach(3, 3)
+	c.timeDeadName()
+}
+
+// timeDeadName measures how long DNS still returns the address of a dead host's container beside a live one.
+func (c *site) timeDeadName() {
 	resolver := net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return c.hosts[1].DialContext(ctx, network, "127.0.0.1:53")
 	}}
@@ -136,7 +154,6 @@ func (c *site) deadName() {
 			return len(addrs) == len(containers) && !slices.ContainsFunc(containers, missing)
 		}
 	}
-	c.attach(3, 3)
 	c.await("both DNS records", resolvesTo(2, 3))
 	c.powerOff(2)
 	since := time.Now()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/overweave/overweave/internal/bench/stats"
 	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/lab"
 )
 
 // runUplink compares what the daemon and wireguard-go do to the poor uplink of one host.
@@ -18,13 +19,19 @@ func runUplink(ctx context.Context, args []string, out io.Writer) (err error) {
 	// With a keepalive every 25 s, WireGuard repeats its handshake every 125 s.
 	o := newOptions("uplink", 1, 125)
 	hosts := o.Int("hosts", 10, "number of hosts, including the host behind the modem")
+	kernel := o.Bool("kernel", false, "measure only the daemon with Open vSwitch and ESP, in a guest kernel if this kernel lacks them")
 	if err := o.parse(args); err != nil {
 		return err
 	}
 	if *hosts < 2 || *hosts > 100 {
 		return errors.New("uplink: want --hosts between 2 and 100")
 	}
-	if err := enterLab(); err != nil {
+
+	modes := uplinkModes(*hosts - 2)
+	if *kernel {
+		modes = []mode{kernelUplinkMode(*hosts - 2)}
+	}
+	if err := enterLab(stockFeatures(*kernel)...); err != nil {
 		return err
 	}
 
@@ -34,7 +41,7 @@ func runUplink(ctx context.Context, args []string, out io.Writer) (err error) {
 		{name: "upload", unit: "Mbit/s", about: fmt.Sprintf("4 CUBIC streams through a modem of %g Mbit/s that queues for %v", modemRate/1e6, modemQueue)},
 	})
 	var pairs []*pair
-	for _, m := range uplinkModes(*hosts - 2) {
+	for _, m := range modes {
 		p := &pair{mode: m, options: o}
 		defer p.close(&err)
 		if err := p.connect(ctx); err != nil {
@@ -78,6 +85,25 @@ func uplinkModes(more int) []mode {
 			setup: behindModem(more, weaverSite(weaverConfig{UplinkRate: paced})),
 		},
 	}
+}
+
+// stockFeatures returns the features with which a stock kernel forwards encrypted frames, if they are wanted.
+func stockFeatures(wanted bool) []lab.Feature {
+	if !wanted {
+		return nil
+	}
+	return []lab.Feature{lab.OpenVSwitch, lab.ESP}
+}
+
+// kernelUplinkMode returns the contender whose links are all kernel tunnels.
+func kernelUplinkMode(more int) mode {
+	site := func(ctx context.Context, p *pair, far []farHost) error {
+		if err := weaverSite(weaverConfig{})(ctx, p, far); err != nil {
+			return err
+		}
+		return awaitTunnels(ctx, p.clients[0], 1+len(far))
+	}
+	return mode{name: "ovs-esp", about: "default flags and a password, with Open vSwitch and ESP", setup: behindModem(more, site)}
 }
 
 // measureUplink returns the figures of runUplink. The idle bytes are counted for the whole window.

@@ -12,6 +12,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/lab"
 )
 
@@ -131,6 +132,30 @@ func awaitPeers(ctx context.Context, client *api.Client, n int) error {
 			return false, fmt.Errorf("the first host knows %d of %d peers", len(report.Router.Peers), n)
 		}
 		return true, err
+	})
+}
+
+// awaitTunnels waits until a daemon has n encrypted tunnels of Open vSwitch.
+func awaitTunnels(ctx context.Context, client *api.Client, n int) error {
+	return poll(ctx, func() (bool, error) {
+		report, err := client.Report(ctx)
+		if err != nil {
+			return true, err
+		}
+		if mode := report.Bridge.Mode; mode != string(hostnet.ModeBridgedFastdp) {
+			return true, fmt.Errorf("the first host has chosen the mode %s", mode)
+		}
+
+		tunnels := 0
+		for _, c := range report.Router.Connections {
+			if c.Link.Overlay == "fastdp2" && c.Link.Established && c.Link.Encrypted {
+				tunnels++
+			}
+		}
+		if tunnels < n {
+			return false, fmt.Errorf("the first host has %d of %d tunnels", tunnels, n)
+		}
+		return true, nil
 	})
 }
 
