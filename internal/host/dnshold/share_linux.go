@@ -17,8 +17,7 @@ import (
 // The rules change ports without NAT, as close to the socket as possible. With NAT, the host's firewall
 // would see SocketPort, and its rules for port 53 would neither admit nor deny the queries.
 const (
-	queryPriority    = 1000 // after the filters and the source NAT of the input hook
-	responsePriority = -450 // before defragmentation, conntrack and the refusals
+	queryPriority = 1000 // after the filters and the source NAT of the input hook
 
 	// reservePriority precedes the destination NAT of Docker, Podman and Kubernetes.
 	reservePriority = -120
@@ -65,6 +64,7 @@ func CheckSharing() error {
 func describeQueries(b *nft.Batch, addrs Addresses) {
 	const (
 		queries  = "queries"
+		toServer = "to_server"
 		deliver  = "deliver"
 		yield    = "yield"
 		toSocket = "to_socket_port"
@@ -92,29 +92,32 @@ func describeQueries(b *nft.Batch, addrs Addresses) {
 	b.Rule(deliver, hasSocket(), nft.Accept())
 	b.Rule(deliver, nft.Jump(toDNS))
 
-	b.BaseChain(queries, nftables.ChainTypeFilter, nftables.ChainHookInput, queryPriority)
+	b.Chain(toServer)
 	for _, protocol := range protocols {
 		for _, f := range families {
 			shared := slices.Concat(f.ip.Only(), nft.In(f.shared, f.ip.Destination))
-			b.Rule(queries, nft.Protocol.Is(protocol), nft.DestinationPort.Is16(dnsPort), shared, nft.Goto(deliver))
+			b.Rule(toServer, nft.Protocol.Is(protocol), nft.DestinationPort.Is16(dnsPort), shared, nft.Goto(deliver))
 
 			// A query that names SocketPort itself has avoided the firewall's rules for port 53.
-			b.Rule(queries, nft.Protocol.Is(protocol), nft.DestinationPort.Is16(SocketPort), shared, nft.Drop())
+			b.Rule(toServer, nft.Protocol.Is(protocol), nft.DestinationPort.Is16(SocketPort), shared, nft.Drop())
 		}
 	}
+
+	b.BaseChain(queries, nftables.ChainTypeFilter, nftables.ChainHookInput, queryPriority)
+	b.Rule(queries, b.ToPorts("destination_ports", dnsPort, SocketPort), nft.Goto(toServer))
 }
 
-// describeResponses adds the rules that make the server's packets come from port 53.
-func describeResponses(b *nft.Batch) {
-	const responses, fromDNS = "responses", "from_dns_port"
+// describeResponses adds the rules that make the server's packets come from port 53 to a chain. Its later rules
+// see the new port.
+func describeResponses(b *nft.Batch, chain string) {
+	const fromDNS = "from_dns_port"
 
 	describePortChange(b, fromDNS, sourcePortAt, dnsPort)
 
-	b.BaseChain(responses, nftables.ChainTypeFilter, nftables.ChainHookOutput, responsePriority)
 	for _, protocol := range protocols {
 		for _, f := range families {
 			shared := slices.Concat(f.ip.Only(), nft.In(f.shared, f.ip.Source))
-			b.Rule(responses, nft.Protocol.Is(protocol), nft.SourcePort.Is16(SocketPort), shared, nft.Goto(fromDNS))
+			b.Rule(chain, nft.Protocol.Is(protocol), nft.SourcePort.Is16(SocketPort), shared, nft.Jump(fromDNS))
 		}
 	}
 }
@@ -125,13 +128,14 @@ func describeResponses(b *nft.Batch) {
 func describeReservations(b *nft.Batch, sets elements) {
 	const reserve, incoming, local = "reserve", "reserve_incoming", "reserve_local"
 
-	b.Chain(reserve)
-	for _, f := range families {
-		// A NAT rule turns conntrack on, which a host without a reserved address may not need.
-		if len(sets[f.reserved]) == 0 {
-			continue
-		}
+	// A NAT rule turns conntrack on, and a NAT chain adds four hooks, even if it is empty.
+	reserving := slices.DeleteFunc(slices.Clone(families), func(f family) bool { return len(sets[f.reserved]) == 0 })
+	if len(reserving) == 0 {
+		return
+	}
 
+	b.Chain(reserve)
+	for _, f := range reserving {
 		reserved := slices.Concat(f.ip.Only(), nft.In(f.reserved, f.ip.Destination))
 		for _, protocol := range protocols {
 			b.Rule(reserve, nft.Protocol.Is(protocol), nft.DestinationPort.Is16(dnsPort), reserved, keepDestination(f.ip))

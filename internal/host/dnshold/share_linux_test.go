@@ -1,6 +1,7 @@
 package dnshold
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -11,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/nftables"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
@@ -245,4 +247,34 @@ func TestYieldsDockerAddressOnlyToItsBridge(t *testing.T) {
 	})
 	setBridge(devices[toClient].Name)
 	requireResponder(t, "theirs", client, server)
+}
+
+// Every packet of the host passes the base chains, and a NAT chain adds four more hooks.
+func TestHooksOnlyWhatIsUsed(t *testing.T) {
+	server, _ := sharingHosts(t)
+	rulesByBaseChain := func() map[string]int {
+		counts := map[string]int{}
+		require.NoError(t, server.Do(func() error {
+			var conn nftables.Conn
+			chains, err := conn.ListChains()
+			for _, c := range chains {
+				rules, errRules := conn.GetRules(c.Table, c)
+				err = errors.Join(err, errRules)
+				if c.Hooknum != nil {
+					counts[c.Name] = len(rules)
+				}
+			}
+			return err
+		}))
+		return counts
+	}
+
+	share(t, server, serverAddr)
+	require.Equal(t, map[string]int{"queries": 1, "responses": 1, "reserve_incoming": 1, "reserve_local": 1}, rulesByBaseChain())
+
+	share(t, server)
+	require.Equal(t, map[string]int{"queries": 1, "responses": 1}, rulesByBaseChain())
+
+	write(t, server, newTable(tableName("weave"), time.Hour), loopbacks)
+	require.Equal(t, map[string]int{"responses": 1}, rulesByBaseChain())
 }

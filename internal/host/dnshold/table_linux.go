@@ -13,9 +13,10 @@ import (
 
 const (
 	dnsPort = 53
-	chain   = "refusals"
-	// priority precedes NAT, which would translate the addresses in a refusal.
-	priority = -310
+
+	// outputPriority precedes defragmentation and conntrack, which must see port 53 in the server's responses.
+	// It also precedes NAT, which would translate the addresses in a refusal.
+	outputPriority = -450
 )
 
 // A family names the sets for the [Addresses] of one IP version.
@@ -104,18 +105,32 @@ func (t *table) describe(b *nft.Batch, addrs Addresses, sets elements) {
 		sharing = sharing || len(sets[f.shared]) > 0
 	}
 
-	b.BaseChain(chain, nftables.ChainTypeFilter, nftables.ChainHookOutput, priority)
+	describeOutput(b, sharing)
+	if sharing {
+		describeQueries(b, addrs)
+		describeReservations(b, sets)
+	}
+}
+
+// describeOutput adds the rules for the packets that the host sends. They share one base chain, because every
+// packet of the host pays for each such chain.
+func describeOutput(b *nft.Batch, sharing bool) {
+	const responses, fromServer = "responses", "from_server"
+
+	b.Chain(fromServer)
+	starts := nft.RefusalStarts(dnsPort)
+	if sharing {
+		describeResponses(b, fromServer)
+		starts = append(starts, SocketPort)
+	}
 	for _, f := range families {
 		for _, refusal := range f.ip.Refusals(dnsPort) {
-			b.Rule(chain, refusal, nft.In(f.held, f.ip.Source), nft.Drop())
+			b.Rule(fromServer, refusal, nft.In(f.held, f.ip.Source), nft.Drop())
 		}
 	}
 
-	if sharing {
-		describeQueries(b, addrs)
-		describeResponses(b)
-		describeReservations(b, sets)
-	}
+	b.BaseChain(responses, nftables.ChainTypeFilter, nftables.ChainHookOutput, outputPriority)
+	b.Rule(responses, b.FromPorts("source_ports", starts...), nft.Goto(fromServer))
 }
 
 // Remove removes the rules of the daemon with a bridge. It succeeds if there are none.

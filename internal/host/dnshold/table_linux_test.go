@@ -107,7 +107,7 @@ func TestRestoresEditedRules(t *testing.T) {
 	labtest.Heavy(t)
 	rules := newTable("hold", time.Hour)
 	ns := hold(t, rules)
-	for _, damage := range []string{"flush table inet hold", "insert rule inet hold refusals accept"} {
+	for _, damage := range []string{"flush table inet hold", "insert rule inet hold responses accept"} {
 		nfttest.Run(t, ns, damage)
 		write(t, ns, rules, loopbacks)
 		requireHeld(t, ns)
