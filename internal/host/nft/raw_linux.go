@@ -84,7 +84,7 @@ func SetOriginalZone(zone uint16) Expr {
 	return append(Value(binary.NativeEndian.AppendUint16(nil, zone)...).load(register), set)
 }
 
-// InboundReqID is the request ID of an IPsec association that has decrypted the packet, in network byte
+// InboundReqID is the request ID of an IPsec association that has decrypted the packet, in host byte
 // order. Layer 0 is the outermost association. The rule ends if there is no such association.
 func InboundReqID(layer uint32) Field { return reqID(0, layer) }
 
@@ -95,10 +95,12 @@ func reqID(direction byte, layer uint32) Field {
 	const attrRegister, attrKey, attrDirection, attrLayer = 1, 2, 3, 4 // enum nft_xfrm_attributes
 	const keyReqID = 5                                                 // NFT_XFRM_KEY_REQID
 	return Field{4, func(r uint32) Expr {
-		return Expr{
-			newRaw("xfrm", number(attrRegister, r), number(attrKey, keyReqID), nlmsg.Attr(attrDirection, []byte{direction}), number(attrLayer, layer)),
-			&expr.Byteorder{SourceRegister: r, DestRegister: r, Op: expr.ByteorderHton, Len: 4, Size: 4},
-		}
+		return Expr{newRaw("xfrm",
+			number(attrRegister, r),
+			number(attrKey, keyReqID),
+			nlmsg.Attr(attrDirection, []byte{direction}),
+			number(attrLayer, layer),
+		)}
 	}}
 }
 

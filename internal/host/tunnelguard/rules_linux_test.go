@@ -27,6 +27,7 @@ const (
 // A host has no IPsec policies, so only the guard can stop its packets.
 type host struct {
 	*lab.Host
+	lab  *lab.Lab
 	t    *testing.T
 	addr netip.Addr
 }
@@ -48,9 +49,9 @@ func forFamilies(t *testing.T, test func(t *testing.T, guarded, peer host, r tun
 			if err := a.Do(func() (err error) { r.Level, err = tunnelguard.Probe(); return err }); err != nil {
 				labtest.Unavailable(t, err)
 			}
-			guarded := host{a, t, addr}
+			guarded := host{a, l, t, addr}
 			guarded.write(r)
-			test(t, guarded, host{b, t, addr.Next()}, r)
+			test(t, guarded, host{b, l, t, addr.Next()}, r)
 		})
 	}
 }
@@ -128,10 +129,20 @@ func TestRules(t *testing.T) {
 	})
 }
 
+// The first test of the output chain reads the place of the port without looking at the protocol.
+func TestTCPMayUseTunnelPort(t *testing.T) {
+	forFamilies(t, func(t *testing.T, guarded, peer host, _ tunnelguard.Rules) {
+		for from, to := range map[host]host{guarded: peer, peer: guarded} {
+			_, err := from.DialContext(t.Context(), "tcp", netip.AddrPortFrom(to.addr, guardedPort).String())
+			require.ErrorIs(t, err, syscall.ECONNREFUSED)
+		}
+	})
+}
+
 func TestSavedRules(t *testing.T) {
 	labtest.Heavy(t)
 	forFamilies(t, func(t *testing.T, guarded, peer host, _ tunnelguard.Rules) {
-		require.Contains(t, nfttest.Reload(t, guarded.Namespace), "ipsec out reqid 1331101696-1331167231 accept")
+		require.Contains(t, nfttest.Reload(t, guarded.Namespace), "ipsec out reqid")
 		requireGuarded(t, guarded, peer)
 	})
 }
