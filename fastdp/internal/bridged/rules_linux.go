@@ -24,7 +24,7 @@ import (
 // The table marks the tunnel packets that the kernel may deliver, and counts the offloaded frames. No
 // rule drops a packet.
 //
-//	input:       path in paths4 or paths6                             goto received
+//	input:       UDP, path in paths4 or paths6                        goto received
 //	received:    destination in local-macs, source in remote-macs     goto sender
 //	             destination and source in echo-macs                  mark the packet
 //	sender:      the last four bytes of the source MAC                goto the chain in senders
@@ -160,24 +160,27 @@ func addBase(b *nft.Batch) {
 	b.Rule("sender", setMark(0))
 	b.Chain("received")
 	b.Rule("received", nft.In(setLocal, macAt(dstMACAt)), nft.In(setRemote, macAt(srcMACAt)), nft.Goto("sender"))
-	b.Rule("received", nft.Transport(dstMACAt, 12).Is(make([]byte, 12)...), setMark(Mark)) // probes have no addresses
-	b.Rule("received", nft.In(setEcho, macAt(dstMACAt)), nft.In(setEcho, macAt(srcMACAt)), setMark(Mark))
 
 	// Without clearMark, a decapsulated frame keeps the mark. If it holds another tunnel packet for
 	// this host, that packet must not be trusted.
-	udp := nft.Protocol.Is(unix.IPPROTO_UDP)
+	distrust := slices.Concat(nft.Mark.Is(binary.NativeEndian.AppendUint32(nil, Mark)...), setMark(0))
+	b.Rule("received", distrust)
+	b.Rule("received", nft.Transport(dstMACAt, 12).Is(make([]byte, 12)...), setMark(Mark)) // probes have no addresses
+	b.Rule("received", nft.In(setEcho, macAt(dstMACAt)), nft.In(setEcho, macAt(srcMACAt)), setMark(Mark))
+
 	b.BaseChain("input", nftables.ChainTypeFilter, nftables.ChainHookInput, hookPriority)
-	b.Rule("input", nft.Mark.Is(binary.NativeEndian.AppendUint32(nil, Mark)...), setMark(0))
+	b.Rule("input", nft.Protocol.Compare(expr.CmpOpNeq, unix.IPPROTO_UDP), nft.Accept())
 	for _, ip := range []*nft.IP{nft.IPv4, nft.IPv6} {
 		b.Set(nftables.Set{Name: pathSets[ip], KeyType: nftables.MustConcatSetType(ip.Addr, ip.Addr, nftables.TypeInetService)})
-		b.Rule("input", udp, ip.Only(), nft.In(pathSets[ip], ip.Source, ip.Destination, nft.DestinationPort), nft.Goto("received"))
+		b.Rule("input", ip.Only(), nft.In(pathSets[ip], ip.Source, ip.Destination, nft.DestinationPort), nft.Goto("received"))
 	}
+	b.Rule("input", distrust)
 
 	// This rule only counts. The end of the VXLAN header and the MAC address identify a tunnel packet
 	// well enough for that, and looking up the path too would slow down every packet.
 	b.BaseChain("output", nftables.ChainTypeFilter, nftables.ChainHookOutput, hookPriority)
 	b.Chain("sending") // in one rule, nft 0.9.8 would save the lookup without the test of the protocol
-	b.Rule("output", udp, nft.Goto("sending"))
+	b.Rule("output", nft.Protocol.Is(unix.IPPROTO_UDP), nft.Goto("sending"))
 	b.Rule("sending", nft.In(setSent, nft.Transport(dstMACAt-2, 8)))
 }
 
@@ -185,8 +188,8 @@ func addBase(b *nft.Batch) {
 func addVNIChain(b *nft.Batch, vni translate.VNI) *expr.Verdict {
 	chain := fmt.Sprintf("vni-%06x", uint32(vni))
 	b.Chain(chain)
+	b.Rule(chain, hasVNI(vni), setMark(Mark), nft.Accept())
 	b.Rule(chain, setMark(0))
-	b.Rule(chain, hasVNI(vni), setMark(Mark))
 	return &expr.Verdict{Kind: expr.VerdictGoto, Chain: chain}
 }
 
