@@ -23,6 +23,7 @@ func (list redirects) describe(b *nft.Batch) {
 	b.BaseChain(filter, nftables.ChainTypeFilter, nftables.ChainHookPrerouting, priority)
 	b.Chain(queries)
 	b.Chain(responses)
+	b.Rule(filter, nft.SourcePort.Compare(expr.CmpOpNeq, 0, dnsPort), nft.Accept())
 	for _, protocol := range []byte{unix.IPPROTO_UDP, unix.IPPROTO_TCP} {
 		isQuery := slices.Concat(nft.Protocol.Is(protocol), nft.DestinationPort.Is16(dnsPort))
 		b.Rule(output, isQuery, nft.Jump(queries))

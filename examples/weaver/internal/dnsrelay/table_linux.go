@@ -22,7 +22,9 @@ const (
 	tableName = "overweave-dns-relay"
 	leaseSet  = "lease"
 
-	chainRaw, chainNAT = "raw", "output"
+	chainRaw, chainNAT       = "raw", "output"
+	chainLoopback, chainZone = "loopback", "zone"
+
 	// rawPriority is before conntrack, and after the container's own rules that turn conntrack off.
 	rawPriority = -299
 	// natPriority is before the chain that sends queries to an exit gateway, which then applies to the relay's
@@ -51,7 +53,7 @@ func table(ns *namespace.Handle) *nft.Table {
 func (k *container) intercept(port uint16) error {
 	err := table(k.ns).Replace(func(b *nft.Batch) {
 		k.describe(b, port)
-		k.forQueries(b, chainRaw, nft.SetOriginalZone(port))
+		k.forQueries(b, chainZone, nft.SetOriginalZone(port))
 	})
 	if errors.Is(err, errors.ErrUnsupported) {
 		return k.interceptWithoutZones(port)
@@ -81,12 +83,18 @@ func (k *container) describe(b *nft.Batch, port uint16) {
 	b.Set(nftables.Set{Name: leaseSet, KeyType: nftables.TypeMark, Dynamic: true, HasTimeout: true, Timeout: Lease})
 	b.Add(leaseSet, nftables.SetElement{Key: make([]byte, 4)})
 
-	b.BaseChain(chainRaw, nftables.ChainTypeFilter, nftables.ChainHookOutput, rawPriority)
-	renewal := slices.Concat(viaLoopback, nft.Protocol.Is(unix.IPPROTO_UDP), nft.SourcePort.Is16(port), nft.DestinationPort.Is16(port))
-	b.Rule(chainRaw, renewal, nft.Remember(leaseSet, leaseKey), nft.Drop())
+	b.Chain(chainLoopback)
+	renewal := slices.Concat(nft.Protocol.Is(unix.IPPROTO_UDP), nft.SourcePort.Is16(port), nft.DestinationPort.Is16(port))
+	b.Rule(chainLoopback, renewal, nft.Remember(leaseSet, leaseKey), nft.Drop())
 	for _, refusal := range slices.Concat(nft.IPv4.Refusals(port), nft.IPv6.Refusals(port)) {
-		b.Rule(chainRaw, viaLoopback, refusal, nft.In(leaseSet, leaseKey), nft.Drop())
+		b.Rule(chainLoopback, refusal, nft.In(leaseSet, leaseKey), nft.Drop())
 	}
+
+	// Every packet of the container passes this chain, so it only selects the few packets that matter.
+	b.Chain(chainZone)
+	b.BaseChain(chainRaw, nftables.ChainTypeFilter, nftables.ChainHookOutput, rawPriority)
+	b.Rule(chainRaw, viaLoopback, nft.Jump(chainLoopback))
+	b.Rule(chainRaw, nft.DestinationPort.Is16(overlayip.ResolverPort), nft.Goto(chainZone))
 
 	b.BaseChain(chainNAT, nftables.ChainTypeNAT, nftables.ChainHookOutput, natPriority)
 	k.forQueries(b, chainNAT, Redirect(port))
