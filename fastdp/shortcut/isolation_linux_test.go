@@ -240,7 +240,7 @@ func newFloodingBridge(t *testing.T, host *lab.Namespace, ports []*isolatedPort)
 			filtered = append(filtered, checks.Port{Name: p.name, Network: p.network})
 		}
 		table := nft.NewTable(nftables.TableFamilyBridge, netmac.Table(bridge), 0)
-		require.NoError(t, table.Replace(func(b *nft.Batch) { nftchecks.Isolation(b, isolationRange, slices.Values(filtered)) }))
+		require.NoError(t, table.Replace(func(b *nft.Batch) { nftchecks.Isolation(b, isolationRange, slices.Values(filtered), false) }))
 		_, err := flood(ports, ports[0], slices.Concat(ports[1].mac[:], ports[0].mac[:], payloads[0], []byte(trailer+"wait"))) // until all ports forward
 		return err
 	}))

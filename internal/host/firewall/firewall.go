@@ -89,17 +89,22 @@ func (f Rules) filterTable() table {
 	if f.Isolated == "" {
 		return t
 	}
+
+	const toOverlay, toHost = "isolated-forward", "isolated-input"
 	in, out := named(f.Isolated), named(f.Bridge)
 	t.chains = append(t.chains,
-		chain{"forward", forwardHook, []rule{
+		chain{toOverlay, noHook, []rule{
 			{in: in, out: out, state: reply, verdict: goBack}, // the overlay may connect to the ports that Docker has published
 			{in: in, out: out, verdict: drop},
 		}},
-		chain{"input", inputHook, []rule{
+		chain{toHost, noHook, []rule{
 			{in: in, protocol: tcp, port: f.PeerPort, verdict: drop},
 			{in: in, protocol: udp, port: f.PeerPort, verdict: drop},
 			{in: in, protocol: udp, port: f.PeerPort + 1, verdict: drop},
-		}})
+		}},
+		chain{"forward", forwardHook, []rule{{in: in, verdict: goTo, chain: toOverlay}}},
+		chain{"input", inputHook, []rule{{in: in, verdict: goTo, chain: toHost}}},
+	)
 	return t
 }
 

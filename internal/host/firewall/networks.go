@@ -34,14 +34,21 @@ func (f Rules) networksTable() table {
 	if len(f.Networks) == 0 && f.Docker == "" {
 		return table{}
 	}
+
 	const invited, sources = "invited", "sources"
+	const fromNetwork, toNetwork = "from-network", "to-network"
 	network, bridge := startingWith(netmac.HostPrefix), named(f.Bridge)
 	forward := []rule{
+		{in: network, verdict: goTo, chain: fromNetwork},
+		{out: network, verdict: goTo, chain: toNetwork},
+	}
+	leaving := []rule{
 		{in: network, verdict: jump, chain: sources},
 		{in: network, out: network, verdict: drop},
 		{in: network, out: bridge, verdict: drop},
-		{in: bridge, out: network, verdict: drop},
 	}
+	entering := []rule{{in: bridge, out: network, verdict: drop}}
+
 	var nat []rule
 	for _, r := range f.Routes {
 		if !r.Gateway || !r.NoMasquerade || r.Device == f.Bridge {
@@ -49,16 +56,23 @@ func (f Rules) networksTable() table {
 		}
 		nat = append(nat, rule{from: inside(r.Members), to: inside(r.Prefix), verdict: goBack})
 		if r.Inbound {
-			forward = append(forward, rule{out: network, from: inside(r.Prefix), to: inside(r.Members)})
+			entering = append(entering, rule{out: network, from: inside(r.Prefix), to: inside(r.Members)})
 		}
 	}
-	forward = append(forward, rule{out: network, verdict: goTo, chain: invited})
+	entering = append(entering, rule{out: network, verdict: goTo, chain: invited})
+
 	if f.Docker != "" {
 		gateway := named(gatewayBridge)
-		for _, ends := range [][2]link{{network, named(f.Docker)}, {network, gateway}, {bridge, gateway}, {gateway, bridge}} {
-			forward = append(forward, rule{in: ends[0], out: ends[1], verdict: goTo, chain: invited})
-		}
+		leaving = append(leaving,
+			rule{in: network, out: named(f.Docker), verdict: goTo, chain: invited},
+			rule{in: network, out: gateway, verdict: goTo, chain: invited},
+		)
+		forward = append(forward,
+			rule{in: bridge, out: gateway, verdict: goTo, chain: invited},
+			rule{in: gateway, out: bridge, verdict: goTo, chain: invited},
+		)
 	}
+
 	if len(f.Networks) > 0 {
 		nat = append(nat, rule{out: bridge, verdict: goBack}) // with br_netfilter, bridged packets pass this chain too
 	}
@@ -67,10 +81,20 @@ func (f Rules) networksTable() table {
 			nat = append(nat, rule{out: notNamed(n.Interface), from: inside(p), to: outside(p), verdict: masquerade})
 		}
 	}
-	return table{chains: append(f.sourceChecks(sources),
+
+	chains := append(f.sourceChecks(sources),
 		chain{invited, noHook, []rule{{state: reply}, {state: related}, {state: published}, {verdict: drop}}},
-		chain{"input", inputHook, []rule{{verdict: jump, chain: sources}}},
+		chain{fromNetwork, noHook, leaving},
+		chain{toNetwork, noHook, entering},
 		chain{"forward", forwardHook, forward},
-		chain{"postrouting", natHook, nat},
-	)}
+	)
+
+	// Without an interface in a network, the host has no sources to check.
+	if len(f.Networks) > 0 {
+		chains = append(chains, chain{"input", inputHook, f.callSourceChecks(sources)})
+	}
+	if len(nat) > 0 {
+		chains = append(chains, chain{"postrouting", natHook, nat})
+	}
+	return table{chains: chains}
 }

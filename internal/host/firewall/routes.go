@@ -2,6 +2,7 @@ package firewall
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
@@ -112,10 +113,19 @@ func (f Rules) gatewayTable() table {
 			rules = append(rules, resumed)
 		}
 	}
-	rules = append(rules, f.leaving(f.Bridge, routes, workloads)...)
+
+	// Each network has its own chain, so that other packets need only one test for it.
+	devices := []string{f.Bridge}
 	for _, n := range f.Networks {
-		rules = append(rules, f.leaving(n.Interface, routes, workloads)...)
+		devices = append(devices, n.Interface)
 	}
+	var chains []chain
+	for i, device := range devices {
+		name := fmt.Sprint("leaving-", i)
+		chains = append(chains, chain{name, noHook, f.leaving(device, routes, workloads)})
+		rules = append(rules, rule{in: named(device), verdict: goTo, chain: name})
+	}
+
 	// Named networks admit no connections anyway, but an exposed host routes into the default network.
 	for _, r := range routes {
 		if r.Gateway && r.Device == f.Bridge && r.Inbound {
@@ -125,7 +135,7 @@ func (f Rules) gatewayTable() table {
 	if f.Restrictions.Inbound || slices.ContainsFunc(routes, func(r SubnetRoute) bool { return r.Gateway && r.Device == f.Bridge }) {
 		rules = append(rules, rule{out: bridge, state: related, verdict: goBack}, rule{out: bridge, verdict: drop})
 	}
-	return table{chains: []chain{{"subnet-routes", forwardHook, rules}}, sets: workloads}
+	return table{chains: append(chains, chain{"subnet-routes", forwardHook, rules}), sets: workloads}
 }
 
 // leaving returns a gateway's rules for the connections that come from the network behind a device.

@@ -9,8 +9,8 @@ import (
 	"github.com/overweave/overweave/internal/link/netmac"
 )
 
-// Every packet for the host passes the source checks, including the tunnel packets of the overlay. A long list of
-// subnets is therefore split into a tree of chains.
+// Every packet from a network to the host or through it passes the source checks. A long list of subnets is
+// therefore split into a tree of chains.
 const (
 	maxChecks  = 8 // the subnets that one chain checks
 	branchBits = 3 // a chain has up to 2^branchBits branches for each IP version
@@ -23,16 +23,29 @@ type source struct {
 	in     string
 }
 
-// sourceChecks returns the chain that drops packets with a forged source address, after the chains that it needs.
-// The host would send its response to such a packet into another network.
-func (f Rules) sourceChecks(name string) []chain {
-	var sources []source
+func (f Rules) sources() (sources []source) {
 	for _, n := range f.Networks {
 		for _, p := range n.subnets() {
 			sources = append(sources, source{p, n.Interface})
 		}
 	}
-	chains := checkSources(name, sources, maxDepth)
+	return sources
+}
+
+// callSourceChecks returns the rules that send a packet to the source checks if it can fail them: if it has arrived
+// from a network, or claims to.
+func (f Rules) callSourceChecks(name string) []rule {
+	rules := []rule{{in: startingWith(netmac.HostPrefix), verdict: goTo, chain: name}}
+	for _, p := range slices.SortedFunc(maps.Values(commonPrefixes(f.sources())), netip.Prefix.Compare) {
+		rules = append(rules, rule{from: inside(p), verdict: goTo, chain: name})
+	}
+	return rules
+}
+
+// sourceChecks returns the chain that drops packets with a forged source address, after the chains that it needs.
+// The host would send its response to such a packet into another network.
+func (f Rules) sourceChecks(name string) []chain {
+	chains := checkSources(name, f.sources(), maxDepth)
 	root := &chains[len(chains)-1]
 	root.rules = slices.Insert(root.rules, 0, rule{in: named("lo"), verdict: goBack})
 	return chains
@@ -58,10 +71,9 @@ func checkSources(name string, sources []source, depth int) (chains []chain) {
 	return append(chains, chain{name, noHook, rules})
 }
 
-// split divides the smallest prefix that contains the sources of each IP version into branches. It also returns the
-// sources that are too large for a branch.
-func split(sources []source) (large []source, branches map[netip.Prefix][]source) {
-	common := map[bool]netip.Prefix{} // by whether it is an IPv6 prefix
+// commonPrefixes returns the smallest prefix that contains the sources of each IP version. The key is true for IPv6.
+func commonPrefixes(sources []source) map[bool]netip.Prefix {
+	common := map[bool]netip.Prefix{}
 	for _, s := range sources {
 		p, found := common[is6(s.subnet)]
 		if !found {
@@ -70,8 +82,14 @@ func split(sources []source) (large []source, branches map[netip.Prefix][]source
 		for p.Bits() > s.subnet.Bits() || !p.Contains(s.subnet.Addr()) {
 			p = netip.PrefixFrom(p.Addr(), p.Bits()-1)
 		}
-		common[is6(s.subnet)] = p
+		common[is6(s.subnet)] = p.Masked()
 	}
+	return common
+}
+
+// split divides the common prefixes into branches. It also returns the sources that are too large for a branch.
+func split(sources []source) (large []source, branches map[netip.Prefix][]source) {
+	common := commonPrefixes(sources)
 	branches = map[netip.Prefix][]source{}
 	for _, s := range sources {
 		if bits := common[is6(s.subnet)].Bits() + branchBits; s.subnet.Bits() < bits {

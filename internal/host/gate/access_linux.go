@@ -77,6 +77,13 @@ func accessHooks(b nftacl.Builder) {
 	b.BaseChain(output, nftables.ChainTypeFilter, nftables.ChainHookOutput, rulesPriority)
 	// The host's port also gets copies of flooded frames. Conntrack tracks those, so they must be judged here.
 	b.Rule(forward, hasPriority(viaHost), nft.InState(expr.CtStateBitUNTRACKED), nft.Accept())
+
+	// All packets of the host pass the other two chains, and a tunnel packet never counts as established.
+	for _, ip := range versions {
+		b.Rule(input, nftacl.IsNoSubject(ip, ip.Source), nft.Accept())
+		b.Rule(output, nftacl.IsNoSubject(ip, ip.Destination), nft.Accept())
+	}
+
 	bases := []string{forward, input, output}
 	for _, base := range bases {
 		b.AcceptEstablished(base, judge(base))

@@ -39,6 +39,10 @@ type Keeper struct {
 	isolated                   netip.Prefix     // the range of all networks, or zero without isolation
 	networksExist              bool
 	warnedOfClamp              bool
+
+	// checkReceived keeps the isolation's second hook after the last member has left, until the cluster has no networks.
+	// Otherwise a network's frame could enter the bridge under the old rules, and leave it under the new rules.
+	checkReceived bool
 }
 
 // Open replaces the guards and the isolation of a previous run, and adds the Keeper's tasks to a loop that is not
@@ -96,6 +100,7 @@ func (k *Keeper) Set(p Port) (firstOrLast bool, err error) {
 	p.pinMAC(before.MAC)
 	hadMembers, hadHosts := len(k.members) > 0, len(k.hosts) > 0
 	k.put(p)
+	k.checkReceived = k.checkReceived || hadMembers
 
 	firstOrLast = hadMembers != (len(k.members) > 0)
 	edits := k.guardEdits(before, p)

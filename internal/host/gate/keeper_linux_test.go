@@ -208,6 +208,46 @@ func TestIsolationTableFollowsMembers(t *testing.T) {
 	require.False(t, r.flow(second, first, allowedPort).request())
 }
 
+func TestIsolationNeedsSecondHookOnlyForMembers(t *testing.T) {
+	if !runsHere(t) {
+		return
+	}
+	c := Config{Networks: allNetworks, NoBackstop: true}
+	r := newRig(t, c)
+	uplink := r.attach(newEndpoint("vethwe-bridge", 9))
+
+	// A member on another host sends through the uplink. A local workload forges the same address.
+	remote, forger := *uplink, *r.b
+	remote.MAC = netmac.For(netip.MustParseAddr("10.40.0.9"))
+	forger.MAC = remote.MAC
+	requireIsolated := func(secondHook bool) {
+		t.Helper()
+		require.Equal(t, secondHook, nftchecks.ChecksReceived(bridgeName))
+
+		packet := udp(r.flow(uplink, r.a, allowedPort).from, netip.MustParseAddrPort("255.255.255.255:80"))
+		require.True(t, r.passesVia(uplink, r.a, broadcastMAC, packet))
+		require.False(t, r.passesVia(&remote, r.a, broadcastMAC, packet))
+		require.False(t, r.passesVia(&forger, uplink, broadcastMAC, packet))
+	}
+	requireIsolated(false)
+
+	member := r.attachMember("member", 3)
+	requireIsolated(true)
+	require.True(t, r.flow(&remote, member, allowedPort).request())
+
+	t.Log("the hook outlasts the last member and a restart, because a frame may be between the hooks")
+	member.Network = netip.Prefix{}
+	r.set(member)
+	requireIsolated(true)
+	r.open(c)
+	requireIsolated(true)
+
+	r.keeper.SetNetworksExist(false)
+	requireIsolated(false)
+	r.open(c)
+	requireIsolated(false)
+}
+
 func TestFirstNetworkRechecksAllPorts(t *testing.T) {
 	var rechecked []string
 	k := &Keeper{cfg: Config{Recheck: func(name string) { rechecked = append(rechecked, name) }}}

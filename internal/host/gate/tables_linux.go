@@ -95,6 +95,7 @@ func (k *Keeper) openIsolation() error {
 		k.Unisolated = c.Bypassed
 	default:
 		k.isolated = c.Networks
+		k.checkReceived = nftchecks.ChecksReceived(c.Bridge)
 		k.Unisolated = nftchecks.Unsupported(k.isolationTable.Apply(), prereq.Networks)
 	}
 	if k.Unisolated == nil {
@@ -117,13 +118,15 @@ func (k *Keeper) describeIsolation(b *nft.Batch) {
 	if !k.isolated.IsValid() {
 		return
 	}
-	nftchecks.Isolation(b, k.isolated, func(yield func(checks.Port) bool) {
+
+	ports := func(yield func(checks.Port) bool) {
 		for _, p := range k.ports {
 			if !yield(p.facts()) {
 				return
 			}
 		}
-	})
+	}
+	nftchecks.Isolation(b, k.isolated, ports, k.checkReceived)
 }
 
 // isolationEdits is like guardEdits for the isolation. The indexes must have the new record.
@@ -154,6 +157,10 @@ func (k *Keeper) SetNetworksExist(exist bool) {
 	k.mu.Lock()
 	changed := exist != k.networksExist
 	k.networksExist = exist
+	if !exist && k.checkReceived {
+		k.checkReceived = false
+		_ = k.isolationTable.Apply() // the loop retries
+	}
 	k.mu.Unlock()
 	if changed {
 		k.cfg.Recheck("")

@@ -136,6 +136,15 @@ func IsSubject(ip *nft.IP, dir acl.Direction, addr nft.Field) nft.Expr {
 	return slices.Concat(ip.Only(), nft.In(selfSet(dir, ip), addr, addr))
 }
 
+// IsNoSubject matches the packets of one IP version for which an address is a subject in neither direction.
+func IsNoSubject(ip *nft.IP, addr nft.Field) nft.Expr {
+	match := ip.Only()
+	for _, dir := range directions {
+		match = append(match, nft.NotIn(selfSet(dir, ip), addr, addr)...)
+	}
+	return match
+}
+
 // classification adds the chain that sets the priority to the class of the peer, or to 0.
 func (b Builder) classification(dir acl.Direction, g acl.Grouping) {
 	name := b.classifyChain(dir, g)

@@ -87,8 +87,11 @@ func ForgedQueries() Chain {
 		call(chain("ipv4-multicast-sent", call(igmpSent, protocol.is(igmp), source4.in(unspecified4))), etherType(ipv4)),
 		call(chain("ipv6-multicast-sent", call(mldSent, source6.in(netmac.Queriers))), etherType(ipv6)),
 	)
+
+	// Every frame passes this rule, and nftables reads a packet much faster than its Ethernet header. An IPv4 source
+	// is in the place of the second quarter of an IPv6 source, which is zero in the queriers' addresses too.
 	return chain("forged-queries",
-		call(multicast, multicastFrame),
+		call(multicast, source4.in(unspecified4), multicastFrame),
 	)
 }
 

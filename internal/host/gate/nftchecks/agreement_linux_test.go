@@ -119,6 +119,15 @@ func TestRenderingsAgree(t *testing.T) {
 	}
 }
 
+// Without members, the isolation has other rules in nftables, but the same filters in tc.
+func TestRenderingsAgreeWithoutMembers(t *testing.T) {
+	ports := slices.DeleteFunc(testPorts(), func(p checks.Port) bool { return p.Network.IsValid() })
+	rigs := renderings(t, ports)
+	for _, s := range samples() {
+		requireAgreement(t, rigs, ports, s.frame)
+	}
+}
+
 // TestShortFrames cuts each sample at every length. A tc program that read beyond the end of a frame would pass it.
 func TestShortFrames(t *testing.T) {
 	labtest.Heavy(t)

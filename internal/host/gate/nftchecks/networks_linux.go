@@ -27,13 +27,19 @@ func networkChain(subnet netip.Prefix) string {
 	return networkChainPrefix + strings.Replace(subnet.String(), "/", "-", 1)
 }
 
+// receivedChain is the base chain that checks the frames which leave the bridge.
+const receivedChain = "postrouting"
+
 // Isolation adds the rules that keep named networks apart, and the members among ports. all is the range of
 // all networks, and replaces Port.Range. Some rules exist only while there is any member, or any port with
 // IsHost, so the table must be described again when the first such port comes or the last one goes.
 //
 // A port that is neither a member nor an uplink is in the default network, even if another program has
 // added it to the bridge. The source of a frame is checked before the bridge learns it.
-func Isolation(b *nft.Batch, all netip.Prefix, ports iter.Seq[checks.Port]) {
+//
+// Without members, no port may receive a network's frames. They are then dropped as they enter the bridge, which
+// saves every other frame a hook, unless checkReceived is set.
+func Isolation(b *nft.Batch, all netip.Prefix, ports iter.Seq[checks.Port], checkReceived bool) {
 	sent, received := forSent(b), forReceived(b)
 	b.Set(nftables.Set{Name: setMembers, KeyType: nftables.TypeIFName})
 	b.Set(nftables.Set{Name: mapNetworks, KeyType: nftables.TypeIFName, IsMap: true, DataType: nftables.TypeVerdict})
@@ -54,7 +60,7 @@ func Isolation(b *nft.Batch, all netip.Prefix, ports iter.Seq[checks.Port]) {
 		r.limitedTo(notUplink(r.port)).inline(base, checks.Outsider(all))
 	}
 
-	const prerouting, input, postrouting = "prerouting", "input", "postrouting"
+	const prerouting, input = "prerouting", "input"
 	sent.baseChain(prerouting, nftables.ChainHookPrerouting, filterPriority-2)
 	if hasHosts {
 		b.Set(nftables.Set{Name: setHostPorts, KeyType: nftables.TypeIFName})
@@ -65,7 +71,14 @@ func Isolation(b *nft.Batch, all netip.Prefix, ports iter.Seq[checks.Port]) {
 		b.Rule(prerouting, nft.In(setHostMACs, nft.Link(0, 6)), nft.Expr{&expr.Notrack{}})
 	}
 	sent.limitedTo(notUplink(sent.port)).inline(prerouting, checks.ForgedQueries())
-	checkNetwork(sent, prerouting)
+
+	if checkReceived || len(networks) > 0 {
+		checkNetwork(sent, prerouting)
+		received.baseChain(receivedChain, nftables.ChainHookPostrouting, filterPriority)
+		checkNetwork(received, receivedChain)
+	} else {
+		sent.inline(prerouting, checks.Outsider(all))
+	}
 
 	// The bridge's own interface is in the default network. Frames to link-local groups skip prerouting,
 	// and the bridge would learn their source if they passed this chain. LLDP's group skips this chain too;
@@ -73,9 +86,6 @@ func Isolation(b *nft.Batch, all netip.Prefix, ports iter.Seq[checks.Port]) {
 	sent.baseChain(input, nftables.ChainHookInput, filterPriority)
 	sent.inline(input, checks.Outsider(all))
 	b.Rule(input, nft.In(setMembers, nft.InputName), nft.Drop())
-
-	received.baseChain(postrouting, nftables.ChainHookPostrouting, filterPriority)
-	checkNetwork(received, postrouting)
 }
 
 // notUplink matches the ports that do not lead to the overlay.

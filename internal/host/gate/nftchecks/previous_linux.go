@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/google/nftables"
@@ -23,6 +24,12 @@ func Previous(bridge string) map[string]checks.Port {
 		ports[name] = p
 	}
 	return ports
+}
+
+// ChecksReceived reports whether the [Isolation] of a previous run checks the frames that leave the bridge.
+func ChecksReceived(bridge string) bool {
+	chains, _ := nft.NewTable(nftables.TableFamilyBridge, netmac.Table(bridge), 0).Chains() // there may be no table
+	return slices.Contains(chains, receivedChain)
 }
 
 // RemoveFor removes the tables of a bridge, if they exist.

@@ -1,6 +1,7 @@
 package nftchecks
 
 import (
+	"bytes"
 	"slices"
 
 	"github.com/google/nftables"
@@ -83,6 +84,7 @@ func (r renderer) rule(chain string, rule checks.Rule) {
 func (r renderer) alternatives(t checks.Test) (list []nft.Expr) {
 	switch t := t.(type) {
 	case checks.Match:
+		t = shortened(t)
 		f := field(t.Field)
 		if t.Mask != nil {
 			f = f.Masked(t.Mask...)
@@ -98,6 +100,22 @@ func (r renderer) alternatives(t checks.Test) (list []nft.Expr) {
 		list = append(list, nil) // action tests the target
 	}
 	return list
+}
+
+// shortened returns a test of the first four bytes of a MAC address if the mask ignores the rest. The kernel inlines
+// a mask only for four bytes, and every frame on the bridge passes such tests.
+func shortened(t checks.Match) checks.Match {
+	const inlined = 4
+	inHeader := t.Field.Offset < checks.HeaderSize
+	if !inHeader || len(bytes.TrimRight(t.Mask, "\x00")) > inlined || len(t.Mask) <= inlined {
+		return t
+	}
+
+	short := checks.Match{Field: checks.Field{Offset: t.Field.Offset, Size: inlined}, Mask: t.Mask[:inlined]}
+	for _, value := range t.Values {
+		short.Values = append(short.Values, value[:inlined])
+	}
+	return short
 }
 
 func etherTypes(t checks.EtherType) (list []nft.Expr) {

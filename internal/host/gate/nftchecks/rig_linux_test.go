@@ -178,7 +178,7 @@ func (r *rig) useTables(t testing.TB, ports []checks.Port) {
 			AddPort(b, p)
 		}
 	})
-	r.writeTable(t, netmac.Table(bridgeName), func(b *nft.Batch) { Isolation(b, all, slices.Values(ports)) })
+	r.writeTable(t, netmac.Table(bridgeName), func(b *nft.Batch) { Isolation(b, all, slices.Values(ports), false) })
 }
 
 // addTCOnlyChecks renders the checks that the daemon's tables do not have, each in a table of its own.
