@@ -23,6 +23,8 @@ const (
 	countedWindow = 5 * time.Millisecond
 	// warmUpRounds let TCP open its windows, and the daemons install their flows.
 	warmUpRounds = 8
+	// shortcutDelay is longer than the two seconds of traffic after which a container has the eBPF shortcut.
+	shortcutDelay = 5 * time.Second
 )
 
 // counterConfig configures the process in the guest.
@@ -136,10 +138,17 @@ func (r countedRow) prepare(ctx context.Context, p *pair) error {
 		return err
 	}
 
-	return poll(ctx, func() (bool, error) {
+	err := poll(ctx, func() (bool, error) {
 		err := errors.Join(p.reach(ctx), r.checkDaemons(ctx, p))
 		return err == nil, err
 	})
+	if err != nil || r.weaverMode != bridgedMode {
+		return err
+	}
+
+	// The report shows the shortcut as soon as one direction has it.
+	_, err = p.pings(ctx, int(shortcutDelay/pingInterval))
+	return err
 }
 
 // receiveWithGRO makes a veth device merge the packets that it receives, as the driver of a card does.
@@ -180,17 +189,14 @@ func (r countedRow) count(p *pair, load countedLoad) (rounds []float64, err erro
 		return nil, err
 	}
 
-	var total round
+	var total tally
 	for range countedRounds {
 		one, err := countRound(c, load)
 		if err != nil {
 			return nil, err
 		}
 		rounds = append(rounds, float64(one.busy)/float64(one.units))
-
-		total.units += one.units
-		total.busy += one.busy
-		total.idle += one.idle
+		total.add(one)
 	}
 
 	after, err := p.pathCounters()
@@ -204,6 +210,22 @@ func (r countedRow) count(p *pair, load countedLoad) (rounds []float64, err erro
 type round struct {
 	units      int
 	busy, idle time.Duration
+}
+
+// A tally sums up the rounds of a load.
+type tally struct {
+	units   int
+	busy    time.Duration // of the rounds that have not stalled
+	stalled int           // the number of rounds in which the CPU was mostly idle
+}
+
+func (t *tally) add(r round) {
+	t.units += r.units
+	if r.idle > r.busy {
+		t.stalled++
+	} else {
+		t.busy += r.busy
+	}
 }
 
 func countRound(c *conversation, load countedLoad) (r round, err error) {

@@ -90,8 +90,12 @@ func TestInstructionsRefusesBadArguments(t *testing.T) {
 }
 
 func TestTroubledLoadIsRefused(t *testing.T) {
-	flowing := round{units: 1000, busy: time.Second}
-	waiting := round{units: 1000, busy: time.Second, idle: 2 * time.Second}
+	var flowing, waiting tally
+	for range countedRounds {
+		flowing.add(round{units: 40, busy: 40 * time.Millisecond})
+		waiting.add(round{units: 40, busy: 40 * time.Millisecond, idle: 200 * time.Millisecond})
+	}
+	flowing.add(round{units: 40, busy: 40 * time.Millisecond, idle: time.Minute})
 
 	require.NoError(t, noTunnel.check(pathCounters{drops: 1, daemons: 50 * time.Millisecond}, flowing, 1))
 	require.ErrorIs(t, noTunnel.check(pathCounters{}, waiting, 1), errStalled)
@@ -100,18 +104,26 @@ func TestTroubledLoadIsRefused(t *testing.T) {
 }
 
 func TestWrongLinkIsRefused(t *testing.T) {
-	check := func(mode, overlayName, offloads string) error {
-		link := overlay.LinkStatus{Overlay: overlayName, Established: true, Offloads: map[string]string{tunnelOffloads: offloads}}
-		return countedRow{weaverMode: "bridged_fastdp"}.checkReport(api.Report{
+	check := func(mode string, change func(*overlay.LinkStatus)) error {
+		link := overlay.LinkStatus{Overlay: "fastdp2", Established: true, Offloads: map[string]string{tunnelOffloads: "in use"}}
+		change(&link)
+		return countedRow{weaverMode: "bridged_vxlan"}.checkReport(api.Report{
 			Bridge: api.BridgeStatus{Mode: mode},
 			Router: mesh.Status{Connections: []mesh.ConnStatus{{Link: link}}},
 		})
 	}
 
-	require.NoError(t, check("bridged_fastdp", "fastdp2", "in use"))
-	require.ErrorContains(t, check("bridged_vxlan", "fastdp2", "in use"), "the mode is bridged_vxlan")
-	require.ErrorContains(t, check("bridged_fastdp", "sleeve2", "in use"), "the link is sleeve2")
-	require.ErrorContains(t, check("bridged_fastdp", "fastdp2", "off: the self-test failed"), "the self-test failed")
+	unchanged := func(*overlay.LinkStatus) {}
+	require.NoError(t, check("bridged_vxlan", unchanged))
+	require.ErrorContains(t, check("bridge", unchanged), "the mode is bridge,")
+
+	for want, change := range map[string]func(*overlay.LinkStatus){
+		"the link is sleeve2":    func(l *overlay.LinkStatus) { l.Overlay = "sleeve2" },
+		"shortcut is not in use": func(l *overlay.LinkStatus) { l.KernelPath = "bridge" },
+		"the self-test failed":   func(l *overlay.LinkStatus) { l.Offloads[tunnelOffloads] = "off: the self-test failed" },
+	} {
+		require.ErrorContains(t, check("bridged_vxlan", change), want)
+	}
 }
 
 // connected returns a pair that is closed at the end of the test.
@@ -173,7 +185,7 @@ func TestBypassIsRefused(t *testing.T) {
 		after, err := p.pathCounters()
 		require.NoError(t, err)
 
-		return vxlanInESP.check(after.since(before), round{units: units, busy: time.Second}, load.unitBytes)
+		return vxlanInESP.check(after.since(before), tally{units: units, busy: time.Second}, load.unitBytes)
 	}
 
 	require.NoError(t, verdict(kernelVXLANInESP(defaultMTU)))

@@ -15,6 +15,8 @@ const (
 	// A frame that passes through a daemon costs it more than the kernel's whole path. Without such
 	// frames, the daemons need a few percent.
 	maxDaemonShare = 0.25
+	// A round can also be idle because the guest waits for a file of a busy machine. The median omits it.
+	maxStalledRounds = 2
 	// maxDrops allows for a few lost probes.
 	maxDrops = 10
 
@@ -71,13 +73,13 @@ func (c pathCounters) since(earlier pathCounters) pathCounters {
 
 // check returns an error if a load has not flowed freely through the carrier, in the kernel. Its count
 // would then describe another path, and might even look like a gain.
-func (c carrier) check(grown pathCounters, total round, unitBytes int) error {
+func (c carrier) check(grown pathCounters, total tally, unitBytes int) error {
 	payload := uint64(total.units * unitBytes)
 	daemonShare := float64(grown.daemons) / float64(total.busy)
 
 	switch {
-	case total.idle > total.busy:
-		return fmt.Errorf("%w: the CPU was idle for %s and busy for %s", errStalled, total.idle, total.busy)
+	case total.stalled > maxStalledRounds:
+		return fmt.Errorf("%w in %d of %d rounds", errStalled, total.stalled, countedRounds)
 	case grown.drops > maxDrops:
 		return fmt.Errorf("the sender's device dropped %d packets", grown.drops)
 	case daemonShare > maxDaemonShare:
@@ -119,6 +121,11 @@ func (r countedRow) checkReport(report api.Report) error {
 	link := report.Router.Connections[0].Link
 	if link.Overlay != "fastdp2" || !link.Established {
 		return fmt.Errorf("the link is %s (established: %t), not fastdp2", link.Overlay, link.Established)
+	}
+
+	// Without Open vSwitch, frames take the bridge until the daemon has loaded its eBPF shortcut.
+	if link.KernelPath == "bridge" {
+		return errors.New("the eBPF shortcut is not in use")
 	}
 
 	// The self-test of the tunnel must have passed. If it fails, the daemon turns GSO off.

@@ -7,6 +7,9 @@ import (
 )
 
 const (
+	ovsMode     = "bridged_fastdp"
+	bridgedMode = "bridged_vxlan"
+
 	defaultMTU = 1376 // of the daemon's containers
 	// jumboMTU leaves the same room for the tunnel on a link with jumbo frames as defaultMTU does on
 	// an ordinary link.
@@ -36,8 +39,6 @@ const (
 // countedRows returns all rows. Each reference precedes the rows that are compared with it, and has the
 // same underlay and modules. A change in the kernel's ESP or GRO then hardly affects the ratios.
 func countedRows() []countedRow {
-	const ovs, bridged = "bridged_fastdp", "bridged_vxlan"
-
 	plain := tunnelReference("vxlan", "VXLAN, by hand", defaultMTU)
 	plain.carrier = plainVXLAN
 	plain.setup = kernelVXLAN(defaultMTU)
@@ -63,28 +64,28 @@ func countedRows() []countedRow {
 	}
 
 	host := countedRow{mode: mode{name: "host", about: "from host to host, without daemons", setup: setupHosts}}
-	beside := esp.withDaemons("host-daemon", "the same beside the daemons of `ovs-esp`", weaverConfig{Mode: ovs})
+	beside := esp.withDaemons("host-daemon", "the same beside the daemons of `ovs-esp`", weaverConfig{Mode: ovsMode})
 	beside.reference = host.name
 	beside.carrier = noTunnel
 	beside.setup = betweenHosts(beside.setup)
 
 	return []countedRow{
 		esp,
-		esp.withDaemons("ovs-esp", "Open vSwitch with a password", weaverConfig{Mode: ovs}),
-		esp.withDaemons("rules", "the same in a named network, with access rules", weaverConfig{Mode: ovs, Network: "bench", restricted: true}),
-		esp.withDaemons("bridged-esp", "`bridged_vxlan` with a password", weaverConfig{Mode: bridged}),
+		esp.withDaemons("ovs-esp", "Open vSwitch with a password", weaverConfig{Mode: ovsMode}),
+		esp.withDaemons("rules", "the same in a named network, with access rules", weaverConfig{Mode: ovsMode, Network: "bench", restricted: true}),
+		esp.withDaemons("bridged-esp", "`bridged_vxlan` with a password", weaverConfig{Mode: bridgedMode}),
 		wireGuard,
 		offload,
-		offload.withDaemons("ovs-esp-offload", "Open vSwitch", weaverConfig{Mode: ovs}),
-		offload.withDaemons("bridged-esp-offload", "`bridged_vxlan`", weaverConfig{Mode: bridged}),
+		offload.withDaemons("ovs-esp-offload", "Open vSwitch", weaverConfig{Mode: ovsMode}),
+		offload.withDaemons("bridged-esp-offload", "`bridged_vxlan`", weaverConfig{Mode: bridgedMode}),
 		jumbo,
-		jumbo.withDaemons("ovs-esp-jumbo", "Open vSwitch", weaverConfig{Mode: ovs, MTU: jumboMTU}),
+		jumbo.withDaemons("ovs-esp-jumbo", "Open vSwitch", weaverConfig{Mode: ovsMode, MTU: jumboMTU}),
 		esp6,
-		esp6.withDaemons("ovs-esp6", "Open vSwitch", weaverConfig{Mode: ovs}),
+		esp6.withDaemons("ovs-esp6", "Open vSwitch", weaverConfig{Mode: ovsMode}),
 		offload6,
-		offload6.withDaemons("ovs-esp6-offload", "Open vSwitch", weaverConfig{Mode: ovs}),
+		offload6.withDaemons("ovs-esp6-offload", "Open vSwitch", weaverConfig{Mode: ovsMode}),
 		plain,
-		plain.withDaemons("ovs", "Open vSwitch without a password", weaverConfig{Mode: ovs}),
+		plain.withDaemons("ovs", "Open vSwitch without a password", weaverConfig{Mode: ovsMode}),
 		host,
 		beside,
 	}
