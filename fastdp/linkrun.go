@@ -12,6 +12,10 @@ import (
 const (
 	unsentRetry = 100 * time.Millisecond // for frames that cannot be sent yet
 
+	// floodAwake is how long a single flooded frame keeps a tunnel of a full mesh awake. It outlasts a burst of
+	// probes, but not by much, because even idle hosts flood frames such as IPv6 router solicitations.
+	floodAwake = time.Second
+
 	// The wait after a protection has failed doubles each time, unless the protection worked for maxProtectWait.
 	minProtectWait = time.Second
 	maxProtectWait = time.Minute
@@ -92,13 +96,18 @@ func (l *vxlanLink) useSpan() time.Duration { return l.d.cfg.Sweep * 3 / 2 }
 // staysAwake reports whether a tunnel of a full mesh needs its normal heartbeat although it carries no unicast
 // frames. The caller holds Mu.
 //
-// A flood enters all tunnels of the host at once, so a probe for each frame would cost more than the heartbeat.
+// A flood enters all tunnels of the host at once, so it never causes more probes than the heartbeat.
 func (l *vxlanLink) staysAwake(now time.Time) bool {
-	// The flag stays set meanwhile, so that a stream does not wake the link with every frame.
-	if !now.Before(l.awakeUntil) && l.tunnel.Flooded.Swap(false) {
+	switch t := l.tunnel; {
+	case now.Before(l.awakeUntil): // the flags stay set, so that a stream does not wake the link with every frame
+	case t.Streaming.Swap(false):
 		l.awakeUntil = now.Add(l.useSpan())
+	case t.Flooded.Swap(false):
+		l.awakeUntil = now.Add(floodAwake)
+	default:
+		return t.Unreported.Load()
 	}
-	return now.Before(l.awakeUntil) || l.tunnel.Unreported.Load()
+	return true
 }
 
 // tickProtection takes the next step in the life of the protection: it sets the protection up, passes

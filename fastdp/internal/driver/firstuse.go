@@ -37,7 +37,7 @@ func (s *instance) setReportMeter(ctx context.Context) {
 
 // reportSocket returns the upcall socket to which a flow should report its frames, or 0.
 func (s *state) reportSocket(k translate.FlowKey, e *flowtable.Entry) uint32 {
-	busy := e.Recent >= s.translator.BusyFrames(k)
+	busy := e.Recent >= k.BusyFrames()
 	if busy || s.stopping.Load() || k.Reflects() || !s.translator.NeedsReports(e.Actions) {
 		return 0
 	}
@@ -78,7 +78,7 @@ func (h *handler) reported(f *translate.FrameKey) {
 		return // the flow is held for a peer that has left; the next sweep ends its reports
 	}
 	h.translator.NoteReport(k, flow.Actions, flow.Recent)
-	if flow.Recent == h.translator.BusyFrames(k) {
+	if flow.Recent == k.BusyFrames() {
 		h.Changed(overlay.Change{Station: k.MAC})
 	}
 }

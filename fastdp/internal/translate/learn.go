@@ -98,8 +98,8 @@ func (t *Translator) Account(k FlowKey, actions []Action, packets, bytes uint64)
 
 // BusyFrames returns the number of frames per sweep at which a flow is busy, and stops reporting them. For
 // a flow that floods fewer frames, one probe per frame is cheaper than probing at the busy rate.
-func (t *Translator) BusyFrames(k FlowKey) uint64 {
-	if k.Floods() && t.OnDemand() {
+func (k FlowKey) BusyFrames() uint64 {
+	if k.Floods() {
 		return 16
 	}
 	return 1
@@ -126,12 +126,12 @@ func (k FlowKey) Floods() bool { return k.Kind != KindToPeer && k.Kind != KindRe
 
 // NoteUse records that a flow has sent a number of frames into its tunnels, which are then probed sooner.
 func (t *Translator) NoteUse(k FlowKey, actions []Action, frames uint64) {
-	t.noteUse(k, actions, frames, frames >= t.BusyFrames(k))
+	t.noteUse(k, actions, frames, frames >= k.BusyFrames())
 }
 
 // NoteReport is like NoteUse for one frame of a flow that has recently sent the given number of frames.
 func (t *Translator) NoteReport(k FlowKey, actions []Action, recent uint64) {
-	t.noteUse(k, actions, 1, recent >= t.BusyFrames(k))
+	t.noteUse(k, actions, 1, recent >= k.BusyFrames())
 }
 
 // NoteMove records that a flow has new actions. Their tunnels may be resting, and a busy flow reports no frames.
@@ -143,21 +143,20 @@ func (t *Translator) NoteMove(k FlowKey, actions []Action) {
 
 	for _, a := range actions {
 		if tunnel := t.tunnelTo(a); tunnel != nil {
-			tunnel.Flood()
+			tunnel.Stream()
 		}
 	}
 }
 
 func (t *Translator) noteUse(k FlowKey, actions []Action, frames uint64, busy bool) {
-	if k.Floods() && !t.OnDemand() {
-		busy = false // the normal heartbeat is fast enough
-	}
 	if k.Kind == KindToPeer {
 		t.Forwarder.NoteSent(k.MAC, 1)
 	}
 	for _, a := range actions {
 		switch tunnel := t.tunnelTo(a); {
 		case tunnel == nil:
+		case busy && k.Floods() && !t.OnDemand(): // the normal heartbeat is fast enough
+			tunnel.Stream()
 		case busy:
 			tunnel.Use(frames)
 		default:

@@ -34,6 +34,7 @@ type Tunnel struct {
 	Idle        atomic.Bool   // the link is not busy, and may rest soon; it needs a report of the next frame
 	Unreported  atomic.Bool   // the kernel can send frames without a report, so the link must not rest
 	Flooded     atomic.Bool   // flooded frames have entered the tunnel; the link clears it
+	Streaming   atomic.Bool   // see Stream; the link clears it
 	Dropping    atomic.Bool   // the host has dropped packets that may belong to the tunnel; the link clears it
 	Wake        func()
 }
@@ -50,9 +51,17 @@ func (t *Tunnel) Use(frames uint64) {
 }
 
 // Flood records that a flooded frame has entered the tunnel. That causes a single probe, or in a full
-// mesh the normal heartbeat. With Use, one ARP request would make every tunnel on the broadcast tree busy for seconds.
+// mesh a second of the normal heartbeat. With Use, one ARP request would make every tunnel on the broadcast tree busy for seconds.
 func (t *Tunnel) Flood() {
 	if !t.Flooded.Load() && !t.Flooded.Swap(true) {
+		t.Wake()
+	}
+}
+
+// Stream records that a flow of a full mesh may be sending frames into the tunnel without reporting them. The
+// link keeps its normal heartbeat until a sweep has looked at the flow again.
+func (t *Tunnel) Stream() {
+	if !t.Streaming.Swap(true) {
 		t.Wake()
 	}
 }

@@ -149,6 +149,17 @@ func TestIdleHostBytes(t *testing.T) {
 		require.Less(m.t, m.dailyMegabytes(m.servers[0], func() { time.Sleep(length) }), limit)
 		require.Equal(m.t, "fastdp2", m.overlay())
 	})
+	inFullMesh(t, "each host floods a frame a minute", 10, func(m *fullMesh) {
+		flood := func() {
+			for range length / time.Minute {
+				for _, box := range m.boxes {
+					m.send(box, mDNS)
+				}
+				time.Sleep(time.Minute)
+			}
+		}
+		require.Less(m.t, m.dailyMegabytes(m.servers[0], flood), limit)
+	})
 	inFullMesh(t, "two other hosts are busy", 10, func(m *fullMesh) {
 		require.Less(m.t, m.dailyMegabytes(m.servers[2], func() { m.stream(m.boxes[1].MAC, length) }), limit)
 	})
