@@ -38,6 +38,12 @@
 //     association, the Protector asks the remote peer for a new key. Weave Net 2.8 cannot supply a
 //     new key, so its tunnel fails with [ErrLost] until the next connection.
 //
+// # Offload
+//
+// The kernel's modules esp4_offload and esp6_offload make ESP cheaper, but affect all IPsec on the host,
+// so this package does not load them. If another program does, the Protector replaces its outbound
+// associations to make use of them; see [TunnelStatus.Offloaded].
+//
 // # Cleaning up
 //
 // All state stays in the kernel when the program exits. To remove it, delete the tunnel device and

@@ -1,6 +1,11 @@
 package ipsec
 
-import "github.com/overweave/overweave/mesh/peer"
+import (
+	"net/netip"
+	"sync/atomic"
+
+	"github.com/overweave/overweave/mesh/peer"
+)
 
 // OpenESP opens a packet that is encrypted with the key of an announcement to a receiver.
 func OpenESP(session [32]byte, payload []byte, receiver peer.Name, esp []byte) ([]byte, error) {
@@ -16,7 +21,14 @@ func OpenESP(session [32]byte, payload []byte, receiver peer.Name, esp []byte) (
 }
 
 // Native gives a fake kernel the abilities of [XFRM].
-type Native struct{ Kernel }
+type Native struct {
+	Kernel
+	Offload *atomic.Bool // whether the module of the ESP offload is loaded
+}
+
+func (k Native) offloadLoaded(netip.Addr) bool { return k.Offload.Load() }
+
+func (Native) hasSentGSO(Association) bool { return false }
 
 func (Native) errorCounts() map[string]uint64 { return nil }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -32,11 +33,13 @@ type host struct {
 	cfg    ipsec.Config
 	p      *ipsec.Protector
 	stop   func()
+
+	offload atomic.Bool // the module of the ESP offload is loaded
 }
 
 // start runs a protector. After stop a new one finds the kernel as the previous one left it.
 func (h *host) start() {
-	h.cfg.Kernel = ipsec.Native{Kernel: h.kernel}
+	h.cfg.Kernel = ipsec.Native{Kernel: h.kernel, Offload: &h.offload}
 	p, err := ipsec.New(h.cfg)
 	require.NoError(h.t, err)
 	require.NoError(h.t, p.Guard(tunnelPort))

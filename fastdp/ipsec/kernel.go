@@ -39,6 +39,10 @@ type native interface {
 	packets(Association) (uint64, error)
 	// errorCounts returns the counters for [Status.Errors].
 	errorCounts() map[string]uint64
+	// offloadLoaded reports whether the module with the ESP offload for the IP version of an address is loaded.
+	offloadLoaded(netip.Addr) bool
+	// hasSentGSO reports whether an outbound association has encrypted a GSO packet, which takes that offload.
+	hasSentGSO(Association) bool
 }
 
 // Direction is the direction of traffic relative to the local host.

@@ -53,6 +53,10 @@ type pair struct {
 type association struct {
 	Association
 	expires time.Time // zero: it is in use
+
+	// These fields are for outbound associations.
+	afterOffload bool // it was added after the module of the ESP offload was loaded
+	offloaded    bool // it was seen to use the offload
 }
 
 // pair returns the state of a tuple, and creates it if necessary.

@@ -38,7 +38,10 @@ type TunnelStatus struct {
 	// Dropped counts the packets for the current associations that arrived corrupted, or too late for the
 	// replay window.
 	Dropped uint64 `json:"dropped,omitempty"`
-	Error   string `json:"error,omitempty"`
+	// Offloaded is true once the current outbound association has sent a GSO packet with the kernel's ESP
+	// offload, which is in the modules esp4_offload and esp6_offload. This package never loads them.
+	Offloaded bool   `json:"offloaded,omitempty"`
+	Error     string `json:"error,omitempty"`
 }
 
 // Status returns a snapshot of the Protector's state.
@@ -71,6 +74,7 @@ func (g *Protector) tunnelStatus(p *pair) TunnelStatus {
 	}
 	if p.out != nil {
 		s.SPI = p.out.SPI
+		s.Offloaded = g.isOffloaded(p.out)
 	}
 	for _, a := range g.associations {
 		switch a.Selector {

@@ -116,6 +116,9 @@ func (p *Protection) repair(now time.Time) {
 	if err == nil {
 		err = p.repairOutbound(now)
 	}
+	if err == nil {
+		err = p.adoptOffload(now)
+	}
 	if err != nil {
 		p.fail(err)
 	}

@@ -201,6 +201,7 @@ func (p *Protection) control(payload []byte, now time.Time) error {
 		return fmt.Errorf("%w: repeated nonce", errMessage)
 	}
 	out := &association{Association: Association{Selector: p.pair.selector(Out), SPI: a.spi, ReqID: p.pair.reqID, Key: key}}
+	out.afterOffload = p.g.native != nil && p.g.native.offloadLoaded(p.pair.remote)
 	if err := p.g.add(out); err != nil {
 		return err
 	}
