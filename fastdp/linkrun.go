@@ -263,6 +263,7 @@ func (l *vxlanLink) carryOut(e link.Effect) {
 	case link.ControlProtection:
 		if l.protection != nil { // nil if setting it up has failed
 			l.protection.Control(e.Payload)
+			l.testNewKey()
 		}
 	case link.VerifyProtection:
 		l.verify()

@@ -126,11 +126,19 @@ func (s *upSocket) Receive(bufs [][]byte, lengths []int) (int, error) {
 
 // tested runs a test with a link of fastdp2 to B whose probes are answered.
 func tested(t *testing.T, devices *fakeDevices, test func(r *bench, b *overlay.Bundle)) {
+	withDevices(t, devices, func(*Config) {}, func(r *bench) {
+		test(r, r.Connect(testbed.NameB, testbed.AddrB, "fastdp2 fastdp sleeve"))
+	})
+}
+
+// withDevices runs a test with a datapath that has the fake devices, and whose probes are answered.
+func withDevices(t *testing.T, devices *fakeDevices, configure func(*Config), test func(r *bench)) {
 	bubble(t, func(t *testing.T, r *bench) {
 		r.stop()
 		devices.r = r
 		r.prepare = func(d *Datapath) { d.useDevices(devices) }
 		r.start(func(c *Config) {
+			configure(c)
 			c.ODP.Dial = func(o odp.SocketOptions) (odp.Socket, error) {
 				if o.Protocol == odp.ProtocolRoute {
 					return &upSocket{}, nil
@@ -140,11 +148,10 @@ func tested(t *testing.T, devices *fakeDevices, test func(r *bench, b *overlay.B
 		})
 		r.Routes = testbed.Routes()
 		r.Forwarder.SetRoutes(r.Routes)
-		b := r.Connect(testbed.NameB, testbed.AddrB, "fastdp2 fastdp sleeve")
 		stop, done := make(chan struct{}), make(chan struct{})
 		go r.answerProbes(stop, done)
 		defer func() { close(stop); <-done }()
-		test(r, b)
+		test(r)
 	})
 }
 
@@ -310,5 +317,30 @@ func TestOffloadsUntested(t *testing.T) {
 	})
 	bubble(t, func(t *testing.T, r *bench) {
 		require.Contains(t, offloadsOf(r.Mesh()), "peers with this overlay cannot")
+	})
+}
+
+// A new key may be the first to use a faulty ESP offload, so the self-test must not wait for its next round.
+func TestOffloadsTestedAfterNewKey(t *testing.T) {
+	devices := &fakeDevices{works: true}
+	withDevices(t, devices, func(c *Config) { c.Protector = new(fakeProtector) }, func(r *bench) {
+		b, err := r.Switch.Prepare(overlay.Params{
+			Self: testbed.Self, Remote: testbed.NameB, Local: testbed.AddrPort(testbed.SelfAddr), RemoteAddr: testbed.AddrPort(testbed.AddrB), Outbound: true,
+			ConnUID: uint64(testbed.NameB), Key: new([32]byte), Features: map[string]string{overlay.FeatureKey: "fastdp2 sleeve"},
+		}, func(byte, []byte) error { return nil }, func(overlay.Event) {})
+		require.NoError(t, err)
+		b.Confirm()
+		defer b.Close()
+		time.Sleep(5 * time.Second)
+		require.Equal(t, "in use", offloadsOf(b))
+
+		devices.mu.Lock()
+		devices.works = false
+		require.True(t, translate.SameActions([]translate.Action{r.ToTunnel(espTestVNI)}, devices.carry[0]))
+		devices.mu.Unlock()
+
+		r.links.Get(uint64(testbed.NameB)).Control(tagInitSARemote, []byte("a new key"))
+		time.Sleep(3 * time.Second)
+		require.Equal(t, "off: "+wrongChecksums, offloadsOf(b))
 	})
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/internal/link"
 	"github.com/overweave/overweave/fastdp/internal/netdev"
+	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/fastdp/internal/v2"
 )
 
@@ -19,9 +20,19 @@ const offloadName = "checksums and segmentation"
 
 var errNoRoute = errors.New("no route to the peer yet")
 
+// espTestVNI is the VNI of the self-test in encrypted tunnels. With the ESP offload, Linux 6.12.114 to
+// 6.12.120 drop the GSO packets whose VNI is below 0x500000. With its own VNI, a link could pass the test
+// and then lose the frames that it relays to other peers, or be one of a minority that fails and is put on
+// hold. No flow of the receiver matches this VNI, because it names one peer as source and destination.
+const espTestVNI translate.VNI = 0x001001
+
 // sendTest sends a frame of the self-test.
 func (l *vxlanLink) sendTest(e link.Effect) {
 	vni, ok := l.vni(l.params.Self, l.params.Remote)
+	if l.params.Key != nil {
+		vni = espTestVNI
+	}
+
 	err := errNoRoute
 	if ok {
 		f := netdev.Frame{
@@ -37,6 +48,14 @@ func (l *vxlanLink) sendTest(e link.Effect) {
 	l.Mu.Lock()
 	l.tester.OffloadTest().Skip(time.Now(), err)
 	l.Mu.Unlock()
+}
+
+// testNewKey repeats the self-test after the peer has announced a key. The kernel decides for each new
+// association whether it uses the ESP offload, so the last result may no longer hold.
+func (l *vxlanLink) testNewKey() {
+	if l.tester != nil {
+		l.Update(l.tester.OffloadTest().Restart)
+	}
 }
 
 // concludeTest acts on the result of a self-test. If most links of the tunnel device fail, this

@@ -89,7 +89,15 @@ func (t *OffloadTest) Failed() bool { return t.Tested() && t.result != nil }
 // Repeat starts a new round if the last round failed or a round is in progress. Call it after
 // changing the offload setting, which makes those results obsolete.
 func (t *OffloadTest) Repeat(now time.Time) {
-	if t.running && (t.Failed() || t.tries > 0) {
+	if t.Failed() || t.tries > 0 {
+		t.Restart(now)
+	}
+}
+
+// Restart discards the last result and starts a new round, even on an idle link. Call it when the
+// kernel may have begun to treat the tunnel's packets differently.
+func (t *OffloadTest) Restart(now time.Time) {
+	if t.running {
 		t.done = false
 		t.begin(now)
 	}
