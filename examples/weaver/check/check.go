@@ -139,6 +139,7 @@ func Run(ctx context.Context, c Config) []Result {
 			},
 			func(_ context.Context, c *Config) []Result { return checkPeerPorts(c, settled()) },
 			func(_ context.Context, c *Config) []Result { return checkESP(c, report, settled) },
+			func(ctx context.Context, _ *Config) []Result { return checkOffloads(ctx, report, settled) },
 			now(checkOverrides), later(checkNAT), now(checkNeighbours), now(checkWeaveNetMTU),
 		}
 	}
