@@ -175,6 +175,7 @@ test-qemu: ## run some tests on Debian's stock kernel, with two emulated CPUs an
 	@$(FETCH) $(LAB_TOOLS) linux-5.10
 	@OVERWEAVE_GUEST=qemu $(NAMED) -timeout=25m -parallel=4 -run='^($(QEMU))$$' \
 	  $$(grep -rlE --include='*_test.go' '^func ($(QEMU))\(' . | xargs -n1 dirname | sort -u)
+	@OVERWEAVE_GUEST=qemu $(NAMED) -timeout=40m -run='^TestKernelESPOffload$$' $(E2E)
 
 test-extra-guest: ## check the protections of a port, which depend on the kernel's version, in OVERWEAVE_EXTRA_GUEST
 ifeq ($(OVERWEAVE_EXTRA_GUEST),)

@@ -20,8 +20,13 @@ func (h *pathHost) filterInput(rule string) (remove func()) {
 
 // scenarioRelaying adds a host that can exchange packets only with the hub.
 func scenarioRelaying(t *testing.T, c *pathCluster) {
+	family := "ip"
+	if c.path.overIPv6 {
+		family = "ip6"
+	}
+
 	far := c.newPublicHost("far")
-	far.filterInput(fmt.Sprintf("iifname eth0 ip saddr != %s drop", c.hub.public))
+	far.filterInput(fmt.Sprintf("iifname eth0 meta l4proto != 58 %s saddr != %s drop", family, c.hub.public)) // 58 is ICMPv6
 	c.launch(far)
 	c.awaitLink(far, c.hub)
 	c.awaitRelaying(c.a, c.hub, far)

@@ -22,6 +22,7 @@ type pathCluster struct {
 	internet  *internet
 	underlay  *underlayWatcher
 	password  string // "" without encryption
+	offloaded bool   // the kernel's ESP offload is loaded
 	hub, a, b *pathHost
 	added     []*pathHost // by the running scenario
 }
@@ -55,6 +56,9 @@ func newEmptyCluster(t *testing.T, path dataPath) *pathCluster {
 	if path.password {
 		c.password = randomPassword
 	}
+	if path.espOffload {
+		c.loadOffload()
+	}
 	return c
 }
 
@@ -63,6 +67,9 @@ func (c *pathCluster) hosts() []*pathHost { return append([]*pathHost{c.hub, c.a
 // nextAddress returns an unused address on the switch.
 func (c *pathCluster) nextAddress() netip.Addr {
 	c.internet.daemons++
+	if c.path.overIPv6 {
+		return netip.MustParseAddr(fmt.Sprintf("2001:db8::%x", c.internet.daemons))
+	}
 	return netip.AddrFrom4([4]byte{198, 51, 100, byte(c.internet.daemons)})
 }
 
@@ -71,13 +78,20 @@ func (c *pathCluster) newPublicHost(nickname string) *pathHost {
 	addr := c.nextAddress()
 	h := addHost(c.t, c.internet.lab, addr.String())
 	join(c.t, c.internet.public, h)
+	if c.path.gro {
+		receiveWithGRO(c.t, c.internet.public, h)
+	}
 	return &pathHost{member: &member{host: h}, nickname: nickname, public: addr}
 }
 
 // newHostBehindNAT returns a host without a daemon, behind a masquerading router of its own.
 func (c *pathCluster) newHostBehindNAT(nickname string) *pathHost {
 	addr := c.nextAddress()
-	h := c.internet.router(int(addr.As4()[3]), keepPorts).newHost()
+	router := c.internet.router(int(addr.As4()[3]), keepPorts)
+	h := router.newHost()
+	if c.path.gro {
+		receiveWithGRO(c.t, router.lan, h)
+	}
 	return &pathHost{member: &member{host: h}, nickname: nickname, public: addr}
 }
 
@@ -87,7 +101,7 @@ const resolvConfName = "resolv.conf"
 // launch starts a host's daemon and attaches its container.
 func (c *pathCluster) launch(h *pathHost, flags ...string) *pathHost {
 	h.owner, h.store = c.t, daemontest.NewDescriptorStore(c.t)
-	h.peers = append(flags, "--name", fmt.Sprint("02::", h.public.As4()[3]), "--nickname", h.nickname, "--ipalloc-init=seed=02::1,02::2,02::3",
+	h.peers = append(flags, "--name", fmt.Sprint("02::", h.public.As16()[15]), "--nickname", h.nickname, "--ipalloc-init=seed=02::1,02::2,02::3",
 		"--host=", "--ipv6", "--no-dns=false", "--resolv-conf", h.writeFile(resolvConfName, ""), "--log-level=info")
 	if !c.path.defaultMode {
 		h.peers = append(h.peers, "--mode", c.path.mode)

@@ -35,6 +35,9 @@ func (c *pathCluster) requirePathInUse() {
 	}
 	// This payload has no marker, so that only a scenario's own traffic can satisfy checkSecrecy.
 	c.awaitHops(c.echoBetween(c.a, c.b), bytes.Repeat([]byte{1}, distinctSize), c.path.wire, c.a, c.b)
+	if c.offloaded {
+		c.requireOffloadInUse()
+	}
 }
 
 // awaitDataPath waits until the data path carries datagrams of a size between hosts a and b.

@@ -19,7 +19,8 @@ import (
 var oneScenario = flag.Int("scenario", -1, "makes TestStockKernel run only the quick scenario with this number, modulo their count")
 
 // TestStockKernel runs the scenarios without --mode, on the Debian kernel that OVERWEAVE_GUEST names.
-// All of Debian's kernels have Open vSwitch and ESP, so the daemons must choose them.
+// All of Debian's kernels have Open vSwitch and ESP, so the daemons must choose them. The encrypted path
+// runs a second time with the kernel's ESP offload.
 func TestStockKernel(t *testing.T) {
 	kernel, ok := lab.SelectedKernel()
 	if !ok {
@@ -33,10 +34,13 @@ func TestStockKernel(t *testing.T) {
 		chosen = []scenario{quick[*oneScenario%len(quick)]}
 	}
 
-	for _, path := range dataPaths {
-		if path.mode != "bridged_fastdp" {
-			continue
-		}
+	paths := slices.DeleteFunc(slices.Clone(dataPaths), func(p dataPath) bool { return p.mode != "bridged_fastdp" })
+	withOffload := paths[slices.IndexFunc(paths, func(p dataPath) bool { return p.wire == wireESP })]
+	withOffload.name += "-offload"
+	withOffload.gro = true
+	withOffload.espOffload = true
+
+	for _, path := range append(paths, withOffload) {
 		t.Run(path.name, func(t *testing.T) {
 			if !labtest.RequireQuietKernel(t, lab.GuestKernel) {
 				return
@@ -45,6 +49,9 @@ func TestStockKernel(t *testing.T) {
 			require.NoError(t, err)
 			t.Logf("Linux %s", release)
 			require.True(t, strings.HasPrefix(string(release), kernel.Version+"."), "want Linux %s", kernel.Version)
+			if path.espOffload {
+				removeModuleAfterwards(t, path.offloadModule())
+			}
 			path.defaultMode = true
 			runScenarios(t, path, chosen)
 		})

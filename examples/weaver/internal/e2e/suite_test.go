@@ -53,6 +53,9 @@ type dataPath struct {
 	defaultMode bool         // the daemons must choose the mode without the flag
 	wire        wireProtocol // what carries frames on the underlay
 	password    bool
+	overIPv6    bool          // the underlay has only IPv6, which scenarios with routers or outside hosts do not support
+	gro         bool          // the hosts receive through GRO
+	espOffload  bool          // the kernel's ESP offload is loaded before the daemons start
 	needs       []lab.Feature // if the host's kernel lacks a feature, the cluster runs in a guest
 }
 

@@ -39,31 +39,53 @@ type underlayHop struct {
 
 func (h underlayHop) String() string { return fmt.Sprintf("%s from %s to %s", h.wire, h.from, h.to) }
 
-// hopOf classifies a packet that starts with its network header.
-func hopOf(p []byte) underlayHop {
+// parsePacket classifies a packet that starts with its network header, and returns what follows that header.
+// The result has at least eight bytes, unless the protocol is wireOther.
+func parsePacket(p []byte) (h underlayHop, transport []byte) {
 	const plainIPv4 = 0x45 // the version, and a header without options
-	if len(p) < 24 || p[0] != plainIPv4 {
-		return underlayHop{wire: wireOther}
+	var protocol byte
+	firstFragment := true
+	switch {
+	case len(p) >= 28 && p[0] == plainIPv4:
+		h.from = netip.AddrFrom4([4]byte(p[12:]))
+		h.to = netip.AddrFrom4([4]byte(p[16:]))
+		protocol, transport = p[9], p[20:]
+		firstFragment = binary.BigEndian.Uint16(p[6:])&0x1fff == 0
+	case len(p) >= 48 && p[0]>>4 == 6:
+		h.from = netip.AddrFrom16([16]byte(p[8:]))
+		h.to = netip.AddrFrom16([16]byte(p[24:]))
+		protocol, transport = p[6], p[40:]
+	default:
+		return underlayHop{wire: wireOther}, nil
 	}
-	h := underlayHop{netip.AddrFrom4([4]byte(p[12:])), netip.AddrFrom4([4]byte(p[16:])), wireOther}
-	hasUDPHeader := p[9] == unix.IPPROTO_UDP && binary.BigEndian.Uint16(p[6:])&0x1fff == 0 // the fragment offset
-	switch port := binary.BigEndian.Uint16(p[22:]); {
-	case p[9] == unix.IPPROTO_ESP:
+
+	hasUDPHeader := protocol == unix.IPPROTO_UDP && firstFragment
+	switch port := binary.BigEndian.Uint16(transport[2:]); {
+	case protocol == unix.IPPROTO_ESP:
 		h.wire = wireESP
-	case p[9] == unix.IPPROTO_ICMP:
+	case protocol == unix.IPPROTO_ICMP, protocol == unix.IPPROTO_ICMPV6:
 		h.wire = wireICMP
 	case hasUDPHeader && port == 6783:
 		h.wire = wireSleeve
 	case hasUDPHeader && port == 6784:
 		h.wire = wireVXLAN
+	default:
+		h.wire = wireOther
 	}
+	return h, transport
+}
+
+func hopOf(p []byte) underlayHop {
+	h, _ := parsePacket(p)
 	return h
 }
+
+// maxHeaders is the largest length of the inner and outer headers of a datagram on the underlay.
+const maxHeaders = 200
 
 // countHops counts the packets that have the right size to carry a UDP payload of the given size. Each
 // packet counts for its own protocol and for wireAny.
 func countHops(packets [][]byte, payload int) map[underlayHop]int {
-	const maxHeaders = 200 // inner and outer
 	counts := map[underlayHop]int{}
 	for _, p := range packets {
 		// A busy sleeve2 link puts several frames into one datagram, so its packets have no upper size.
@@ -79,11 +101,36 @@ func countHops(packets [][]byte, payload int) map[underlayHop]int {
 func countFlows(packets [][]byte, hop underlayHop) map[[4]byte]int {
 	counts := map[[4]byte]int{}
 	for _, p := range packets {
-		if hopOf(p) == hop {
-			counts[[4]byte(p[20:])]++
+		if h, transport := parsePacket(p); h == hop {
+			counts[[4]byte(transport)]++
 		}
 	}
 	return counts
+}
+
+// countRepeatedESP counts the ESP packets with the SPI and the sequence number of an earlier packet. The
+// sequence number is the nonce of AES-GCM, so a repetition would reveal plaintext. With the ESP offload, that
+// depends on the kernel's reserving a number for each segment of a GSO packet.
+func countRepeatedESP(packets [][]byte) (repeated int) {
+	type id struct {
+		hop    underlayHop
+		header [8]byte
+	}
+
+	seen := map[id]bool{}
+	for _, p := range packets {
+		hop, transport := parsePacket(p)
+		if hop.wire != wireESP {
+			continue
+		}
+
+		key := id{hop, [8]byte(transport)}
+		if seen[key] {
+			repeated++
+		}
+		seen[key] = true
+	}
+	return repeated
 }
 
 // An underlayWatcher records every packet that enters a switch. It captures there, and not on the hosts,
@@ -161,6 +208,8 @@ func (w *underlayWatcher) takeReadable(t *testing.T) (leaks map[underlayHop]int,
 	} else if stats.Drops > 0 {
 		t.Logf("the watcher missed %d of %d packets; run as root to check all packets", stats.Drops, stats.Packets)
 	}
+
+	assert.Zero(t, countRepeatedESP(packets), "ESP packets with a repeated sequence number")
 
 	leaks = map[underlayHop]int{}
 	for _, p := range packets {
