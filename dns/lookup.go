@@ -126,7 +126,6 @@ const (
 func (r *records) rank(origin peer.Name, shared bool) originState {
 	state := presence.Present
 	if shared {
-		r.presence.Watch(origin) // the next lookup should not return the address of a dead host
 		state = r.presence.Of(origin).State
 	}
 

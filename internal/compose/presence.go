@@ -20,9 +20,7 @@ func (e *Engines) buildPresence(c Config) error {
 		return presence.Evidence{Paths: paths, Member: isMember, Leaf: member.Leaf}
 	}
 
-	watch := func(name peer.Name) { presence.WatcherOf(e.Switch)(name) }
-
-	e.Presence = presence.NewTracker(presence.Config{Self: c.Self, Members: e.memberNames, Evidence: evidence, Watch: watch})
+	e.Presence = presence.NewTracker(presence.Config{Self: c.Self, Members: e.memberNames, Evidence: evidence})
 	return nil
 }
 

@@ -10,8 +10,6 @@ import (
 type (
 	// pathsField gives a Switch its presence.PathReader without exporting a name.
 	pathsField = presence.PathReader
-	// watcherField does the same for its presence.PathWatcher.
-	watcherField = presence.PathWatcher
 	// presenceField lets a node or a station pass its presence.Tracker without an exported field.
 	presenceField = presence.Carrier
 )

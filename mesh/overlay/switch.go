@@ -77,7 +77,6 @@ type Switch struct {
 	scratch  sync.Pool // of *batch
 
 	pathsField
-	watcherField
 }
 
 func (c *SwitchConfig) check() error {
@@ -127,7 +126,6 @@ func NewSwitch(c SwitchConfig) (*Switch, error) {
 		s.log = slog.New(slog.DiscardHandler)
 	}
 	s.pathsField = s.forwarder.evidence
-	s.watcherField = func(name peer.Name) { s.forwarder.tables.Load().WakeTunnel(name) }
 	s.presence = presence.TrackerOf(&c.presenceField)
 	s.limit.read(s.port)
 	s.requeuer, _ = c.Port.(optional.RequeuingPort)

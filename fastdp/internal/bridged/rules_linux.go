@@ -163,13 +163,14 @@ func addBase(b *nft.Batch) {
 
 	// Without clearMark, a decapsulated frame keeps the mark. If it holds another tunnel packet for
 	// this host, that packet must not be trusted.
-	distrust := slices.Concat(nft.Mark.Is(binary.NativeEndian.AppendUint32(nil, Mark)...), setMark(0))
+	mark := binary.NativeEndian.AppendUint32(nil, Mark)
+	distrust := slices.Concat(nft.Mark.Is(mark...), setMark(0))
 	b.Rule("received", distrust)
 	b.Rule("received", nft.Transport(dstMACAt, 12).Is(make([]byte, 12)...), setMark(Mark)) // probes have no addresses
 	b.Rule("received", nft.In(setEcho, macAt(dstMACAt)), nft.In(setEcho, macAt(srcMACAt)), setMark(Mark))
 
 	b.BaseChain("input", nftables.ChainTypeFilter, nftables.ChainHookInput, hookPriority)
-	b.Rule("input", nft.Protocol.Compare(expr.CmpOpNeq, unix.IPPROTO_UDP), nft.Accept())
+	b.Rule("input", nft.Protocol.Compare(expr.CmpOpNeq, unix.IPPROTO_UDP), nft.Mark.Compare(expr.CmpOpNeq, mark...), nft.Accept())
 	for _, ip := range []*nft.IP{nft.IPv4, nft.IPv6} {
 		b.Set(nftables.Set{Name: pathSets[ip], KeyType: nftables.MustConcatSetType(ip.Addr, ip.Addr, nftables.TypeInetService)})
 		b.Rule("input", ip.Only(), nft.In(pathSets[ip], ip.Source, ip.Destination, nft.DestinationPort), nft.Goto("received"))

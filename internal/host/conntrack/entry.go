@@ -39,6 +39,7 @@ const (
 	StatusExpected       = 1 << 0 // a helper, for example for FTP, has announced the connection
 	StatusSeenReply      = 1 << 1
 	StatusAssured        = 1 << 2 // the kernel does not recycle the entry when its table is full
+	StatusConfirmed      = 1 << 3 // the entry is in the table, because its first packet has passed all hooks
 	StatusDestinationNAT = 1 << 5
 )
 

@@ -37,6 +37,7 @@ func PolicyLayout(logGroup uint16, ended *conntrack.Ended) *nftacl.Layout {
 func policyHooks(b nftacl.Builder) {
 	for _, ip := range versions {
 		b.Set(nftables.Set{Name: nftacl.ToNodeMap(ip), KeyType: ip.Addr, IsMap: true, DataType: nftables.TypeVerdict})
+		b.Set(nftables.Set{Name: nftacl.ToNodeSet(ip), KeyType: ip.Addr})
 	}
 	judgeForwarded := func(chain string) { b.Judge(chain, acl.Egress, acl.Ingress) }
 	judgeInput := func(chain string) {
@@ -49,6 +50,9 @@ func policyHooks(b nftacl.Builder) {
 	b.DropReversed(forwardChain)
 	judgeForwarded(forwardChain)
 	b.BaseChain(inputChain, nftables.ChainTypeFilter, nftables.ChainHookInput, inputPriority)
+	for _, ip := range versions { // all packets for the host pass this chain, also the tunnel packets
+		b.Rule(inputChain, ip.Only(), nft.NotIn(nftacl.ToNodeSet(ip), ip.Source), nft.Accept())
+	}
 	b.AcceptEstablished(inputChain, judgeInput)
 	judgeInput(inputChain)
 	judgeFlooded(b)

@@ -63,8 +63,12 @@ func jumpTo(chain uint32) *expr.Verdict {
 	return &expr.Verdict{Kind: expr.VerdictJump, Chain: chainName(chain)}
 }
 
-// ToNodeMap names the map for the subjects with ToNode. A Layout that has such subjects must declare the map.
+// ToNodeMap names the map for the subjects with ToNode. A Layout that has such subjects must declare the map, and
+// the set [ToNodeSet].
 func ToNodeMap(ip *nft.IP) string { return fmt.Sprintf("to-node%d", ip.Version) }
+
+// ToNodeSet names the set of the keys in [ToNodeMap]. Older kernels cannot test whether a key is missing from a map.
+func ToNodeSet(ip *nft.IP) string { return fmt.Sprintf("to-node-subjects%d", ip.Version) }
 
 func selfSet(dir acl.Direction, ip *nft.IP) string {
 	return fmt.Sprintf("self-%s%d", dir, ip.Version)
@@ -116,6 +120,7 @@ func subjects(list []acl.Subject, f func(set string, e nftables.SetElement)) {
 		ip, addr := nft.IPOf(s.Addr), s.Addr.AsSlice()
 		if s.ToNode {
 			f(ToNodeMap(ip), nftables.SetElement{Key: addr, VerdictData: jumpTo(s.Chain)})
+			f(ToNodeSet(ip), nftables.SetElement{Key: addr})
 			continue
 		}
 		f(subjectsMap(s.Direction, ip), nftables.SetElement{Key: addr, Val: classKey(s.Chain)})

@@ -9,6 +9,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/internal/host/conntrack"
 	"github.com/overweave/overweave/internal/host/nft"
 )
 
@@ -42,7 +43,7 @@ func (t *connectionTable) describe(b *nft.Batch) {
 	}}
 
 	b.BaseChain(chain, nftables.ChainTypeFilter, nftables.ChainHookPrerouting, *nftables.ChainPriorityNATDest+10)
-	b.Rule(chain, nft.HasStatus(confirmed), nft.Accept())
+	b.Rule(chain, nft.HasStatus(conntrack.StatusConfirmed), nft.Accept())
 	for _, ip := range []*nft.IP{nft.IPv4, nft.IPv6} {
 		limited, throttled := limitedSets[ip], throttledSets[ip]
 		b.Set(nftables.Set{Name: limited, KeyType: ip.Addr, HasTimeout: true, Timeout: lifetime})
@@ -63,7 +64,7 @@ func (t *connectionTable) describe(b *nft.Batch) {
 // host's firewall, so that port scans do not count. It precedes source NAT, which would hide the throttled addresses.
 func describeCompetition(b *nft.Batch, chain string, hook *nftables.ChainHook, device nft.Field) {
 	b.BaseChain(chain, nftables.ChainTypeFilter, hook, *nftables.ChainPriorityNATSource-1)
-	b.Rule(chain, nft.HasStatus(confirmed), nft.Accept())
+	b.Rule(chain, nft.HasStatus(conntrack.StatusConfirmed), nft.Accept())
 
 	// Loopback packets get their replies at once, and packets to groups get no tracked replies.
 	b.Rule(chain, device.Is([]byte("lo\x00")...), nft.Accept())
@@ -81,12 +82,9 @@ func describeCompetition(b *nft.Batch, chain string, hook *nftables.ChainHook, d
 	}
 }
 
-// confirmed is IPS_CONFIRMED, the status of a conntrack entry that is in the table.
-const confirmed = 1 << 3
-
 // firstPacket matches a packet whose conntrack entry is not in the table yet.
 func firstPacket() nft.Expr {
-	return nft.Conntrack(expr.CtKeySTATUS, 4).Masked(binary.NativeEndian.AppendUint32(nil, confirmed)...).Is(0, 0, 0, 0)
+	return nft.Conntrack(expr.CtKeySTATUS, 4).Masked(binary.NativeEndian.AppendUint32(nil, conntrack.StatusConfirmed)...).Is(0, 0, 0, 0)
 }
 
 // competitionKey is the same for all first packets, so that the set serves as a flag.

@@ -9,6 +9,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/internal/host/conntrack"
 	"github.com/overweave/overweave/internal/host/nft"
 )
 
@@ -60,10 +61,7 @@ func (r Rules) toOtherPort() (match nft.Expr) {
 func hadTunnelPort() nft.Expr { return nft.In(setPorts, nft.OriginalPort) }
 
 // isTranslated matches the packets of a flow with destination NAT.
-func isTranslated() nft.Expr {
-	const destinationNAT = 0x20 // IPS_DST_NAT
-	return nft.HasStatus(destinationNAT)
-}
+func isTranslated() nft.Expr { return nft.HasStatus(conntrack.StatusDestinationNAT) }
 
 // Add adds the rules to a table of the inet family. They turn connection tracking on. They do not affect the
 // frames on the bridge, or the packets that the host routes without translation.

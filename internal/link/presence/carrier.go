@@ -24,12 +24,3 @@ func (r PathReader) pathReader() PathReader { return r }
 
 // PathsOf returns the PathReader of an *overlay.Switch.
 func PathsOf(s interface{ pathReader() PathReader }) PathReader { return s.pathReader() }
-
-// A PathWatcher wakes the idle kernel tunnel to a neighbour in a full mesh, without taking a lock. An
-// overlay.Switch embeds a PathWatcher as it embeds a [PathReader].
-type PathWatcher func(peer.Name)
-
-func (w PathWatcher) pathWatcher() PathWatcher { return w }
-
-// WatcherOf returns the PathWatcher of an *overlay.Switch.
-func WatcherOf(s interface{ pathWatcher() PathWatcher }) PathWatcher { return s.pathWatcher() }

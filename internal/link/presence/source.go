@@ -9,7 +9,6 @@ import (
 // A Source tells a feature how present the peers are. A [Tracker] documents the methods.
 type Source interface {
 	Of(peer.Name) Presence
-	Watch(peer.Name)
 	Changed() <-chan struct{}
 }
 
@@ -51,9 +50,6 @@ func (c Callbacks) Of(name peer.Name) Presence {
 	}
 	return Presence{State: Present, Echoes: forwards}
 }
-
-// Watch implements [Source]. The callbacks have no probes to speed up.
-func (Callbacks) Watch(peer.Name) {}
 
 // Changed implements [Source].
 func (c Callbacks) Changed() <-chan struct{} {

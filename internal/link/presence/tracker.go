@@ -27,7 +27,6 @@ type Config struct {
 	Self     peer.Name
 	Members  func() []peer.Name // the peers in the mesh
 	Evidence func(peer.Name) Evidence
-	Watch    func(peer.Name) // implements [Tracker.Watch], and may cause probes; optional
 }
 
 // A Tracker keeps the presence of all peers. It is safe for concurrent use, and never calls its readers,
@@ -52,14 +51,6 @@ func NewTracker(c Config) *Tracker {
 		wake:    make(chan struct{}, 1),
 		records: map[peer.Name]record{},
 		changed: make(chan struct{}),
-	}
-}
-
-// Watch says that a user depends on the presence of a peer now. For the next seconds, an idle kernel tunnel of
-// a full mesh then notices a failure of that peer sooner. Watch does not block.
-func (t *Tracker) Watch(name peer.Name) {
-	if t.cfg.Watch != nil {
-		t.cfg.Watch(name)
 	}
 }
 
