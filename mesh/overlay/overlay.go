@@ -74,9 +74,10 @@ type Params struct {
 	HasAlternative func() bool
 	// IdleInterval returns the shortest time between two probes while the link carries no frames. The
 	// result is zero unless either peer is a leaf, the mesh is too large to connect every pair of peers, or
-	// the link is a tunnel of package fastdp. A [ProbedLink] calls the function before each probe, and may hold
-	// its own lock while it does. busy reports whether the link has sent unicast frames recently. IdleInterval
-	// may be nil.
+	// the connection has a tunnel of package fastdp. If the result is positive but below the link's own interval,
+	// probing that often lets the mesh notice a dead peer sooner. A [ProbedLink] calls the function before each
+	// probe, and may hold its own lock while it does. busy reports whether the link has sent unicast frames
+	// recently. IdleInterval may be nil.
 	IdleInterval func(busy bool) time.Duration
 	// ReportLoss reports that the link has begun or ceased to lose a large share of its probes. A sparse mesh
 	// then keeps broadcasts and relayed frames off the link. The rules for Report apply. It may be nil.

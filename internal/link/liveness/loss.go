@@ -1,6 +1,7 @@
 package liveness
 
 import (
+	"cmp"
 	"math/bits"
 	"time"
 )
@@ -90,4 +91,6 @@ func (m *Monitor) idleInterval(now time.Time) time.Duration {
 }
 
 // heartbeat returns the time between probes on an idle path that loses none.
-func (m *Monitor) heartbeat() time.Duration { return max(m.Idle, m.rest, queueFactor*m.QueueDelay()) }
+func (m *Monitor) heartbeat() time.Duration {
+	return max(cmp.Or(m.shortIdle, m.Idle), m.rest, queueFactor*m.QueueDelay())
+}

@@ -145,6 +145,9 @@ func TestIdleHostBytes(t *testing.T) {
 	labtest.Heavy(t)
 	const limit, length = 300.0, 2 * time.Minute
 
+	// Light use elsewhere may cost as much as one tunnel that one of its ends keeps awake.
+	const usedLimit = limit + 47
+
 	inFullMesh(t, "all idle", 10, func(m *fullMesh) {
 		require.Less(m.t, m.dailyMegabytes(m.servers[0], func() { time.Sleep(length) }), limit)
 		require.Equal(m.t, "fastdp2", m.overlay())
@@ -158,10 +161,10 @@ func TestIdleHostBytes(t *testing.T) {
 				time.Sleep(time.Minute)
 			}
 		}
-		require.Less(m.t, m.dailyMegabytes(m.servers[0], flood), limit)
+		require.Less(m.t, m.dailyMegabytes(m.servers[0], flood), usedLimit)
 	})
 	inFullMesh(t, "two other hosts are busy", 10, func(m *fullMesh) {
-		require.Less(m.t, m.dailyMegabytes(m.servers[2], func() { m.stream(m.boxes[1].MAC, length) }), limit)
+		require.Less(m.t, m.dailyMegabytes(m.servers[2], func() { m.stream(m.boxes[1].MAC, length) }), usedLimit)
 	})
 }
 
@@ -237,7 +240,7 @@ func TestFullMeshFailover(t *testing.T) {
 	})
 }
 
-// A standby gateway keeps its own path busy, but its announcement depends on the idle tunnels of other hosts.
+// A standby gateway keeps its own path to the active gateway busy.
 func TestFullMeshGatewayFailover(t *testing.T) {
 	labtest.Heavy(t)
 	route := node.Route{Prefix: netip.MustParsePrefix("192.168.1.0/24")}
@@ -263,28 +266,36 @@ func TestFullMeshGatewayFailover(t *testing.T) {
 func TestFullMeshNoticesDeadHost(t *testing.T) {
 	labtest.Heavy(t)
 
+	const limit = time.Second
 	isGone := func(m *fullMesh) bool { return len(m.lookUp("web")) < len(m.servers) }
-	uses := map[string]struct {
-		limit time.Duration
-		poll  func(*fullMesh) (noticed bool)
-	}{
-		"name":         {1100 * time.Millisecond, isGone},
-		"name, stream": {time.Second, func(m *fullMesh) bool { m.send(m.boxes[0], m.boxes[1].MAC); return isGone(m) }},
-		"status": {2 * time.Second, func(m *fullMesh) bool {
-			best := m.servers[0].Node().Parts().Switch.Forwarder().Path(m.servers[1].peer).Best
-			return best.Kind != "direct" || !best.Works
-		}},
+	uses := map[string]func(*fullMesh) (noticed bool){
+		"name":         isGone,
+		"name, stream": func(m *fullMesh) bool { m.send(m.boxes[0], m.boxes[1].MAC); return isGone(m) },
+		"reachable": func(m *fullMesh) bool {
+			return !m.servers[0].Node().Parts().Switch.Forwarder().Reachable(m.servers[1].peer)
+		},
 	}
-	for name, use := range uses {
-		for phase := time.Duration(0); phase < 1400*time.Millisecond; phase += 280 * time.Millisecond {
+
+	for phase := time.Duration(0); phase < 1400*time.Millisecond; phase += 280 * time.Millisecond {
+		for name, poll := range uses {
 			inFullMesh(t, fmt.Sprint(name, "/", phase), 6, func(m *fullMesh) {
 				for range (2*time.Second + phase) / streamInterval {
-					require.False(m.t, use.poll(m))
+					require.False(m.t, poll(m))
 					time.Sleep(streamInterval)
 				}
 
 				m.isolate(1)
-				m.requireWithin(use.limit, m.timeUntil(func() bool { return use.poll(m) }))
+				m.requireWithin(limit, m.timeUntil(func() bool { return poll(m) }))
+			})
+		}
+
+		// Nothing has used the host or its name before.
+		for _, size := range []int{2, 3, 6} {
+			inFullMesh(t, fmt.Sprint("first lookup among ", size, "/", phase), size, func(m *fullMesh) {
+				time.Sleep(phase)
+				m.isolate(size - 1)
+				time.Sleep(limit)
+				require.True(m.t, isGone(m))
 			})
 		}
 	}

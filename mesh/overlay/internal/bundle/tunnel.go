@@ -23,6 +23,9 @@ func (b *Bundle) fullMeshInterval(index int, busy bool) time.Duration {
 	if link.State.Works() && link.Handle.Quality().Suspect {
 		b.suspectPeer()
 	}
+	if link.Handle == watcher(c) {
+		return b.watcherInterval()
+	}
 	if _, canWake := link.Handle.Methods.(optional.KernelLink); !canWake {
 		return 0
 	}
@@ -37,10 +40,26 @@ func (b *Bundle) fullMeshInterval(index int, busy bool) time.Duration {
 
 	// A tunnel that is on hold has to notice its recovery.
 	works := link.State == paths.Up || b.receiveOnly
-	if !works || watcher(c) == nil || !b.cfg.Tables.Load().AllWarn() {
+	if !works || watcher(c) == nil {
 		return 0
 	}
 	return table.IdleHeartbeat
+}
+
+// watcherInterval is IdleInterval for the link that [watcher] returns.
+func (b *Bundle) watcherInterval() time.Duration {
+	tables := b.cfg.Tables.Load()
+
+	// A resting tunnel would learn of an older neighbour only at its next probe.
+	if !tables.AllWarn() {
+		b.WakeTunnel()
+		return 0
+	}
+
+	if tables.IsPartner(b.cfg.Remote) {
+		return table.PartnerHeartbeat
+	}
+	return 0
 }
 
 // watcher returns the working link in user space that notices a dead peer within seconds, or nil.

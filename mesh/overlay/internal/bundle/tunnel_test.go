@@ -110,7 +110,7 @@ func TestReasonsToWakeTunnel(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				list := connect(t, 2)
 				n, other := list[0], list[1]
-				require.Zero(t, n.IdleInterval(sleeve, false), "the watcher never rests")
+				require.Less(t, n.IdleInterval(sleeve, false), time.Second, "the watcher never rests")
 
 				wakes := n.tunnel.wakes.Load()
 				cause(n, other)
@@ -159,9 +159,52 @@ func TestNoRestBesideOlderRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := connect(t, 1)[0]
 		older := addNeighbour(t, n.cfg.Tables, 9)
+		wakes := n.tunnel.wakes.Load()
+		n.IdleInterval(sleeve, false)
+		require.Greater(t, n.tunnel.wakes.Load(), wakes)
 		require.False(t, n.rests())
 
 		older.Close()
+		time.Sleep(table.AwakeTime)
 		require.True(t, n.rests())
+	})
+}
+
+func TestEachHostHasOnePartner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for size := peer.Name(2); size <= 7; size++ {
+			watchers := map[peer.Name]int{}
+			for self := peer.Name(1); self <= size; self++ {
+				tables := table.NewSet(self, func() {})
+				var list []*neighbour
+				for name := peer.Name(1); name <= size; name++ {
+					if name != self {
+						n := addNeighbour(t, tables, name)
+						n.receiveWarning(nil)
+						list = append(list, n)
+					}
+				}
+
+				for _, n := range list {
+					if n.IdleInterval(sleeve, false) == table.PartnerHeartbeat {
+						watchers[n.cfg.Remote]++
+					}
+				}
+			}
+
+			for name := peer.Name(1); name <= size; name++ {
+				require.Equal(t, 1, watchers[name], "host %d of %d", name, size)
+			}
+		}
+	})
+}
+
+func TestDeadPartnerIsReplaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		list := connect(t, 3)
+		require.Zero(t, list[1].IdleInterval(sleeve, false))
+
+		list[0].Handle(kernel, Event{Kind: OnHold})
+		require.Equal(t, table.PartnerHeartbeat, list[1].IdleInterval(sleeve, false))
 	})
 }

@@ -36,25 +36,46 @@ func (c *Connection) HasTunnel() bool {
 	return slices.ContainsFunc(c.Paths, func(p Path) bool { return p.Handle.InKernel() })
 }
 
+func (c *Connection) hasWorkingTunnel() bool {
+	return slices.ContainsFunc(c.Paths, func(p Path) bool { return p.Handle.InKernel() && p.State.Works() })
+}
+
 // AllWarn reports whether all neighbours that probe a working tunnel quickly also send warnings. A neighbour of
 // release 0.8 or older notices a dead peer within a second, and expects the same of every possible relay.
 func (s *Snapshot) AllWarn() bool {
-	works := func(p Path) bool { return p.Handle.InKernel() && p.State.Works() }
-
 	for name, c := range s.connections {
 		hasFastFailover := c.Tell != nil
-		if hasFastFailover && !c.Warns && !s.OnDemand(name) && slices.ContainsFunc(c.Paths, works) {
+		if hasFastFailover && !c.Warns && !s.OnDemand(name) && c.hasWorkingTunnel() {
 			return false
 		}
 	}
 	return true
 }
 
-// WakeTunnel gives the kernel tunnel to a neighbour in a full mesh its normal heartbeat for AwakeTime.
-func (s *Snapshot) WakeTunnel(name peer.Name) {
-	if c := s.connections[name]; c != nil {
-		c.Owner.WakeTunnel()
+// PartnerHeartbeat is the probe interval for the neighbours for which [Snapshot.IsPartner] holds. It is the heartbeat
+// of a tunnel that does not rest, less the two timeouts that precede a warning.
+const PartnerHeartbeat = 400 * time.Millisecond
+
+// IsPartner reports whether this host has to notice the death of a neighbour early, and to warn the other hosts.
+//
+// The hosts with working tunnels pair up in the order of their names. If one is left over, the host before it
+// takes it on too. Each host is thus probed quickly by one neighbour, and not by all of them.
+func (s *Snapshot) IsPartner(name peer.Name) bool {
+	hosts := []peer.Name{s.Self}
+	for other, c := range s.connections {
+		if c.Warns && c.hasWorkingTunnel() && !s.OnDemand(other) {
+			hosts = append(hosts, other)
+		}
 	}
+	slices.Sort(hosts)
+
+	own := slices.Index(hosts, s.Self)
+	its := slices.Index(hosts, name)
+	leftOver := its == len(hosts)-1 && its%2 == 0
+	if leftOver {
+		return its == own+1
+	}
+	return its == own^1
 }
 
 // Warn asks the other neighbours to probe their tunnels to a peer that has stopped answering. A peer counts
@@ -76,7 +97,11 @@ func (s *Set) Warn(suspect peer.Name) {
 // Warned handles the message that [Set.Warn] sends. It ignores a short payload, and any bytes after the name.
 func (s *Snapshot) Warned(payload []byte) {
 	suspect, err := peer.FromBytes(payload[:min(len(payload), peer.NameSize)])
-	if err == nil {
-		s.WakeTunnel(suspect)
+	if err != nil {
+		return
+	}
+
+	if c := s.connections[suspect]; c != nil {
+		c.Owner.WakeTunnel()
 	}
 }
