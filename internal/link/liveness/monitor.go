@@ -85,7 +85,7 @@ type Monitor struct {
 	lastProbe time.Time
 	lastReply time.Time
 	rest      time.Duration // see SetRest
-	shortIdle time.Duration // replaces Idle unless it is zero; see SetRest
+	shortIdle time.Duration // replaces Idle unless it is zero; see SetIdleInterval
 
 	streamStart time.Time // since when the peer's probes arrive at the busy rate
 	streamEnd   time.Time // when its next probe is overdue
@@ -140,22 +140,27 @@ func (m *Monitor) peerStreams() bool { return m.streamEnd.Sub(m.streamStart) > s
 
 // SetRest sets a lower bound for the intervals Idle and Down, and slows bursts down unless frames
 // were sent. Lowering it brings the next probe forward.
-//
-// A value between zero and Idle is no rest. It shortens Idle from the next answer on, and has no other effect.
 func (m *Monitor) SetRest(now time.Time, rest time.Duration) {
-	m.shortIdle = 0
-	if rest < m.Idle {
-		m.shortIdle = rest
-		rest = 0
-	}
-
 	if rest < m.rest {
 		m.advance(now, max(rest, m.Retry))
 	}
 	m.rest = rest
 }
 
-// Rest returns the lower bound that SetRest has set, or zero.
+// SetIdleInterval replaces the interval Idle, or restores it if interval is zero. A longer interval is a
+// rest; see SetRest. A shorter interval applies from the next answer on, and has no other effect.
+func (m *Monitor) SetIdleInterval(now time.Time, interval time.Duration) {
+	if interval < m.Idle {
+		m.shortIdle = interval
+		m.SetRest(now, 0)
+		return
+	}
+
+	m.shortIdle = 0
+	m.SetRest(now, interval)
+}
+
+// Rest returns the value that was last passed to SetRest.
 func (m *Monitor) Rest() time.Duration { return m.rest }
 
 // Sending records that frames were sent over the path. It brings the next probe forward.

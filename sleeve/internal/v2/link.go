@@ -192,7 +192,7 @@ func (l *Link) tick(now time.Time, buf []action) (actions []action, next time.Ti
 	l.machine.live.Carried(l.CarriedBytes())
 	l.machine.demand = l.demand.Load()
 	if l.Params.IdleInterval != nil {
-		l.machine.live.SetRest(now, l.Params.IdleInterval(l.machine.demand&sentUnicast != 0))
+		l.machine.live.SetIdleInterval(now, l.Params.IdleInterval(l.machine.demand&sentUnicast != 0))
 	}
 	l.machine.tick(now)
 	actions = l.machine.take(buf)

@@ -145,7 +145,7 @@ func TestIdleHostBytes(t *testing.T) {
 	labtest.Heavy(t)
 	const limit, length = 300.0, 2 * time.Minute
 
-	// Light use elsewhere may cost as much as one tunnel that one of its ends keeps awake.
+	// A host that is not quite idle may pay for one more tunnel that one of its ends keeps awake.
 	const usedLimit = limit + 47
 
 	inFullMesh(t, "all idle", 10, func(m *fullMesh) {
@@ -164,7 +164,12 @@ func TestIdleHostBytes(t *testing.T) {
 		require.Less(m.t, m.dailyMegabytes(m.servers[0], flood), usedLimit)
 	})
 	inFullMesh(t, "two other hosts are busy", 10, func(m *fullMesh) {
-		require.Less(m.t, m.dailyMegabytes(m.servers[2], func() { m.stream(m.boxes[1].MAC, length) }), usedLimit)
+		daily := m.dailyMegabytes(m.servers[2], func() { m.stream(m.boxes[1].MAC, length) })
+		if m.mode == hostnet.ModeBridgedVXLAN { // the sender cannot let its other tunnels rest
+			require.Less(m.t, daily, usedLimit)
+		} else {
+			require.Less(m.t, daily, limit)
+		}
 	})
 }
 

@@ -182,6 +182,12 @@ func TestEachHostHasOnePartner(t *testing.T) {
 						n := addNeighbour(t, tables, name)
 						n.receiveWarning(nil)
 						list = append(list, n)
+
+						// The first and the last host have no tunnel between them.
+						if min(self, name) == 1 && max(self, name) == size {
+							n.Handle(kernel, Event{Kind: OnHold})
+							n.Handle(sleeve, Event{Kind: Established})
+						}
 					}
 				}
 
@@ -205,6 +211,7 @@ func TestDeadPartnerIsReplaced(t *testing.T) {
 		require.Zero(t, list[1].IdleInterval(sleeve, false))
 
 		list[0].Handle(kernel, Event{Kind: OnHold})
+		list[0].Handle(sleeve, Event{Kind: OnHold})
 		require.Equal(t, table.PartnerHeartbeat, list[1].IdleInterval(sleeve, false))
 	})
 }

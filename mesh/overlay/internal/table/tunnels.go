@@ -36,16 +36,14 @@ func (c *Connection) HasTunnel() bool {
 	return slices.ContainsFunc(c.Paths, func(p Path) bool { return p.Handle.InKernel() })
 }
 
-func (c *Connection) hasWorkingTunnel() bool {
-	return slices.ContainsFunc(c.Paths, func(p Path) bool { return p.Handle.InKernel() && p.State.Works() })
-}
-
 // AllWarn reports whether all neighbours that probe a working tunnel quickly also send warnings. A neighbour of
 // release 0.8 or older notices a dead peer within a second, and expects the same of every possible relay.
 func (s *Snapshot) AllWarn() bool {
+	works := func(p Path) bool { return p.Handle.InKernel() && p.State.Works() }
+
 	for name, c := range s.connections {
 		hasFastFailover := c.Tell != nil
-		if hasFastFailover && !c.Warns && !s.OnDemand(name) && c.hasWorkingTunnel() {
+		if hasFastFailover && !c.Warns && !s.OnDemand(name) && slices.ContainsFunc(c.Paths, works) {
 			return false
 		}
 	}
@@ -58,12 +56,13 @@ const PartnerHeartbeat = 400 * time.Millisecond
 
 // IsPartner reports whether this host has to notice the death of a neighbour early, and to warn the other hosts.
 //
-// The hosts with working tunnels pair up in the order of their names. If one is left over, the host before it
-// takes it on too. Each host is thus probed quickly by one neighbour, and not by all of them.
+// The hosts pair up in the order of their names. If one is left over, the host before it takes it on too. Each host
+// is thus probed quickly by one neighbour, and not by all of them. All hosts must use the same list, so a neighbour
+// counts even if only its link in user space works, as between two hosts behind one NAT router.
 func (s *Snapshot) IsPartner(name peer.Name) bool {
 	hosts := []peer.Name{s.Self}
 	for other, c := range s.connections {
-		if c.Warns && c.hasWorkingTunnel() && !s.OnDemand(other) {
+		if c.Warns && !c.Down() && !s.OnDemand(other) {
 			hosts = append(hosts, other)
 		}
 	}
