@@ -54,6 +54,7 @@ func (l *vxlanLink) sendTest(e link.Effect) {
 // association whether it uses the ESP offload, so the last result may no longer hold.
 func (l *vxlanLink) testNewKey() {
 	if l.tester != nil {
+		l.retried = false // turning the offloads off may help now
 		l.Update(l.tester.OffloadTest().Restart)
 	}
 }

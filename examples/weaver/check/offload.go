@@ -109,7 +109,7 @@ func judgeESPOffload(version ipVersion, sent bool, received reception) Result {
 		return note("offload", subject+"in use for sending; no received packet could be observed")
 	case received == inGRO:
 		result := note("offload", subject+"in use for receiving, but not for sending")
-		result.Detail = "Sending needs GSO, and begins within a minute after the module is loaded."
+		result.Detail = "Sending begins within a minute after the module is loaded, unless GSO is off or the daemon is from release 0.8 or older."
 		return result
 	}
 
@@ -165,13 +165,6 @@ type gsoCause struct {
 }
 
 func (c gsoCause) result(hosts string) Result {
-	// An administrator may have turned GSO off on purpose, and the daemon cannot tell.
-	if c.reason == gsoFoundOff {
-		result := note("offload", fmt.Sprintf("GSO for the tunnel to %s was %s, which costs CPU time", hosts, c.reason))
-		result.Remedy = "reboot, to have the daemon test GSO again"
-		return result
-	}
-
 	result := Result{
 		Check:  "offload",
 		State:  Warning,
@@ -179,9 +172,15 @@ func (c gsoCause) result(hosts string) Result {
 		Remedy: "update the driver or the firmware of the uplink, and reboot",
 	}
 
+	// An administrator may have turned GSO off on purpose, and the daemon cannot tell.
+	if c.reason == gsoFoundOff {
+		result = note("offload", fmt.Sprintf("GSO for the tunnel to %s was %s, which costs CPU time", hosts, c.reason))
+		result.Remedy = "reboot, to have the daemon test GSO again"
+	}
+
 	// A network card sees only finished ESP packets, so the fault must be in the kernel.
 	if c.encrypted {
-		result.Detail = "Linux 6.12.114 to 6.12.120 have this fault with the ESP offload."
+		result.Detail = "Large packets get lost with the ESP offload of Linux 6.12.114 to 6.12.120."
 		result.Remedy = "upgrade the kernel or stop loading the offload's module, and reboot"
 	}
 	return result
