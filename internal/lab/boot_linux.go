@@ -255,6 +255,7 @@ func enterRoot(root string) error {
 		}
 	}
 	_ = os.Symlink("/proc/self/fd", filepath.Join(root, "dev/fd"))
+	_ = os.Symlink("/proc/self/fd/0", filepath.Join(root, "dev/stdin"))
 	_ = os.Mkdir(filepath.Join(root, "run/netns"), 0o755)
 	if err := os.Mkdir(filepath.Join(root, guestTemp), 0o777); err != nil {
 		return err
