@@ -66,7 +66,8 @@ type Host struct {
 	routingMu  sync.Mutex // held by applyRouting
 	ports      portTable
 	exposure   exposure
-	devices    *repair.Group   // the repair tasks of the ports, by device name
+	devices    *repair.Group // the repair tasks of the ports, by device name
+	uplinks    bridgedUplinks
 	maintained []*repair.Group // the tasks of Maintain
 	shared     portSettings    // belongs to the running pass
 	observers  observers
@@ -142,6 +143,7 @@ func (h *Host) keep(records []record, links wiring.Links) (err error) {
 	h.reconciler.Add("addresses of the host", h.exposure.repair)
 	h.reconciler.Loop.Add("bridge ports", h.markPorts)
 	h.devices = h.reconciler.AddGroup("port", h.deviceNames, h.portTask)
+	h.watchUplinks(links)
 	h.reconciler.ObserveLinks(h.deviceChanged)
 	h.adoptTunnelGuard()
 	return nil

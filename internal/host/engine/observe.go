@@ -14,6 +14,7 @@ func (h *Host) ObserveDevices(changed func(name string)) {
 // start a pass.
 func (h *Host) deviceChanged(name string) (isPort bool) {
 	h.devices.Mark(name)
+	h.uplinks.tasks.Mark(name)
 	h.observers.notify(name)
 	h.markTasks()
 	return h.ports.find(name) != nil

@@ -65,6 +65,7 @@ type Keeper struct {
 	explainer prereq.Explainer
 	reviewDue bool
 	former    []Rules // replaced since the last review of the open connections
+	bridged   bridgedGuard
 
 	statusMu sync.Mutex
 	status   Status
@@ -89,6 +90,9 @@ func Keep(loop *repair.Loop, bridge string, wanted func() Rules, log *slog.Logge
 			},
 		})
 	}
+	k.bridged.table = nft.Keep(loop, nft.Spec{
+		Family: nftables.TableFamilyBridge, Name: bridgedTable(bridge), Lock: &k.mu, Describe: k.describeBridged,
+	})
 	if chains, _ := nft.NewTable(nftables.TableFamilyINet, Table(bridge), 0).Chains(); len(chains) == 0 {
 		k.lapsed = time.Now()
 	}
@@ -179,6 +183,9 @@ func (k *Keeper) apply(want Rules) (done Result, err error) {
 			_ = table.Apply() // Err has the result
 		}
 		err = errors.Join(err, table.Err())
+	}
+	if k.inspected.IsZero() {
+		k.applyBridged()
 	}
 	err = k.explainer.Explain(err, prereq.Firewall, prereq.Routes)
 	done, k.done, k.inspected = k.done, Result{}, time.Now()
@@ -305,6 +312,7 @@ func (k *Keeper) GuardTunnels(ports []uint16, plain []tunnelguard.Tunnel) {
 	}
 	if !k.inspected.IsZero() {
 		_ = k.tables[filterKind].Apply() // the table's task retries, and reports the error
+		k.applyBridged()
 	}
 	k.statusMu.Lock()
 	defer k.statusMu.Unlock()

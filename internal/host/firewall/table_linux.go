@@ -88,5 +88,7 @@ func Remove(bridge string) error {
 		_, err := nft.NewTable(kind.family, kind.name(bridge), 0).Remove()
 		errs = append(errs, err)
 	}
+	_, err := nft.NewTable(nftables.TableFamilyBridge, bridgedTable(bridge), 0).Remove()
+	errs = append(errs, err)
 	return privilege.Wrap(errors.Join(errs...), "the packet filter")
 }

@@ -20,7 +20,8 @@ const maxChains, maxRules = 1000, 4000
 var errTooMany = errors.New("too many to check")
 
 // AccessTables starts the names of the tables with the access rules of workloads. Those rules affect only ports that
-// have tc filters of their own, and the shortcut does not serve such ports.
+// have tc filters of their own, and the shortcut does not serve such ports. The tunnel guard's table in the bridge
+// family has this prefix too. It affects only decrypted packets, which no workload can send.
 const AccessTables = "overweave-access-"
 
 // DNSTables starts the names of the tables that hold port 53 for a DNS server. Those rules affect only the packets

@@ -71,6 +71,18 @@ func (r Rules) Add(b *nft.Batch, bridge string) {
 	r.addOutbound(b)
 }
 
+// AddBridged adds a rule to a table of the bridge family, which keeps all bridges of the host from forwarding
+// decrypted tunnel packets. With the ESP offload, an uplink decrypts before its bridge looks at the destination
+// MAC address, so the bridge would pass a misaddressed packet on to its other ports in plaintext.
+//
+// The frames inside a tunnel do not match, because decapsulation clears the record of the decryption. The kernel
+// accepts the rule only with CONFIG_NFT_BRIDGE_META.
+func (r Rules) AddBridged(b *nft.Batch) {
+	b.PortSet(setPorts, r.Ports...)
+	b.BaseChain(chainForward, nftables.ChainTypeFilter, nftables.ChainHookForward, *nftables.ChainPriorityRaw)
+	b.Rule(chainForward, nft.Decrypted.Is(1), isUDP(), nft.In(setPorts, nft.DestinationPort), nft.Drop())
+}
+
 func (r Rules) addSets(b *nft.Batch) {
 	b.PortSet(setPorts, r.Ports...)
 

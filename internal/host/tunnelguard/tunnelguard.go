@@ -6,7 +6,8 @@
 // and no single action removes both.
 //
 // The rules have no table of their own. They belong in the table "inet overweave-BRIDGE", which earlier
-// releases rewrite or delete, so that a rollback leaves no rule behind.
+// releases rewrite or delete, so that a rollback leaves no rule behind. The exception is the rule for a host
+// whose uplink is a bridge port, which needs a table of the bridge family.
 package tunnelguard
 
 import "net/netip"
