@@ -162,7 +162,7 @@ func TestDockerBridgeFlags(t *testing.T) {
 		require.NoError(t, h.Do(func() error { _, err := device.EnsureBridge(device.Bridge{Name: "other0"}); return err }))
 		h.start(flags...)
 		h.report()
-		require.Equal(t, want, h.rules()["overweave-weave forward"])
+		require.Equal(t, want, h.rules()["overweave-weave isolated-forward"])
 	}
 }
 
