@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"runtime"
 	"runtime/debug"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/internal/host/ethtool"
+	"github.com/overweave/overweave/internal/lab"
 )
 
 const (
@@ -80,16 +80,7 @@ func (r countedRow) prepareKernel(ctx context.Context) error {
 	if r.module == "" {
 		return nil
 	}
-
-	// Only the kernel's own helper knows where the guest's modules are.
-	helper, err := os.ReadFile("/proc/sys/kernel/modprobe")
-	if err != nil {
-		return err
-	}
-	if out, err := exec.CommandContext(ctx, strings.TrimSpace(string(helper)), r.module).CombinedOutput(); err != nil {
-		return fmt.Errorf("load %s: %w: %s", r.module, err, out)
-	}
-	return nil
+	return lab.LoadModule(ctx, r.module)
 }
 
 // measure builds the row's pair, counts the instructions of all loads, and removes the pair.

@@ -10,6 +10,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/internal/host/conntrack"
 	"github.com/overweave/overweave/internal/host/nft"
 )
 
@@ -21,7 +22,6 @@ const priority = 30000
 // baseRules adds the sets, and the chains that do not depend on the services.
 func baseRules(b *nft.Batch) {
 	const output, prerouting, refuse = "output", "prerouting", "refuse"
-	const confirmed = 0x8 // IPS_CONFIRMED
 	b.BaseChain(output, nftables.ChainTypeNAT, nftables.ChainHookOutput, priority)
 	b.BaseChain(prerouting, nftables.ChainTypeNAT, nftables.ChainHookPrerouting, priority) // for forwarded packets
 	filters := []string{"untranslated-output", "untranslated-forward"}
@@ -32,8 +32,8 @@ func baseRules(b *nft.Batch) {
 	// prevent the translation. The client then gets an error instead of a timeout. Other protocols than TCP
 	// and UDP go out unchanged, and find the address unreachable, as if it belonged to a stopped container.
 	b.Chain(refuse)
-	b.Rule(refuse, nft.InState(expr.CtStateBitINVALID), nft.Return()) // a stray segment of a live connection
-	b.Rule(refuse, nft.HasStatus(confirmed), nft.Return())            // older than the rules; see staleFlows
+	b.Rule(refuse, nft.InState(expr.CtStateBitINVALID), nft.Return())      // a stray segment of a live connection
+	b.Rule(refuse, nft.HasStatus(conntrack.StatusConfirmed), nft.Return()) // older than the rules; see staleFlows
 	b.Rule(refuse, nft.Protocol.Is(unix.IPPROTO_TCP), nft.Expr{&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}})
 	b.Rule(refuse, nft.Protocol.Is(unix.IPPROTO_UDP), nft.Expr{&expr.Reject{Type: unix.NFT_REJECT_ICMPX_UNREACH, Code: unix.NFT_REJECT_ICMPX_PORT_UNREACH}})
 

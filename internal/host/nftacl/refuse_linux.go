@@ -9,6 +9,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/internal/host/conntrack"
 	"github.com/overweave/overweave/internal/host/nft"
 )
 
@@ -38,9 +39,8 @@ func (b Builder) refusal() {
 			b.Rule(untranslate, rule)
 		}
 	}
-	const destinationNAT = 1 << 5 // IPS_DST_NAT
 	b.Chain(answer)
-	b.Rule(answer, nft.HasStatus(destinationNAT), nft.Jump(untranslate))
+	b.Rule(answer, nft.HasStatus(conntrack.StatusDestinationNAT), nft.Jump(untranslate))
 	b.Rule(answer, limit(refusalsPerHost), nft.Expr{&expr.Log{
 		Key:   1<<unix.NFTA_LOG_GROUP | 1<<unix.NFTA_LOG_PREFIX | 1<<unix.NFTA_LOG_SNAPLEN | 1<<unix.NFTA_LOG_QTHRESHOLD,
 		Group: b.LogGroup, Snaplen: snapshot, Data: []byte(refusePrefix), QThreshold: 1,

@@ -6,8 +6,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"os/exec"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -84,10 +82,7 @@ func skipWithoutVethGRO(t *testing.T) {
 
 // loadModule loads a module into the guest's kernel until the test ends.
 func loadModule(t *testing.T, module string) {
-	modprobe, err := os.ReadFile("/proc/sys/kernel/modprobe")
-	require.NoError(t, err)
-	out, err := exec.Command(strings.TrimSpace(string(modprobe)), module).CombinedOutput()
-	require.NoError(t, err, "%s", out)
+	require.NoError(t, lab.LoadModule(t.Context(), module))
 
 	// The kernel frees the associations of a deleted namespace in the background.
 	t.Cleanup(func() {

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"strings"
 	"testing"
 
@@ -39,15 +38,10 @@ func removeModuleAfterwards(t *testing.T, module string) {
 	})
 }
 
-// loadOffload loads the offload's module with the guest kernel's own helper, which knows where the modules
-// are. From then on, the offload must be in use after each scenario.
+// loadOffload loads the offload's module. From then on, the offload must be in use after each scenario.
 func (c *pathCluster) loadOffload() {
 	c.t.Helper()
-	modprobe, err := os.ReadFile("/proc/sys/kernel/modprobe")
-	require.NoError(c.t, err)
-
-	out, err := exec.Command(strings.TrimSpace(string(modprobe)), c.path.offloadModule()).CombinedOutput()
-	require.NoError(c.t, err, "%s", out)
+	require.NoError(c.t, lab.LoadModule(c.t.Context(), c.path.offloadModule()))
 	c.offloaded = true
 }
 
