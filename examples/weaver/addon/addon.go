@@ -13,7 +13,6 @@ import (
 	"sync"
 	"time"
 
-	core "k8s.io/api/core/v1"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
 
@@ -161,31 +160,4 @@ func (a *Addon) prepare(ctx context.Context) error {
 		return err
 	}
 	return a.refreshFiles(ctx)
-}
-
-// Peers returns the addresses of the other nodes, and the number of all nodes. It fails if the API server does not answer in time.
-func (a *Addon) Peers(ctx context.Context) (peers []string, all int, err error) {
-	var list core.NodeList
-	if err := a.api.core.Get().Resource("nodes").Do(ctx).Into(&list); err != nil {
-		return nil, 0, fmt.Errorf("list nodes: %w", err)
-	}
-	addresses := map[string]string{}
-	for i := range list.Items {
-		addresses[list.Items[i].Name] = address(&list.Items[i])
-	}
-	return neighbours(a.Node, addresses), len(list.Items), nil
-}
-
-// address returns the address at which other nodes reach a node, "" if it has none. Like Weave Net, it uses
-// an IPv4 address if there is one.
-func address(n *core.Node) string {
-	found, found6 := map[core.NodeAddressType]string{}, map[core.NodeAddressType]string{}
-	for _, a := range n.Status.Addresses {
-		if ip, err := netip.ParseAddr(a.Address); err == nil && ip.Is4() {
-			found[a.Type] = a.Address
-		} else if err == nil && ip.IsGlobalUnicast() {
-			found6[a.Type] = a.Address
-		}
-	}
-	return cmp.Or(found[core.NodeInternalIP], found[core.NodeExternalIP], found6[core.NodeInternalIP], found6[core.NodeExternalIP])
 }
