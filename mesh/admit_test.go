@@ -16,11 +16,11 @@ import (
 	"github.com/overweave/overweave/mesh/meshtest"
 )
 
-var errOtherCluster = errors.New("other cluster")
+var errNotBlue = errors.New("not blue")
 
 func admitBlue(p Peer, _ netip.AddrPort) error {
 	if p.Meta != "blue" {
-		return errOtherCluster
+		return errNotBlue
 	}
 	return nil
 }
@@ -60,7 +60,7 @@ func TestAdmitRefusesAPeer(t *testing.T) {
 				if err := g.Status().Ended[0].Err; how == "panic" {
 					require.ErrorContains(t, err, "on purpose")
 				} else {
-					require.ErrorIs(t, err, errOtherCluster)
+					require.ErrorIs(t, err, errNotBlue)
 				}
 
 				require.ErrorIs(t, g.Status().Ended[0].Err, ErrNotAdmitted)
@@ -120,7 +120,7 @@ func TestJoinPeersReportsTheErrorOfAdmit(t *testing.T) {
 		c := inMemory(network, 2)
 		c.Admit = admitBlue
 		_, err := start(t, c).JoinPeers(t.Context(), host(1).String())
-		require.ErrorIs(t, err, errOtherCluster)
+		require.ErrorIs(t, err, errNotBlue)
 	})
 }
 
@@ -133,7 +133,7 @@ func TestRefusedPeerJoinsOnceItIsAdmitted(t *testing.T) {
 			if open.Load() {
 				return nil
 			}
-			return errOtherCluster
+			return errNotBlue
 		}
 		start(t, guard)
 		synctest.Wait()

@@ -98,6 +98,12 @@ type Config struct {
 	// the mesh, give all members the same function. Open connections are not checked again; to close them,
 	// call [Router.SetRevoked].
 	Admit func(p Peer, addr netip.AddrPort) error
+	// Cluster is an ID of up to 255 bytes that keeps separate meshes from merging by accident, for example when a
+	// host moves from one mesh to another and keeps its address. Two peers with different IDs refuse each other with
+	// [ErrOtherCluster] before they exchange any gossip. A peer without an ID connects to all peers. If such a peer
+	// has joined two clusters, their members also connect to each other. The ID is not a secret, and does not
+	// replace a password. Cluster cannot be combined with NoDeltas.
+	Cluster string
 	// Targets lists the peers to dial, each as "host", "host:port" or an SRV name such as
 	// "_mesh._tcp.example.com". A name or a load balancer may lead to many peers, and all of them are
 	// brought into the mesh. See also [Router.Connect], [Router.JoinPeers] and [CheckTarget].
@@ -235,6 +241,12 @@ func (c *Config) validate() error {
 	}
 	if c.Leaf && c.NoDeltas {
 		errs = append(errs, errors.New("Config.Leaf needs the protocol extensions, which Config.NoDeltas disables"))
+	}
+	if len(c.Cluster) > maxClusterID {
+		errs = append(errs, fmt.Errorf("Config.Cluster is %d bytes long, limit %d", len(c.Cluster), maxClusterID))
+	}
+	if c.Cluster != "" && c.NoDeltas {
+		errs = append(errs, errors.New("Config.Cluster needs the protocol extensions, which Config.NoDeltas disables"))
 	}
 	if c.GossipInterval < 0 {
 		errs = append(errs, fmt.Errorf("Config.GossipInterval must not be negative: %s", c.GossipInterval))

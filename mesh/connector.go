@@ -112,6 +112,9 @@ func (c *connector) reportAttempt(target dial.Target, n *neighbour, err error) {
 	if n != nil && n.Session != nil && errors.Is(err, reason.ErrUnknown) {
 		c.planner.FoundInstead(n.name(), n.Remote)
 	}
+	if n != nil && n.Session != nil && !n.backup && errors.Is(err, ErrOtherCluster) {
+		c.planner.FoundOtherCluster(n.name(), n.Remote)
+	}
 
 	switch {
 	case target.IsSpeculative() && (n == nil || n.Session == nil || errors.Is(err, reason.ErrUnknown)):
@@ -160,6 +163,9 @@ func (c *connector) setUp(n *neighbour, attempt int) error {
 	}
 	if n.target.Probe {
 		return reason.ErrProbe
+	}
+	if err := c.checkCluster(n); err != nil {
+		return err
 	}
 	if s := n.Session; s.Proof != nil {
 		n.auth, s.Proof = auth.NewSession(n.Conn, n.Outbound, *s.Proof, *s.Key), nil
@@ -273,6 +279,7 @@ func (c *connector) features(n *neighbour) wire.Features {
 	if f.Delta {
 		f.Streams, f.Patches, f.Digests, f.Replaces = true, true, true, n.replaces
 		f.Refusals = true
+		f.Cluster = c.cfg.Cluster
 		f.GCM = aeshw.Available()
 		f.Started, f.Joined = c.names.started, c.names.joined.Load()
 		f.Renumber = f.Joined == 0

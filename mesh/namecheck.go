@@ -97,6 +97,9 @@ func (g *nameGuard) exchangeVerdicts(n *neighbour, ours []byte) error {
 	if bytes.HasPrefix(msg, wire.GoodbyeMessage(wire.GoodbyeRefused)) {
 		return reason.ErrNotAdmittedThere
 	}
+	if bytes.HasPrefix(msg, wire.GoodbyeMessage(wire.GoodbyeCluster)) {
+		return g.otherClusterError(n)
+	}
 
 	body, ok := bytes.CutPrefix(msg, []byte{wire.TagDelta, wire.DeltaVerdict})
 	if !ok {

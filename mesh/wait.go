@@ -245,6 +245,8 @@ var (
 	// ErrNotAdmitted means that [Config.Admit] has refused the connection, at either end. Only the
 	// refusing peer's error also wraps the reason.
 	ErrNotAdmitted = reason.ErrNotAdmitted
+	// ErrOtherCluster means that the two ends have different values of [Config.Cluster].
+	ErrOtherCluster = reason.ErrOtherCluster
 )
 
 var (

@@ -154,3 +154,9 @@ func (p *Planner) FoundInstead(name peer.Name, addr netip.AddrPort) {
 	kept := m.Published[:min(len(m.Published), maxPublished)]
 	m.Published = slices.Concat([]netip.AddrPort{addr}, kept)
 }
+
+// FoundOtherCluster records that a peer of another cluster has answered at an address. A lost member that had the
+// address is no longer sought there.
+func (p *Planner) FoundOtherCluster(name peer.Name, addr netip.AddrPort) {
+	p.book.displace(name, addr)
+}

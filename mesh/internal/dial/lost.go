@@ -1,10 +1,12 @@
 package dial
 
 import (
+	"errors"
 	"maps"
 	"slices"
 	"time"
 
+	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -111,7 +113,7 @@ func (d *targetSet) redial(lost []candidate, limit int, known map[string]bool, u
 			t.OnlyPAKE = c.onlyPAKE
 			t.quiet = c.quiet
 		}
-		if urgent && !c.rarely {
+		if urgent && !c.rarely && !errors.Is(t.err, reason.ErrOtherCluster) {
 			t.interval = min(t.interval, RetryDirectMax) // there may be no other way back
 		}
 

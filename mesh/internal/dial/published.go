@@ -122,7 +122,8 @@ func byPeer(list []candidate) map[peer.Name][]candidate {
 
 // leadsToStranger reports whether the last attempt has shown that a published address is useless.
 func (t *Target) leadsToStranger() bool {
-	if t.Publisher == 0 || errors.Is(t.err, reason.ErrNotAdmitted) { // only the publisher gets as far as Admit
+	// Only the publisher gets as far as these two checks.
+	if t.Publisher == 0 || errors.Is(t.err, reason.ErrNotAdmitted) || errors.Is(t.err, reason.ErrOtherCluster) {
 		return false
 	}
 	return errors.Is(t.err, reason.ErrUnknown) || (reason.Refused(t.err) && !t.quiet)

@@ -19,6 +19,7 @@ var (
 	ErrIncompatible = errors.New("not a compatible peer")
 	ErrLimit        = errors.New("connection limit")
 	ErrRevoked      = errors.New("peer is revoked")
+	ErrOtherCluster = errors.New("peer belongs to another cluster")
 )
 
 // ErrOurName is ErrNameTaken for the case that the name is the local peer's, where retrying is useless.
@@ -87,7 +88,10 @@ func Misconfigured(err error) bool {
 
 // Refused reports whether the two ends reached each other but cannot work together.
 func Refused(err error) bool {
-	return Misconfigured(err) || errors.Is(err, ErrIncompatible) || errors.Is(err, ErrRevoked) || errors.Is(err, ErrNotAdmitted)
+	if Misconfigured(err) || errors.Is(err, ErrIncompatible) {
+		return true
+	}
+	return errors.Is(err, ErrRevoked) || errors.Is(err, ErrNotAdmitted) || errors.Is(err, ErrOtherCluster)
 }
 
 // ClosedByRemote reports whether err means that the other end closed the connection.

@@ -47,6 +47,7 @@ const (
 	GoodbyeLimit   = 1 // the sender has too many connections
 	GoodbyeSurplus = 2 // a sparse mesh does not need the connection
 	GoodbyeRefused = 3 // the sender's application does not admit the receiver; replaces DeltaVerdict
+	GoodbyeCluster = 4 // the receiver belongs to another cluster; replaces DeltaVerdict
 )
 
 const (

@@ -66,6 +66,9 @@ const (
 	keySince = "OverweaveSince"
 	// keyMember is an extension: the sender supports membership, and the value holds its details.
 	keyMember = "OverweaveMember"
+	// keyCluster is an extension: the ID of the sender's cluster. The sender accepts GoodbyeCluster in place of
+	// the verdict.
+	keyCluster = "OverweaveCluster"
 )
 
 // Features holds the properties that a peer announces in the handshake.
@@ -92,6 +95,7 @@ type Features struct {
 	Port      uint16
 	Failover  bool
 	Restarts  bool
+	Cluster   string            // empty if the sender connects to peers of any cluster
 	Replaces  uint64            // 0 if the connection replaces no other
 	Details   topology.Details  // empty if the sender does not support membership
 	Raw       map[string]string // the map as received; nil when sending
@@ -158,6 +162,9 @@ func (f *Features) encode(version int) map[string]string {
 	if f.Details != "" {
 		m[keyMember] = string(f.Details)
 	}
+	if f.Cluster != "" {
+		m[keyCluster] = f.Cluster
+	}
 	if f.Port != 0 {
 		m[keyPort] = strconv.Itoa(int(f.Port))
 	}
@@ -212,6 +219,7 @@ func (f *Features) parseOptional(m map[string]string) (err error) {
 		}
 	}
 	f.Overlays = m[overlay.FeatureKey]
+	f.Cluster = m[keyCluster]
 	f.Streams = m[keyStream] == streamVersion
 	f.GCM = m[keyCipher] == cipherGCM
 	f.Delta = m[keyDelta] == deltaVersion

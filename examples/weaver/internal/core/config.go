@@ -30,6 +30,7 @@ type Config struct {
 	Name     peer.Name
 	Identity string
 	Nickname string
+	Cluster  string // as in mesh.Config; only the Kubernetes add-on sets it
 
 	Host           netip.Addr
 	Port           uint16

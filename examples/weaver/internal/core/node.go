@@ -24,6 +24,7 @@ func nodeConfig(c Config, hostExists func(netip.Addr) bool) node.Config {
 			Name: c.Name, Nickname: c.Nickname, Listen: netip.AddrPortFrom(c.Host, c.Port),
 			Passwords: c.MorePasswords, MinSecurity: c.MinSecurity, TrustedSubnets: c.TrustedSubnets, MinProtocol: c.MinProtocol,
 			ConnLimit: c.ConnLimit, FullMesh: c.FullMesh, NoDiscovery: c.NoDiscovery, Advertise: c.Advertise, Leaf: c.Leaf,
+			Cluster: c.Cluster,
 		}
 		s.Host = hostnet.Config{
 			Bridge: c.Bridge, Mode: hostnet.Mode(c.Mode), MTU: c.MTU, NoTAP: c.NoTAP,
