@@ -2,14 +2,9 @@ package kube
 
 import (
 	"context"
-	"crypto/rand"
-	"crypto/rsa"
-	"crypto/x509"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
 	"path/filepath"
 	"strings"
 	"time"
@@ -28,10 +23,7 @@ type Cluster struct {
 	dir   string
 }
 
-const (
-	startPoll = 200 * time.Millisecond
-	server    = "https://10.97.0.1:6443"
-)
+const startPoll = 200 * time.Millisecond
 
 // New starts a cluster with the given number of nodes. It stores its files in dir, which must not
 // be on a tmpfs. [Fetch] must have succeeded first.
@@ -42,7 +34,7 @@ func New(ctx context.Context, l *lab.Lab, dir string, nodes int) (_ *Cluster, er
 			err = errors.Join(err, c.Close())
 		}
 	}()
-	if err := c.writeFiles(); err != nil {
+	if err := writeCredentials(dir, Address(1)); err != nil {
 		return nil, err
 	}
 	underlay, err := l.Switch("underlay")
@@ -81,52 +73,16 @@ func (c *Cluster) path(name string) string { return filepath.Join(c.dir, name) }
 // program returns the name by which a node runs a component of Kubernetes.
 func (c *Cluster) program(name string) string { return programOf(toolbox.Kubernetes(), name) }
 
-// kubeconfig is the file with which all components connect, as administrators.
-const kubeconfig = `apiVersion: v1
-kind: Config
-clusters: [{name: lab, cluster: {server: "` + server + `", insecure-skip-tls-verify: true}}]
-users: [{name: admin, user: {token: %s}}]
-contexts: [{name: lab, context: {cluster: lab, user: admin}}]
-current-context: lab
-`
-
-func (c *Cluster) writeFiles() error {
-	token := rand.Text()
-	key, err := rsa.GenerateKey(rand.Reader, 2048)
-	if err != nil {
-		return err
-	}
-	accounts := pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)})
-	return errors.Join(
-		os.WriteFile(c.path("kubeconfig"), fmt.Appendf(nil, kubeconfig, token), 0o600),
-		os.WriteFile(c.path("tokens.csv"), fmt.Appendf(nil, "%s,admin,admin,system:masters\n", token), 0o600),
-		os.WriteFile(c.path("accounts.pem"), accounts, 0o600))
-}
-
 // startControlPlane starts the components of the first node, and waits until the API server answers.
 func (c *Cluster) startControlPlane(ctx context.Context) error {
 	first := c.Nodes[0]
-	for _, command := range [][]string{
-		{"etcd", "--data-dir", c.path("etcd"), "--listen-client-urls", "http://127.0.0.1:2379", "--advertise-client-urls", "http://127.0.0.1:2379",
-			"--listen-peer-urls", "http://127.0.0.1:2380", "--log-level", "warn"},
-		{"kube-apiserver", "--etcd-servers", "http://127.0.0.1:2379", "--service-cluster-ip-range", "10.96.0.0/16,fd00:96::/112", "--token-auth-file", c.path("tokens.csv"),
-			"--authorization-mode", "RBAC", "--cert-dir", c.path("certificates"), "--advertise-address", "10.97.0.1", "--kubelet-preferred-address-types", "InternalIP", "--service-account-issuer", "https://lab",
-			"--service-account-key-file", c.path("accounts.pem"), "--service-account-signing-key-file", c.path("accounts.pem"), "--allow-privileged"},
-	} {
+	for _, command := range [][]string{etcdCommand(c.dir), apiServerCommand(c.dir, Address(1))} {
 		if err := first.run(command[0], command[1:]...); err != nil {
 			return err
 		}
 	}
-	for {
-		_, err := c.Kubectl(ctx, "", "get", "--raw", "/readyz")
-		if err == nil {
-			break
-		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("the API server does not answer: %w", err)
-		case <-time.After(startPoll):
-		}
+	if err := awaitAPIServer(ctx, c.Kubectl); err != nil {
+		return err
 	}
 	return errors.Join(
 		first.run("kube-controller-manager", "--kubeconfig", c.path("kubeconfig"), "--service-account-private-key-file", c.path("accounts.pem"),
@@ -137,13 +93,7 @@ func (c *Cluster) startControlPlane(ctx context.Context) error {
 // Kubectl runs kubectl on the first node with the given standard input, and returns its combined
 // output.
 func (c *Cluster) Kubectl(ctx context.Context, input string, args ...string) (string, error) {
-	cmd := c.Nodes[0].Command(ctx, c.program("kubectl"), append([]string{"--kubeconfig", c.path("kubeconfig")}, args...)...)
-	cmd.Stdin = strings.NewReader(input)
-	out, err := cmd.CombinedOutput()
-	if err != nil {
-		err = fmt.Errorf("kubectl %s: %w: %s", strings.Join(args, " "), err, out)
-	}
-	return string(out), err
+	return kubectl(ctx, c.Nodes[0].Command, c.dir, input, args)
 }
 
 // Helm runs helm on the first node, and returns its output.
