@@ -38,6 +38,7 @@ func (n *Node) problems(st *Status, attachments []workload.Record, routeConflict
 		n.identity.Problems(attachments, n.pools),
 		n.shortcutProblems(st),
 		n.attachments.Problems(attachments),
+		n.attachments.ChangedMACs(attachments, n.describeOwner),
 		n.routeProblems(st),
 		unusedRoutes(routeConflicts),
 		missingExits(st.Routes, attachments),

@@ -35,7 +35,13 @@ var capabilities = map[string]string{"portmap": "portMappings", "bandwidth": "ba
 type conflist map[string]any
 
 func newConflist(hairpin bool, chained, versions []string) conflist {
-	plugins := []any{conflist{"type": cni.Name, "hairpinMode": hairpin}}
+	own := conflist{"type": cni.Name, "hairpinMode": hairpin, "capabilities": conflist{"mac": true}}
+	return chain(own, chained, versions)
+}
+
+// chain returns a list with our plugin's configuration, followed by some of the standard plugins.
+func chain(own conflist, chained, versions []string) conflist {
+	plugins := []any{own}
 	for _, name := range chained {
 		plugins = append(plugins, conflist{"type": name, "capabilities": conflist{capabilities[name]: true}})
 	}
@@ -70,7 +76,7 @@ func (c conflist) generated(hairpin bool) bool {
 	}
 	known := []conflist{weaveNetConflist(hairpin)}
 	for _, chained := range [][]string{nil, {"portmap"}, {"bandwidth"}, {"portmap", "bandwidth"}} {
-		known = append(known, newConflist(hairpin, chained, nil))
+		known = append(known, chain(conflist{"type": cni.Name, "hairpinMode": hairpin}, chained, nil))
 	}
 	return slices.ContainsFunc(known, func(k conflist) bool {
 		k["cniVersion"] = c["cniVersion"]

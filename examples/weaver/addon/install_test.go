@@ -126,6 +126,18 @@ func TestEditedConfigStays(t *testing.T) {
 	}
 }
 
+// TestConfigOfRelease08 checks that the file of release 0.8 gains the capability "mac". That release replaces
+// any file whose checksum matches, so the same checksum also serves a rollback.
+func TestConfigOfRelease08(t *testing.T) {
+	const released = `{"cniVersion":"0.3.0","cniVersions":["0.3.0","0.3.1","0.4.0","1.0.0","1.1.0"],"name":"weave",` +
+		`"plugins":[{"hairpinMode":true,"type":"weave-net"}],"weaverChecksum":"c7ec346000cdcd48b92aeb542cc188f1"}`
+	h := newTestHost(t)
+	require.NoError(t, os.WriteFile(h.config, []byte(released), 0o644))
+
+	require.NotContains(t, h.warnings(), "has been edited")
+	require.True(t, h.load().Plugins[0].Network.Capabilities["mac"])
+}
+
 func TestDowngradeCNI(t *testing.T) {
 	h := newTestHost(t)
 	h.warnings()

@@ -119,7 +119,9 @@ type config struct {
 	DNS     types.DNS `json:"dns"`
 	Runtime struct {
 		IPs []string `json:"ips"`
+		MAC string   `json:"mac"`
 	} `json:"runtimeConfig"`
+	Args     json.RawMessage `json:"args"`
 	Previous json.RawMessage `json:"prevResult"`
 }
 

@@ -143,6 +143,9 @@ func add(ctx context.Context, args *skel.CmdArgs) error {
 	if r.AllowFrom, r.AllowTo, err = c.accessRules(args.StdinData, args.Args); err != nil {
 		return err
 	}
+	if r.MAC, err = c.requestedMAC(args.Args); err != nil {
+		return err
+	}
 	if c.delegate != "" {
 		err = c.addDelegated(ctx, args, r, result)
 	} else {

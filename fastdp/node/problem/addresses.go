@@ -4,6 +4,7 @@ package problem
 const (
 	AddressConflict    Code = "address-conflict"
 	AddressTakeover    Code = "address-takeover"
+	MACChanged         Code = "mac-changed"
 	AddressOutdated    Code = "address-outdated"
 	AddressUnreserved  Code = "address-unreserved"
 	WorkloadStranded   Code = "workload-stranded"
@@ -24,6 +25,10 @@ var addressKinds = []Kind{{
 	Code:    AddressTakeover,
 	Meaning: "A workload claims the address of another workload with ARP or neighbour discovery",
 	Remedy:  "stop the container that should not have the address; Settings.Host.SpoofGuard on its host blocks such claims",
+}, {
+	Code:    MACChanged,
+	Meaning: "A container has changed its MAC address, so the spoof guard drops its frames",
+	Remedy:  "restore the address, or recreate the container and have its runtime request the new address",
 }, {
 	Code:    AddressOutdated,
 	Meaning: "A workload has an address from a previous IPv6 range",

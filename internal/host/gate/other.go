@@ -5,6 +5,7 @@ package gate
 import (
 	"context"
 	"errors"
+	"net"
 	"net/netip"
 
 	"github.com/overweave/overweave/internal/engine/acl"
@@ -17,19 +18,20 @@ type Keeper struct {
 	Unguarded, Unisolated error
 }
 
-func Open(*repair.Loop, Config) (*Keeper, error) { return nil, errors.ErrUnsupported }
-func (*Keeper) Set(Port) (bool, error)           { return false, errors.ErrUnsupported }
-func (*Keeper) Filter(string, int) (bool, error) { return false, errors.ErrUnsupported }
-func (*Keeper) Filtered(int) bool                { return false }
-func (*Keeper) Unfilter(string, int) error       { return nil }
-func (*Keeper) Unprotect(string, int) error      { return nil }
-func (*Keeper) SetNetworksExist(bool)            {}
-func (*Keeper) RemoveIsolation() error           { return nil }
-func (*Keeper) Gaps() error                      { return nil }
-func (*Keeper) UnsealPolicies(string) error      { return nil }
-func (*Keeper) AddSource(SourceConfig) *Source   { return nil }
-func (*Keeper) SupportsLists() bool              { return false }
-func Remove(string) error                        { return nil }
+func Open(*repair.Loop, Config) (*Keeper, error)  { return nil, errors.ErrUnsupported }
+func (*Keeper) Set(Port) (bool, error)            { return false, errors.ErrUnsupported }
+func (*Keeper) Filter(string, int) (bool, error)  { return false, errors.ErrUnsupported }
+func (*Keeper) Filtered(int) bool                 { return false }
+func (*Keeper) Unfilter(string, int) error        { return nil }
+func (*Keeper) Unprotect(string, int) error       { return nil }
+func (*Keeper) SetNetworksExist(bool)             {}
+func (*Keeper) RemoveIsolation() error            { return nil }
+func (*Keeper) PinnedMAC(string) net.HardwareAddr { return nil }
+func (*Keeper) Gaps() error                       { return nil }
+func (*Keeper) UnsealPolicies(string) error       { return nil }
+func (*Keeper) AddSource(SourceConfig) *Source    { return nil }
+func (*Keeper) SupportsLists() bool               { return false }
+func Remove(string) error                         { return nil }
 
 // A Source is one origin of lists. It works only on Linux.
 type Source struct{}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 
 	"github.com/overweave/overweave/internal/host/gate/checks"
@@ -44,6 +45,18 @@ func (k *Keeper) openGuards() error {
 		if c.SpoofGuard && p.Unknown && !p.Router && c.Exists(name) {
 			c.Log.Warn("spoof guard skips a container with unknown addresses until it is attached again", "port", name)
 		}
+	}
+	return nil
+}
+
+// PinnedMAC returns the only source address that the spoof guard accepts from a port, or nil if the port is not guarded.
+func (k *Keeper) PinnedMAC(port string) net.HardwareAddr {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	p := k.port(port)
+	if p.restriction().guarded() || k.guarded(p).Spoof {
+		return p.MAC
 	}
 	return nil
 }

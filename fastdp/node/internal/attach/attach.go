@@ -77,6 +77,14 @@ func (m *Manager) attach(ctx context.Context, att workload.Record, req workload.
 		return att, err
 	}
 
+	if choosesMAC(intent) {
+		release, err := m.reserveMAC(ctx, intent.ID, intent.MAC)
+		if err != nil {
+			return att, err
+		}
+		defer release()
+	}
+
 	if !att.Phase.HasDevice() && !att.Movable() && move.Source == nil {
 		intent.Reusable, err = m.reusable(ctx, att)
 		if err != nil {

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/fastdp/node/internal/movable"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/ipam"
@@ -74,27 +73,6 @@ func (m *Manager) portTakenError(att workload.Record, other string) error {
 	}
 	return fmt.Errorf("%s and %s would have the same interface name on the host; choose another ID with %s",
 		att.ID, other, m.cfg.Terms.Of(nodeext.TermID))
-}
-
-// checkUniqueMAC refuses a MAC address that another workload has, as happens with a copied configuration.
-// This host does not know the workloads of other hosts, unless they are movable.
-func (m *Manager) checkUniqueMAC(id, mac string) error {
-	var users []string
-	for _, other := range m.List() {
-		if other.MAC == mac && (other.Keep || other.Phase.HasDevice()) {
-			users = append(users, other.ID)
-		}
-	}
-	for _, other := range m.Directory.Workloads(func(r movable.Record) bool { return r.MAC == mac }) {
-		users = append(users, other.ID)
-	}
-
-	for _, user := range users {
-		if user != id {
-			return fmt.Errorf("%s has the MAC address %s already; configure another address for %s", user, mac, id)
-		}
-	}
-	return nil
 }
 
 // checkSetAside refuses a new workload that lacks a list which a former peer of this host has for the ID.

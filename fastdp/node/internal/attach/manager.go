@@ -89,6 +89,9 @@ type Manager struct {
 	mover      *movable.Mover
 	reconciler *reconciler
 	calls      *rpc.Service
+
+	reservedMACs sync.Map // the ID of the request that has reserved an overlay.MAC; see reserveMAC
+	changedMACs  sync.Map // the set of IDs that noteChangedMAC has found
 }
 
 // New returns a Manager with the known records. Call it before the mesh runs: it registers the DNS
@@ -122,6 +125,7 @@ func New(c Config) (*Manager, error) {
 	if err := m.joinMoves(guests); err != nil {
 		return nil, err
 	}
+	rpc.Handle(m.calls, macMethod, m.handleMACQuestion)
 	return m, m.load()
 }
 

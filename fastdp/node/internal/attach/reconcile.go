@@ -325,5 +325,6 @@ func (r *reconciler) forget(id string) {
 	delete(r.suspended, id)
 
 	r.searches.Delete(id)
+	r.m.changedMACs.Delete(id)
 	r.jobs.drop(id)
 }

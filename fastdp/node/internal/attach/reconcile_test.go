@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/rules"
 	"github.com/overweave/overweave/fastdp/node/internal/services"
@@ -42,6 +43,7 @@ type fakeHost struct {
 func (h *fakeHost) Detach(context.Context, string) error { return nil }
 func (h *fakeHost) ObserveDevices(f func(string))        { h.observer = f }
 func (h *fakeHost) Wake()                                { h.observer("") }
+func (h *fakeHost) Public() *hostnet.Host                { return nil }
 func (h *fakeHost) WakeTasks()                           {}
 
 func (h *fakeHost) Maintain(name string, task func(context.Context) ([]string, error)) {

@@ -32,6 +32,7 @@ func (r *reconciler) repair(ctx context.Context, id string) (done []string, err 
 	}
 
 	att := m.record(id)
+	m.noteChangedMAC(id, att)
 	if len(att.Surplus) > 0 {
 		note(nil, m.tryUpdate(ctx, id, func(att workload.Record) error { return m.do(ctx, att, workload.FreeSurplus{}) }))
 	}

@@ -24,6 +24,8 @@ type Interface struct {
 	MAC func() overlay.MAC
 	// Changed is when the daemon last changed Assigned, or zero if that is not known.
 	Changed time.Time
+	// FirstMAC is the address with which the interface was attached, or zero if that is not known.
+	FirstMAC overlay.MAC
 }
 
 // Interfaces returns the function for [Config.Interfaces]. host returns the addresses of the bridge,
@@ -56,7 +58,8 @@ func Interfaces(
 				mac, _ := device.PeerMAC(att.Port) // the container may have exited
 				return mac
 			})
-			list = append(list, Interface{att.ID, att.Path(), addrs, att.Addresses, mac, table.Changed(att.ID)})
+			first, _ := overlay.ParseMAC(att.MAC) // it may be empty
+			list = append(list, Interface{att.ID, att.Path(), addrs, att.Addresses, mac, table.Changed(att.ID), first})
 		}
 		return list
 	}

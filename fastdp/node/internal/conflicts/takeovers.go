@@ -187,6 +187,9 @@ func (m *Monitor) classify(local snapshot, s sighting, latest bool) (mv move, ok
 		// The address has been reused since the claim. The holder's own claim would show that too, but it
 		// can be late or lost.
 		return mv, false
+	case holder != nil && s.Peer == m.cfg.Self && s.MAC == holder.FirstMAC && local.sender(s.Claim) == nil:
+		// The holder has sent the claim itself, and has changed its MAC address since.
+		return mv, false
 	case holder != nil:
 		// An older claim counts only if it has displaced the holder. Otherwise it may come from a
 		// container that had the address before.

@@ -125,6 +125,16 @@ func TestTakeovers(t *testing.T) {
 		time.Sleep(time.Minute)
 	}
 	for name, test := range map[string]func(*testing.T, *ethernet){
+		"not by a container that changes its MAC address": func(t *testing.T, e *ethernet) {
+			e.set(0, "web", "assigned")
+			e.claim(0, "web", 0, 1)
+
+			e.mu.Lock()
+			e.interfaces[0][0].FirstMAC = macOf("web")
+			e.interfaces[0][0].MAC = func() overlay.MAC { return macOf("new") }
+			e.mu.Unlock()
+			require.Empty(t, e.after(soon))
+		},
 		"by gratuitous ARP, until it is old": func(t *testing.T, e *ethernet) {
 			victim(e, "assigned")
 			e.set(1, "evil", "without")
