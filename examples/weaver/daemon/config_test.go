@@ -48,6 +48,7 @@ func TestSplit(t *testing.T) {
 		"WeaveNet.Replace",                                // only the command kills another program
 		"Config.DockerBridge", "Config.AllowDockerBridge", // package launch copies them from Docker
 		"Kubernetes.File",                  // only --network-policies follows a file
+		"Kubernetes.ExemptSecondary",       // only the command has this setting
 		"Config.Gaps", "Security.Contents", // set by load
 		"Kubernetes.Addon", "Kubernetes.IsNode", "Kubernetes.Backends", "Flows.Services", // callbacks of the Kubernetes add-on
 	}

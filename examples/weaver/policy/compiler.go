@@ -214,6 +214,9 @@ func (c *Compiler) assign(u *Update) {
 	}
 	remote := maps.Clone(c.addrs) // includes the addresses of detached endpoints
 	for _, e := range c.state.endpoints {
+		if c.state.exempt(e) {
+			continue
+		}
 		for _, addr := range e.Addrs {
 			if everyPod || c.addrs[addr] || len(c.namespaces) > 0 && c.namespaces[c.state.podAt(addr).Namespace] {
 				delete(remote, addr)

@@ -204,14 +204,20 @@ func (r random) change(c *policy.Compiler) {
 	case 3:
 		c.Detach(pick(r, "e1", "e2", "e3", "e4"))
 	case 4, 5:
-		c.Attach(policy.Endpoint{ID: pick(r, "e1", "e2", "e3", "e4"), Pod: r.name(), PodUID: pick(r, "", "1", "2"), Addrs: r.addrs(), Subnets: subnets})
+		e := policy.Endpoint{ID: pick(r, "e1", "e2", "e3", "e4"), Pod: r.name(), PodUID: pick(r, "", "1", "2"), Addrs: r.addrs(), Subnets: subnets}
+		e.Secondary = r.IntN(2) == 0
+		c.Attach(e)
 	case 6:
 		c.DeletePolicy(r.name())
 	case 7, 8:
 		c.SetPolicy(r.policy())
 	default:
+		addrs := r.addrs()
+		if r.IntN(4) == 0 { // the pod of another network, whose secondary endpoints are exempt
+			addrs = []netip.Addr{netip.AddrFrom4([4]byte{198, 51, 100, byte(r.IntN(4))})}
+		}
 		c.SetPod(policy.Pod{
-			NamespacedName: r.name(), UID: pick(r, "", "1", "2"), Labels: r.labels(), Addrs: r.addrs(),
+			NamespacedName: r.name(), UID: pick(r, "", "1", "2"), Labels: r.labels(), Addrs: addrs,
 			Ports: []policy.NamedPort{{Name: "web", Protocol: r.protocol(), Port: uint16(80 + r.IntN(3))}}, Since: time.Unix(r.Int64N(3), 0),
 			Node: []netip.Addr{thisNode}, Terminating: r.IntN(5) == 0,
 		})

@@ -50,6 +50,9 @@ type Endpoint struct {
 	// this pod, the pod cannot reach unknown addresses in them on the rule's ports, nor be
 	// reached by them, until the API server has reported its own address.
 	Subnets []netip.Prefix
+	// Secondary leaves the interface outside all policies while the pod's status shows that another
+	// network provides the pod's primary interface. Its addresses then belong to no pod.
+	Secondary bool
 
 	Port string           // the host's end of the interface; it need not exist yet
 	MAC  net.HardwareAddr // MAC address inside the pod
@@ -183,6 +186,7 @@ func (s *State) refresh(name NamespacedName) []netip.Addr {
 	for _, id := range s.local[name] {
 		e := s.endpoints[id]
 		switch {
+		case s.exempt(e):
 		case describes(known, e):
 			known = known.with(e.Addrs)
 		case unknown == nil:
@@ -309,10 +313,10 @@ func (s *State) RestrictsIngress(addr netip.Addr) bool {
 		slices.ContainsFunc(s.activeRules(Baseline, Ingress, pod), activeRule.denies))
 }
 
-// Local reports whether an address belongs to an endpoint of this host.
+// Local reports whether an address belongs to an endpoint of this host, and policies apply to that endpoint.
 func (s *State) Local(addr netip.Addr) bool {
 	for _, e := range s.endpoints {
-		if slices.Contains(e.Addrs, addr) {
+		if slices.Contains(e.Addrs, addr) && !s.exempt(e) {
 			return true
 		}
 	}

@@ -16,7 +16,7 @@ import (
 // only tune the daemon are not listed, nor are flags whose loss cuts the host off, which a Trial notices.
 const (
 	neededByBoth      = "db-prefix name ipalloc-range ipalloc-default-subnet ipv6 mtu dns-domain expose host-dns flow-records ipfix-collector"
-	neededByWorkloads = neededByBoth + " *-guard network-policies no-masq* routes dns-listen-address dns-allow resolv-conf" +
+	neededByWorkloads = neededByBoth + " *-guard network-policies exempt-secondary-interfaces no-masq* routes dns-listen-address dns-allow resolv-conf" +
 		" proxy listen tls* docker-api http-addr weave-addr no-multicast-snooping max-port-macs"
 	neededByPeers = neededByBoth + " operator-key ipalloc-reclaim-after advertise port-mapping no-discovery"
 )

@@ -36,6 +36,8 @@ type Config struct {
 	PolicyMetricsAddr string
 	// File is the file that Cluster follows, if the policies come from a file.
 	File string
+	// ExemptSecondary leaves the pods' secondary interfaces outside the policies; see [policy.Endpoint.Secondary].
+	ExemptSecondary bool
 }
 
 // ExcludesBackstop reports whether the daemon must run without tc filters. Without tcx, they would keep the add-on's
@@ -48,6 +50,7 @@ const StateCommand = "kubectl get namespaces,pods,networkpolicies -A -o json"
 // AddFlags defines the feature's flags of the launch command, which set c.
 func (c *Config) AddFlags(s *userinput.FlagSet) {
 	userinput.Var(s, &c.Cluster, "network-policies", "", "enforce the network policies in this file, which holds the output of '"+StateCommand+"' and is reloaded when it changes", c.followFile)
+	s.BoolVar(&c.ExemptSecondary, "exempt-secondary-interfaces", false, "do not apply network policies to the interfaces that Multus adds to the pods of another network plugin")
 }
 
 // followFile returns a Config.Cluster that takes the cluster's objects from a file, and sets c.File.

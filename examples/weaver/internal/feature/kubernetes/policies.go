@@ -81,7 +81,7 @@ func (f *Feature) buildPolicies(s Daemon) (err error) {
 	}
 	for _, att := range s.Attachments().List() {
 		if isEndpoint(att) {
-			c.Endpoints = append(c.Endpoints, endpointOf(att))
+			c.Endpoints = append(c.Endpoints, f.endpointOf(att))
 		}
 	}
 	c.Filter, c.Guard = policyFilter(s, c.Endpoints)
@@ -114,10 +114,14 @@ func (f *Feature) replacePolicyController() error {
 // isEndpoint reports whether network policies apply to an attachment: that of a pod that has started.
 func isEndpoint(att api.Attachment) bool { return att.Pod != nil && att.MAC != "" }
 
-func endpointOf(att api.Attachment) policy.Endpoint {
+// primaryInterface is the name under which container runtimes request a pod's primary interface.
+const primaryInterface = "eth0"
+
+func (f *Feature) endpointOf(att api.Attachment) policy.Endpoint {
 	e := policy.Endpoint{
 		ID: att.ID, Pod: policy.NamespacedName{Namespace: att.Pod.Namespace, Name: att.Pod.Name}, PodUID: att.Pod.UID, Port: att.Port,
 	}
+	e.Secondary = f.cfg.ExemptSecondary && att.Interface != primaryInterface
 	e.MAC, _ = net.ParseMAC(att.MAC) // it was formatted by us
 	for _, p := range att.Addresses {
 		e.Addrs, e.Subnets = append(e.Addrs, netip.Addr.Unmap(p.Addr())), append(e.Subnets, p.Masked())
@@ -134,7 +138,7 @@ func (f *Feature) isolate(ctx context.Context, w node.Workload) error {
 	if len(att.Addresses) == 0 {
 		return fmt.Errorf("%w: attach a pod without an address: network policies would drop its DHCP packets", node.ErrUnsupported)
 	}
-	return f.enforcer.Attach(ctx, endpointOf(att))
+	return f.enforcer.Attach(ctx, f.endpointOf(att))
 }
 
 // adoptTimeout limits how long a repair waits for a request that has locked an adopted container.
@@ -155,7 +159,7 @@ func (f *Feature) isolateAdopted(ctx context.Context, w node.Workload) error {
 		defer cancel()
 		err := f.core.Update(locking, w.ID, func(w *node.Workload) error {
 			w.Labels = core.PodLabels(&api.Pod{Namespace: pod.Namespace, Name: pod.Name})
-			return f.enforcer.Attach(ctx, endpointOf(f.core.Attachments().Describe(*w)))
+			return f.enforcer.Attach(ctx, f.endpointOf(f.core.Attachments().Describe(*w)))
 		})
 		if err == nil {
 			f.core.Log().Info("network policies applied to an adopted pod", "attachment", w.ID, "pod", pod)
