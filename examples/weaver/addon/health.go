@@ -52,6 +52,7 @@ func (h *health) update(change func(*healthState)) {
 func (a *Addon) Status() api.ClusterStatus {
 	h := a.health.get()
 	s := api.ClusterStatus{Warnings: slices.Clone(h.warnings)}
+	s.PodCIDRs = a.podCIDRs(h.nodes)
 	if h.apiErr != nil {
 		s.Problems = append(s.Problems, fmt.Sprintf("API server unavailable since %s, so changes to nodes, pods and policies do not arrive: %v",
 			h.apiSince.UTC().Format(time.RFC3339), h.apiErr))

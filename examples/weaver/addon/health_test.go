@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"net/netip"
@@ -18,6 +19,7 @@ import (
 	core "k8s.io/api/core/v1"
 	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/cache"
 
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
@@ -149,4 +151,20 @@ func TestNewNodeJoinsDespiteOverlap(t *testing.T) {
 			`":"{\"Peers\":[{\"PeerName\":\"aa:02\",\"NodeName\":\"n2\"}]}"}}}`)
 	})
 	require.NoError(t, a.CheckRange(t.Context(), netip.MustParsePrefix("10.0.0.0/8")))
+}
+
+func TestStatusHasOwnPodCIDRs(t *testing.T) {
+	a := newTestAddon(t, nil)
+	require.Empty(t, a.Status().PodCIDRs, "the nodes are not known yet")
+
+	nodes := cache.NewStore(cache.MetaNamespaceKeyFunc)
+	a.health.update(func(h *healthState) { h.nodes = nodes })
+	for name, cidrs := range map[string][]string{a.Node: {"10.244.0.0/24", "fd00:10::/64"}, "other": {"10.244.1.0/24"}} {
+		n := &core.Node{Spec: core.NodeSpec{PodCIDRs: cidrs}}
+		n.Name = name
+		stripped, err := a.stripNode(n)
+		require.NoError(t, err)
+		require.NoError(t, nodes.Add(stripped))
+	}
+	require.Equal(t, "[10.244.0.0/24 fd00:10::/64]", fmt.Sprint(a.Status().PodCIDRs))
 }

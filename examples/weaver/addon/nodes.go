@@ -50,6 +50,7 @@ func (a *Addon) stripNode(o any) (any, error) {
 	}
 	if small.Status.Addresses = n.Status.Addresses; n.Name == a.Node {
 		small.Status.Conditions = n.Status.Conditions
+		small.Spec.PodCIDRs = n.Spec.PodCIDRs
 	}
 	return small, nil
 }

@@ -263,6 +263,8 @@ type ClusterStatus struct {
 	Problems []string `json:",omitempty"`
 	// Warnings describe what may be deliberate, such as a missing portmap plugin.
 	Warnings []string `json:",omitempty"`
+	// PodCIDRs are the ranges in the Node object. The add-on does not allocate from them.
+	PodCIDRs []netip.Prefix `json:",omitempty"`
 }
 
 // ProtectionGap describes protection, such as encryption, that the configuration asks for but that

@@ -49,6 +49,13 @@ var (
 		Meaning: "The add-on cannot reach the API server, or cannot set up the node",
 		Remedy:  "remove the cause; the add-on keeps retrying",
 	}
+	PodRangeDiffers = problem.Kind{
+		Code:    "pod-range-differs",
+		Meaning: "The node's podCIDR is outside the add-on's pod range, so kube-proxy may not recognize the pods",
+		Remedy: "set kube-proxy's clusterCIDR to the pod range, with detectLocalMode ClusterCIDR, and then ignore this warning; " +
+			"do not change IPALLOC_RANGE, which takes a new installation of the add-on",
+		Warning: true,
+	}
 	KubernetesIncomplete = problem.Kind{
 		Code:    "kubernetes-incomplete",
 		Meaning: "An optional part of the add-on is not working, such as host ports",
@@ -104,7 +111,7 @@ func Kinds() []problem.Kind {
 	return append(problem.Kinds(),
 		Outdated,
 		ProtectionMissing, ProtectionWeak, PolicyFailed, PolicyDegraded, PolicyUnused, MetricsUnserved,
-		KubernetesFailed, KubernetesIncomplete, DockerUnreachable, DockerMisconfigured, DockerPluginOff,
+		KubernetesFailed, KubernetesIncomplete, PodRangeDiffers, DockerUnreachable, DockerMisconfigured, DockerPluginOff,
 		ContainerWaiting, ContainerNotStarted, FlowsUnrecorded, FlowsUnexported,
 		HostDNSNoAddress, HostDNSNoResolved, HostDNSFailed, HostDNSFallback, HostDNSBypassed,
 		NoDNSRelay,

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"net/netip"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
@@ -22,7 +23,18 @@ func (f *Feature) addNodeHooks() {
 	hooks := f.core.Hooks()
 	hooks.Ready = append(hooks.Ready, f.bridgeNetfilter, func() error { return cutOff(f.core.Router().Status()) })
 	hooks.Report = append(hooks.Report, func(r *api.Report) { r.Cluster = new(f.clusterStatus()) })
-	f.core.Hook(node.Hooks{Problems: func() []problem.Problem { return problems.OfCluster(f.clusterStatus()) }})
+	f.core.Hook(node.Hooks{Problems: f.clusterProblems})
+}
+
+func (f *Feature) clusterProblems() []problem.Problem {
+	st := f.clusterStatus()
+
+	// With --ipv6 alone, the range is derived, and is not in the configuration.
+	var range6 netip.Prefix
+	if allocator := f.core.Pools().V6; allocator != nil {
+		range6, _ = allocator.Prefixes()
+	}
+	return append(problems.OfCluster(st), podRangeProblems(st.PodCIDRs, f.core.Config().Range, range6)...)
 }
 
 func (f *Feature) clusterStatus() api.ClusterStatus {
