@@ -62,10 +62,11 @@ func newManifest() *cobra.Command {
 	var env []string
 	var chart bool
 	cmd := &cobra.Command{
-		Use:     "manifest [-- FLAG...]",
-		Short:   "Print the manifest that installs the add-on",
-		Long:    "Print the manifest that installs the add-on. Flags after \"--\" are passed to \"weaver launch\".",
-		Example: "  weaver cluster manifest --password-secret weave-passwd -- --min-security pake | kubectl apply -f -",
+		Use:   "manifest [-- FLAG...]",
+		Short: "Print the manifest that installs the add-on",
+		Long: `Print the manifest that installs the add-on. Flags after "--" are passed to "weaver launch".
+The manifest replaces all settings of an installed add-on, so repeat them, and run "kubectl diff" before "kubectl apply".`,
+		Example: "  weaver cluster manifest --password-secret weave-passwd -- --min-security pake > weaver.yaml",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			for _, v := range env {
 				name, value, found := strings.Cut(v, "=")
