@@ -31,7 +31,7 @@ func (r *Router) RestoreAddressBook(data []byte) error {
 	}
 
 	<-r.loop.Do(func() {
-		if b.Owner == r.cfg.Name && sameMesh(b.Targets, r.planner.Configured()) {
+		if b.Owner == r.cfg.Name && sameMesh(b.Targets, r.planner.ConfiguredAddresses()) {
 			r.planner.RestoreAddressBook(b)
 		}
 	})

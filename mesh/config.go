@@ -305,6 +305,12 @@ func (c *Config) trusts(a netip.Addr) bool {
 // target is "host" or "host:port", where host is a DNS name, an IPv4 address or an IPv6 address. An
 // IPv6 address needs brackets if a port follows. A name of the form "_service._tcp.domain", without a
 // port, stands for the hosts and ports of its SRV records. CheckTarget does not resolve names.
+//
+// A target of the form "nickname@ip" or "nickname@ip+public" names its host, for meshes that span several private
+// networks. Only a peer with that [Config.Nickname] is accepted. The second IP address is dialled if the first
+// does not lead to that peer, but only with a password and [SecurityPAKE], whatever Config.MinSecurity allows.
+// The connection moves to the first address as soon as that works. Both addresses may have a port, and the
+// nickname may contain letters, digits, dots, hyphens and underscores.
 func CheckTarget(text string) error {
 	return dial.CheckTarget(text)
 }

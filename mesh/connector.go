@@ -50,7 +50,8 @@ func (c *connector) accept(ctx context.Context, nc net.Conn, handshakeDone func(
 
 // dial makes one attempt to connect to a target, and runs the connection if the attempt succeeds.
 // replaces is the UID of the connection that it supersedes, or 0. A host name is only looked up.
-func (c *connector) dial(ctx context.Context, target dial.Target, replaces uint64) {
+// The result tells why the attempt or its connection has ended.
+func (c *connector) dial(ctx context.Context, target dial.Target, replaces uint64) error {
 	dialer := dial.Dialer{Network: c.cfg.Network, From: c.cfg.Listen.Addr(), Port: c.cfg.DefaultPort}
 	if target.IsName() {
 		addrs, err := dialer.Resolve(ctx, target)
@@ -58,7 +59,7 @@ func (c *connector) dial(ctx context.Context, target dial.Target, replaces uint6
 			c.planner.Resolved(target.Key, addrs, err)
 			c.changed.Notify()
 		})
-		return
+		return err
 	}
 
 	// A published address is probed first. A stranger that got an ordinary handshake would ask its
@@ -68,6 +69,12 @@ func (c *connector) dial(ctx context.Context, target dial.Target, replaces uint6
 	n, password, err := c.connect(ctx, &dialer, target, replaces)
 	if published && errors.Is(err, reason.ErrProbe) && n.Session != nil {
 		target.Probe, target.Password = false, password
+		n, password, err = c.connect(ctx, &dialer, target, replaces)
+	}
+
+	// In this network, the host's first address belongs to somebody else.
+	if metStranger(n, err) && n.Remote == target.Preferred {
+		target.Preferred = netip.AddrPort{}
 		n, password, err = c.connect(ctx, &dialer, target, replaces)
 	}
 
@@ -83,11 +90,16 @@ func (c *connector) dial(ctx context.Context, target dial.Target, replaces uint6
 		c.planner.Restored(target, err)
 		c.changed.Notify()
 	})
+	return err
 }
 
 // connect dials a target with one password after another, and runs the connection. It returns the last
 // TCP connection if there was any, the index of the last password, and why the attempt has ended.
 func (c *connector) connect(ctx context.Context, dialer *dial.Dialer, target dial.Target, replaces uint64) (*neighbour, int, error) {
+	if target.IsFallback() && len(c.keys.policy.Load().Passwords) == 0 {
+		return nil, 0, errPublicNeedsPassword
+	}
+
 	var n *neighbour
 	for attempt := 0; ; attempt++ {
 		password := target.Password + attempt
@@ -97,6 +109,7 @@ func (c *connector) connect(ctx context.Context, dialer *dial.Dialer, target dia
 		}
 
 		n = &neighbour{Conn: c.transport.Open(ctx, nc, true), target: target, replaces: replaces, backup: backup}
+		n.public = c.planner.IsPublic(&target, n.Remote.Addr())
 		if backup {
 			n.WatchPreferredSource()
 		}
@@ -150,6 +163,9 @@ func (c *connector) setUp(n *neighbour, attempt int) error {
 		h.RequirePAKE, h.AllowUnencrypted = true, false
 		h.Identity = c.cfg.IdentityKey
 	}
+	if len(h.Password) == 0 && n.target.IsFallback() { // the password has just been removed
+		return errPublicNeedsPassword
+	}
 	err := n.Handshake(h)
 	if err != nil {
 		return err
@@ -157,6 +173,9 @@ func (c *connector) setUp(n *neighbour, attempt int) error {
 
 	if publisher := n.target.Publisher; publisher != 0 && n.name() != publisher {
 		return reason.ErrUnknown
+	}
+	if err := n.checkNickname(); err != nil {
+		return err
 	}
 	if n.target.Probe && n.Session.Remote.UID == c.cfg.UID && n.name() == c.cfg.Name {
 		return reason.ErrSelf
@@ -215,9 +234,9 @@ func (c *connector) beginReplacing(n *neighbour) (end func()) {
 }
 
 // mayBeStranger reports whether a connection was dialled at a peer's own or former address, which an unrelated
-// host may have, and whether that peer accepts the PAKE.
+// host may have, and whether that peer accepts the PAKE. A public address counts in any case.
 func (c *connector) mayBeStranger(n *neighbour, policy *auth.Policy) bool {
-	if n.target.Publisher != 0 || n.backup { // a backup uplink leads to another network
+	if n.target.Publisher != 0 || n.public || n.backup { // a backup uplink leads to another network
 		return true
 	}
 	if n.target.Direct || policy.Min == auth.None { // the peer may not have a password yet
@@ -242,6 +261,8 @@ func (c *connector) serve(ctx context.Context, n *neighbour, err error) error {
 	if err == nil {
 		if n.backup {
 			c.workers.Go(func() { c.leaveBackup(ctx, n) })
+		} else if n.public {
+			c.workers.Go(func() { c.leavePublic(ctx, n) })
 		}
 		err = n.Serve(c.tree.Encoder(n.tree), func(tag byte, body []byte) error {
 			return c.dispatcher.dispatch(n, tag, body)

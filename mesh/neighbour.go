@@ -33,6 +33,7 @@ type neighbour struct {
 	membership   bool            // both ends support it
 	timeout      time.Duration   // the neighbour's failure timeout; zero if it does not want to be watched
 	backup       bool            // the connection uses a backup uplink of this host
+	public       bool            // this end has dialled a public address, and would prefer a private address
 	leaf         bool            // the neighbour is a leaf
 	cutOff       bool            // the end that dialled had lost most of the mesh
 	fastFailover bool            // both data planes support it
@@ -114,7 +115,7 @@ func (n *neighbour) dialInfo() dial.Conn {
 	return dial.Conn{
 		Name: n.name(), UID: n.Session.Remote.UID, Addr: n.Remote, Outbound: n.Outbound, Port: n.Session.Remote.Port,
 		Target: n.target.Key, Direct: n.target.Direct, Published: n.target.Publisher != 0 && n.replaces == 0,
-		Details: n.Session.Remote.Details, AcceptsProbes: n.Session.Remote.Refusals,
+		Details: n.Session.Remote.Details, AcceptsProbes: n.Session.Remote.Refusals, Nickname: n.Session.Remote.Nickname,
 	}
 }
 

@@ -34,7 +34,7 @@ type resumeState struct {
 
 // resumeState returns the state without the FDB. It must be called on the loop.
 func (r *Router) resumeState() resumeState {
-	s := resumeState{Name: r.cfg.Name, Version: r.topo.Own().Version, Stopped: time.Now(), Targets: r.planner.Configured()}
+	s := resumeState{Name: r.cfg.Name, Version: r.topo.Own().Version, Stopped: time.Now(), Targets: r.planner.ConfiguredAddresses()}
 	for _, n := range r.neighbours {
 		former := r.planner.FormerOf(n.dialInfo())
 		former.Dials = former.Dials && n.announcesStops()
@@ -87,7 +87,7 @@ func (r *Router) Resume(state []byte) error {
 		return fmt.Errorf("mesh: resume: %w", err)
 	}
 	<-r.loop.Do(func() {
-		if age := time.Since(s.Stopped); age >= 0 && age < maxResumeAge && s.Name == r.cfg.Name && sameMesh(s.Targets, r.planner.Configured()) {
+		if age := time.Since(s.Stopped); age >= 0 && age < maxResumeAge && s.Name == r.cfg.Name && sameMesh(s.Targets, r.planner.ConfiguredAddresses()) {
 			r.resume(s)
 		}
 	})

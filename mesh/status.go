@@ -153,7 +153,10 @@ var ErrNoPassword = wire.ErrNoPassword
 // TargetStatus describes an address that the router dials.
 type TargetStatus struct {
 	Address string `json:"address"`
-	Direct  bool   `json:"direct"` // configured rather than discovered
+	// Nickname is set for a target that names its host; see [CheckTarget]. Address is then the preferred
+	// address, and the other fields describe both addresses.
+	Nickname string `json:"nickname,omitempty"`
+	Direct   bool   `json:"direct"` // configured rather than discovered
 	// State is one of:
 	//   - "waiting": the router will dial the address at Next.
 	//   - "attempting": the router is dialling it.

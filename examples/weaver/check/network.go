@@ -20,6 +20,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/stall"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/engine/srvname"
+	"github.com/overweave/overweave/internal/format/hosttarget"
+	"github.com/overweave/overweave/mesh"
 )
 
 const (
@@ -114,6 +116,9 @@ func checkPeers(ctx context.Context, c *Config) []Result {
 
 // checkTarget checks a peer, or each host and port that an SRV name lists.
 func checkTarget(ctx context.Context, c *Config, target string) []Result {
+	if host := hosttarget.Split(target); host.Nickname != "" {
+		return []Result{checkHostTarget(ctx, c, host)}
+	}
 	if !srvname.Is(target) {
 		return []Result{checkPeer(ctx, c, target)}
 	}
@@ -136,6 +141,20 @@ func checkTarget(ctx context.Context, c *Config, target string) []Result {
 	}
 	wg.Wait()
 	return results
+}
+
+// checkHostTarget checks the first address of a target that names its host, and then its public address.
+func checkHostTarget(ctx context.Context, c *Config, host hosttarget.Target) Result {
+	first := checkPeer(ctx, c, host.Address)
+	if first.State == OK || host.Public == "" || c.Protection == nil || len(c.Protection.Passwords) == 0 {
+		return first
+	}
+
+	// Like the daemon, the check offers only the PAKE at a public address.
+	strict, protection := *c, *c.Protection
+	protection.MinSecurity = mesh.SecurityPAKE
+	strict.Protection = &protection
+	return checkPeer(ctx, &strict, host.Public)
 }
 
 func checkPeer(ctx context.Context, c *Config, p string) Result {

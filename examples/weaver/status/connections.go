@@ -9,6 +9,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/examples/weaver/internal/paths"
+	"github.com/overweave/overweave/internal/format/hosttarget"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -16,7 +17,7 @@ import (
 
 func targetsText(r api.Report) string {
 	var b strings.Builder
-	for _, t := range r.Targets {
+	for _, t := range hosttarget.Addresses(r.Targets) {
 		fmt.Fprintln(&b, escape.Line(t))
 	}
 	return b.String()

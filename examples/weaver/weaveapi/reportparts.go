@@ -7,6 +7,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/status"
+	"github.com/overweave/overweave/internal/format/hosttarget"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -74,7 +75,7 @@ func router(r api.Report) *Router {
 	out := &Router{
 		Protocol: "weave", ProtocolMinVersion: m.MinProtocol, ProtocolMaxVersion: m.MaxProtocol,
 		Encryption: m.Encryption, PeerDiscovery: m.Discovery, Name: m.Name.String(), NickName: m.Nickname, Port: int(m.Listen.Port()),
-		TerminationCount: int(m.Terminations), Targets: r.Targets, OverlayDiagnostics: map[string]any{}, TrustedSubnets: []string{},
+		TerminationCount: int(m.Terminations), Targets: hosttarget.Addresses(r.Targets), OverlayDiagnostics: map[string]any{}, TrustedSubnets: []string{},
 		Interface: fmt.Sprintf("%s (via %s)", r.Bridge.Name, r.Bridge.Port),
 	}
 	nicknames := map[peer.Name]string{}

@@ -2,6 +2,7 @@ package diagnose
 
 import (
 	"net/netip"
+	"slices"
 
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/mesh"
@@ -16,7 +17,12 @@ func (s *Snapshot) peers() []problem.Problem {
 	}
 	for _, t := range s.Mesh.Targets {
 		if isMissing(s.Mesh, t) {
-			list = append(list, problem.PeerUnreachable.New(t.Address, "cannot connect to peer %s: %s", t.Address, t.Reason))
+			// Hosts in different networks may have the same address.
+			subject := t.Address
+			if sharesAddress(s.Mesh, t) {
+				subject = t.Nickname + "@" + t.Address
+			}
+			list = append(list, problem.PeerUnreachable.New(subject, "cannot connect to peer %s: %s", subject, t.Reason))
 		}
 	}
 	list = append(list, ReplacedPeers(s.Mesh, s.IPAM)...)
@@ -34,7 +40,20 @@ func (s *Snapshot) peers() []problem.Problem {
 // belongs to such a host, because discovery only learns the addresses of current members.
 func isMissing(m mesh.Status, t mesh.TargetStatus) bool {
 	failed := t.Reason != "" && t.State != "connected" && t.State != "suspended"
-	return failed && t.Direct && !t.Self && !isMember(m, t.Address)
+	if !failed || !t.Direct || t.Self {
+		return false
+	}
+	if t.Nickname != "" {
+		return !slices.ContainsFunc(m.Peers, func(p mesh.PeerStatus) bool { return p.Nickname == t.Nickname })
+	}
+	return !isMember(m, t.Address)
+}
+
+// sharesAddress reports whether a target that names its host has the same address as another target.
+func sharesAddress(m mesh.Status, t mesh.TargetStatus) bool {
+	return t.Nickname != "" && slices.ContainsFunc(m.Targets, func(other mesh.TargetStatus) bool {
+		return other.Address == t.Address && other.Nickname != t.Nickname
+	})
 }
 
 // isMember reports whether some peer has a connection to the host at address.

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/internal/engine/srvname"
+	"github.com/overweave/overweave/internal/format/hosttarget"
 	"github.com/overweave/overweave/internal/format/textfile"
 )
 
@@ -69,6 +70,7 @@ func LookupTarget(ctx context.Context, target string, ipv6 bool) []netip.Addr {
 		return addrs
 	}
 
+	target = hosttarget.Split(target).Address
 	if host, _, err := net.SplitHostPort(target); err == nil {
 		target = host
 	}

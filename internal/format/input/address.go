@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"strings"
 
+	"github.com/overweave/overweave/internal/format/hosttarget"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -64,9 +65,30 @@ func CheckPeerName(name peer.Name) error {
 }
 
 // Target parses a peer's address, given as host or host:port. In the result, host names are in
-// lower case, and an IPv6 address has brackets only if a port follows.
-func Target(s string) (string, error) {
-	target := Trim(s)
+// lower case, and an IPv6 address has brackets only if a port follows. The address may also name its
+// host, as [mesh.CheckTarget] describes.
+func Target(s string) (target string, err error) {
+	parts := hosttarget.Split(Trim(s))
+	if parts.Nickname == "" {
+		return targetAddress(parts.Address)
+	}
+	if err := mesh.CheckTarget(parts.String()); err != nil {
+		return "", err
+	}
+
+	if parts.Address, err = targetAddress(parts.Address); err != nil {
+		return "", err
+	}
+	if parts.Public != "" {
+		if parts.Public, err = targetAddress(parts.Public); err != nil {
+			return "", err
+		}
+	}
+	return parts.String(), nil
+}
+
+// targetAddress is like Target for host or host:port.
+func targetAddress(target string) (string, error) {
 	if !strings.Contains(target, "%") { // an IPv6 zone is an interface name, which is case-sensitive
 		target = strings.ToLower(target)
 	}

@@ -42,8 +42,16 @@ type Dialer struct {
 
 // Dial connects to a target that is not a host name.
 func (d *Dialer) Dial(ctx context.Context, t Target) (net.Conn, error) {
+	conn, err := d.dial(ctx, t)
+	if err == nil && t.Preferred.IsValid() {
+		conn = d.preferFirst(ctx, conn, t.Preferred)
+	}
+	return conn, err
+}
+
+func (d *Dialer) dial(ctx context.Context, t Target) (net.Conn, error) {
 	to, timeout := t.endpoint.addrPort(d.Port), ConnectTimeout
-	if t.Publisher != 0 {
+	if t.Publisher != 0 || t.fallback {
 		if optional.ViaOverlay(ctx, to.Addr()) {
 			return nil, errViaOverlay
 		}
@@ -125,7 +133,7 @@ func interleave(addrs []netip.AddrPort) []netip.AddrPort {
 	return slices.Concat(out, first, second)
 }
 
-// CheckTarget returns an error unless text is a valid "host" or "host:port".
+// CheckTarget returns an error unless text is a valid target.
 func CheckTarget(text string) error {
 	_, err := parseTarget(text)
 	return err

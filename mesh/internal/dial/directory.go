@@ -13,6 +13,7 @@ type directory struct {
 	self      peer.Name
 	isMember  func(instance) bool
 	published func(netip.AddrPort) peer.Name // returns 0 if no member publishes the address
+	nicknamed func(string) peer.Name         // returns 0 unless exactly one member has the nickname
 }
 
 // directory returns the directory for the current topology.
@@ -35,6 +36,19 @@ func (p *Planner) directory() directory {
 				return 0
 			}
 			return name
+		},
+		nicknamed: func(nickname string) peer.Name {
+			var found peer.Name
+			for _, name := range p.nicknames.peers(g)[nickname] {
+				switch {
+				case !reaches(name):
+				case found != 0:
+					return 0
+				default:
+					found = name
+				}
+			}
+			return found
 		},
 	}
 }
@@ -60,4 +74,24 @@ func (c *memberCache) addresses(g *topology.Graph) map[netip.AddrPort]peer.Name 
 		}
 	}
 	return c.owners
+}
+
+// A nicknameCache indexes one graph, so that a pass does not search it for each target.
+type nicknameCache struct {
+	graph *topology.Graph
+	names map[string][]peer.Name
+}
+
+// peers returns the peers in g by their nicknames.
+func (c *nicknameCache) peers(g *topology.Graph) map[string][]peer.Name {
+	if c.graph == g {
+		return c.names
+	}
+
+	c.graph = g
+	c.names = make(map[string][]peer.Name, len(g.Entries()))
+	for _, e := range g.Entries() {
+		c.names[e.Nickname] = append(c.names[e.Nickname], e.Name)
+	}
+	return c.names
 }

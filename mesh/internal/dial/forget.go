@@ -22,6 +22,7 @@ func (p *Planner) Forget(targets []string) {
 		p.forgetNeighbours(text)
 	}
 	p.targets.forget(targets)
+	p.classifyAddresses()
 	p.targetsChanged()
 }
 
@@ -34,7 +35,11 @@ func (p *Planner) forgetNeighbours(text string) {
 	var names []peer.Name
 	var addrs []netip.AddrPort
 	for _, t := range p.targets.configured(e).addressTargets() {
+		t.identifyHost(p.directory())
 		names = append(names, t.answered)
+		if t.Nickname() != "" && t.answered != 0 { // other hosts may have the same address
+			continue
+		}
 		addrs = append(addrs, t.endpoint.addrPort(p.cfg.Port))
 	}
 	forget := func(c candidate) bool {

@@ -87,7 +87,7 @@ func (p *Planner) addressesOf(m *member) (list []candidate) {
 // limit is the number of concurrent attempts. Unless urgent is set, retries back off as usual: if the host still has neighbours, the lost peers have
 // probably left the cluster.
 func (d *targetSet) redial(lost []candidate, limit int, known map[string]bool, urgent bool, now time.Time) (dial []*Target) {
-	lost = slices.DeleteFunc(lost, func(c candidate) bool { return known[c.key()] })
+	lost = slices.DeleteFunc(lost, func(c candidate) bool { return known[c.key()] || (!c.published && d.hostAt(c) != nil) })
 
 	free := limit
 	for _, c := range lost {

@@ -34,7 +34,12 @@ func (p *Planner) rememberChannels(e *topology.Entry) {
 				answered = t.address.heard.name
 			}
 
-			if answered == e.Name || slices.Contains(published, t.endpoint.addrPort(p.cfg.Port)) {
+			matches := slices.Contains(published, t.endpoint.addrPort(p.cfg.Port))
+			if t.Nickname() != "" {
+				matches = t.Nickname() == e.Nickname
+			}
+
+			if answered == e.Name || matches {
 				t.lastChannels = channels
 				target.lastChannels = channels // a host name may disappear with its host
 			}
@@ -106,11 +111,14 @@ func (p *Planner) memberTest() func(*Target) bool {
 	return func(t *Target) bool {
 		addr := t.endpoint.addrPort(p.cfg.Port)
 		name, _ := p.memberAt(t, &current)
-		name = cmp.Or(name, current.members.published(addr))
+		byAddress := t.Nickname() == ""
+		if name == 0 && byAddress {
+			name = current.members.published(addr)
+		}
 		if name == p.self || errors.Is(t.err, reason.ErrSelf) {
 			return true
 		}
-		if name == 0 {
+		if name == 0 && byAddress {
 			name = observed()[addr]
 		}
 

@@ -69,8 +69,10 @@ type Planner struct {
 	named     []peer.Name // for a leaf, the members that its configured targets lead to
 	forgotten map[peer.Name]forgottenPeer
 	members   memberCache
+	nicknames nicknameCache
 	live      atomic.Int64
 	unsized   atomic.Bool // see SizeUnknown
+	kinds     atomic.Pointer[addressKinds]
 
 	ctx   context.Context
 	start func(Target)
@@ -107,6 +109,7 @@ func (p *Planner) Replan() { p.Task.Throttle(passInterval(p.topo.Size())) }
 // error lists the invalid targets; the valid targets are added regardless.
 func (p *Planner) Connect(replace bool, targets []string) error {
 	defer p.targetsChanged()
+	defer p.classifyAddresses()
 	maps.DeleteFunc(p.forgotten, func(_ peer.Name, f forgottenPeer) bool { return slices.Contains(targets, f.target) })
 	return p.targets.connect(replace, targets, time.Now())
 }
@@ -125,7 +128,8 @@ func (p *Planner) Answered(c Conn) error {
 		}
 		if t := p.targets.targets[c.Target]; t != nil {
 			t.answeredBy(c.Name, c.UID)
-			if t.Direct && t.address == nil {
+			t.verified = true
+			if t.Direct && t.address == nil && t.Nickname() == "" {
 				p.targets.noteAnswer(t, c, time.Now())
 			}
 		}
@@ -203,14 +207,23 @@ func (p *Planner) listener(c Conn) candidate {
 func (p *Planner) Ended(key string, remote netip.AddrPort, err error) {
 	set, now := p.targets, time.Now()
 	t := set.targets[key]
-	if t != nil && !remote.IsValid() && t.Direct && !t.IsSpeculative() && t.err == nil && p.ctx.Err() == nil {
-		p.cfg.Log.Info("peer unreachable", "addr", t.endpoint.addrPort(p.cfg.Port), "err", err) // only the first failure in a row
+	if t != nil && !remote.IsValid() && p.isNews(t) {
+		p.cfg.Log.Info("peer unreachable", "addr", t.endpoint.addrPort(p.cfg.Port), "err", err)
 	}
 	set.ended(key, err, now)
 	if len(p.conns) > MinConnLimit || (p.cfg.Leaf && p.WorkingRelays() > 0) {
 		set.postponeFull(key, now)
 	}
 	p.targetsChanged()
+}
+
+// isNews reports whether a failed attempt is worth a log message, as the first failure in a row of a configured
+// target. A host that has been reached in another way is not unreachable.
+func (p *Planner) isNews(t *Target) bool {
+	if !t.Direct || t.IsSpeculative() || t.err != nil || p.ctx.Err() != nil {
+		return false
+	}
+	return t.Nickname() == "" || p.targets.neighbourAt(t, p.connList()) == 0
 }
 
 // pass starts the attempts that are due.

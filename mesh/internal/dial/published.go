@@ -25,9 +25,9 @@ const (
 	// publishedTimeout replaces ConnectTimeout, because a sparse mesh waits for the result before it
 	// chooses another successor. It allows for one lost SYN.
 	publishedTimeout = 2500 * time.Millisecond
-	// retryStranger is the retry interval for a published address at which another host has answered.
+	// RetryStranger is the retry interval for a published address at which another host has answered.
 	// That host may log each attempt as a wrong password.
-	retryStranger = 6 * time.Hour
+	RetryStranger = 6 * time.Hour
 )
 
 // key returns the key of the candidate's target. Several peers may publish one private address, so a
@@ -53,7 +53,7 @@ func (p *Planner) dialable(details topology.Details, except netip.AddrPort) []ne
 
 // misleads reports whether an observed address has failed, or is known to lead to another peer.
 func (p *Planner) misleads(c candidate) bool {
-	t := p.targets.targets[c.key()]
+	t := p.targets.targetOf(c)
 	switch {
 	case t == nil || (t.answered == 0 && t.err == nil):
 		return p.isOccupied(c.addr)

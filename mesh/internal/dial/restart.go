@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/format/addressbook"
+	"github.com/overweave/overweave/internal/format/hosttarget"
 	"github.com/overweave/overweave/mesh/internal/loop"
 	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/peer"
@@ -24,6 +25,9 @@ type Former struct {
 	Name  peer.Name      `json:"name"`
 	Addr  netip.AddrPort `json:"addr"`  // of its listener
 	Dials bool           `json:"dials"` // the neighbour restores the connection
+
+	// Nickname matches the neighbour to a host target. Release 0.8 does not store it.
+	Nickname string `json:"nickname,omitempty"`
 
 	// Wanted is set if the neighbour has to be dialled in case it does not restore the connection.
 	Wanted bool `json:"wanted,omitempty"`
@@ -45,6 +49,7 @@ type expectation struct {
 // FormerOf describes an open connection.
 func (p *Planner) FormerOf(c Conn) Former {
 	f := Former{Name: c.Name, Addr: p.listener(c).addr, Dials: !c.Outbound, Wanted: p.wantsBack(c.Name, c.Details.Leaf())}
+	f.Nickname = c.Nickname
 	if !c.Outbound {
 		f.Source = c.Addr.Addr()
 	}
@@ -60,11 +65,14 @@ func (p *Planner) FormerOf(c Conn) Former {
 // Configured returns the configured targets.
 func (p *Planner) Configured() []string { return slices.Sorted(maps.Keys(p.targets.direct)) }
 
+// ConfiguredAddresses is like Configured, but returns only the first address of a host target. Stored state lists
+// these addresses, so that it still matches after an upgrade or a rollback has changed the form of the targets.
+func (p *Planner) ConfiguredAddresses() []string { return hosttarget.Addresses(p.Configured()) }
+
 // Expect restores a connection once it has closed, and gives up at the given time.
 func (p *Planner) Expect(f Former, until time.Time) {
 	_, forgotten := p.forgotten[f.Name]
-	_, configured := p.targets.configuredKeys()[f.Addr.String()]
-	if !forgotten && (p.cfg.Discovery || configured || f.Dials) {
+	if !forgotten && (p.cfg.Discovery || f.Dials || p.targets.isConfigured(f.Addr)) {
 		p.targets.expected[f.Name] = &expectation{Former: f, until: until}
 	}
 }
@@ -120,7 +128,10 @@ func (p *Planner) restore(now time.Time) {
 		case !e.Dials && !e.dialling && !p.connected(name):
 			e.dialling = true
 			t := Replacement(e.Addr)
-			_, t.Direct = p.targets.configuredKeys()[e.Addr.String()]
+			t.Direct = p.targets.isConfigured(e.Addr)
+			if p.targets.hasHost(e.Nickname) {
+				t.endpoint.nickname = e.Nickname // the address of an inbound neighbour may lead to another host
+			}
 			t.restores, t.repeated = e, e.repeated
 			p.start(t)
 		}
@@ -164,7 +175,7 @@ func (d *targetSet) reserves(e *expectation, t *Target) bool {
 		return false
 	}
 
-	restored := Conn{Name: e.Name, Addr: netip.AddrPortFrom(e.Source, 0)}
+	restored := Conn{Name: e.Name, Nickname: e.Nickname, Addr: netip.AddrPortFrom(e.Source, 0)}
 	return d.neighbourAt(t, []Conn{restored}) != 0
 }
 

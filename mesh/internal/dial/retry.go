@@ -36,7 +36,7 @@ func (d *targetSet) ended(key string, err error, now time.Time) {
 	t.tried = true
 	switch {
 	case t.leadsToStranger(), t.once && !wasConnected:
-		t.next = now.Add(d.jitter(retryStranger))
+		t.next = now.Add(d.jitter(RetryStranger))
 	case errors.Is(err, reason.ErrSelf), errors.Is(err, reason.ErrOurName):
 		t.never, t.interval, t.next = true, RetryMax, time.Time{}
 		if errors.Is(err, reason.ErrSelf) { // the address may pass to another host
@@ -61,6 +61,7 @@ func (d *targetSet) ended(key string, err error, now time.Time) {
 func (d *targetSet) later(t *Target, now time.Time) {
 	// The application at the other end may change its decision at any time, and cannot tell us.
 	lasting := reason.Refused(t.err) && !errors.Is(t.err, reason.ErrNotAdmittedThere)
+	lasting = lasting || errors.Is(t.err, reason.ErrWrongPeer)
 
 	longest := RetryMax
 	if t.Direct && !lasting && !d.patient {

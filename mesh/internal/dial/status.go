@@ -18,6 +18,7 @@ const maxReasons = 16
 // Status describes a target. It has the fields of mesh.TargetStatus.
 type Status struct {
 	Address       string
+	Nickname      string
 	Direct        bool
 	State, Reason string
 	Next          time.Time
@@ -34,6 +35,9 @@ func (p *Planner) Status() (list []Status) {
 		case t.IsName():
 			list = append(list, p.summarize(t).status(t.Key))
 			list = append(list, p.refusals(t.listing)...)
+		case t.fallback:
+		case t.Nickname() != "":
+			list = append(list, p.summarizeHost(t).status(t.endpoint.addrPort(p.cfg.Port).String()))
 		case t.quiet && reason.Refused(t.err): // the password may have been changed while this host was off
 			list = append(list, t.status(t.endpoint.addrPort(p.cfg.Port).String()))
 		case t.address != nil, t.Publisher != 0, t.quiet:
@@ -45,12 +49,14 @@ func (p *Planner) Status() (list []Status) {
 			list = append(list, t.status(t.Key))
 		}
 	}
-	slices.SortFunc(list, func(a, b Status) int { return cmp.Compare(a.Address, b.Address) })
+	slices.SortFunc(list, func(a, b Status) int {
+		return cmp.Or(cmp.Compare(a.Address, b.Address), cmp.Compare(a.Nickname, b.Nickname))
+	})
 	return list
 }
 
 func (t *Target) status(address string) Status {
-	st := Status{Address: address, Direct: t.Direct, State: t.state.String(), Refused: reason.Refused(t.err), Err: t.err}
+	st := Status{Address: address, Nickname: t.Nickname(), Direct: t.Direct, State: t.state.String(), Refused: reason.Refused(t.err), Err: t.err}
 	if errors.Is(t.err, reason.ErrSurplus) {
 		st.Err = nil
 	} else if t.err != nil {
@@ -178,6 +184,9 @@ func (p *Planner) Outcome(text string) Outcome {
 		return Outcome{Err: errors.New("the target was removed")}
 	}
 	target := p.targets.configured(e)
+	if target.Nickname() != "" {
+		target = p.summarizeHost(target)
+	}
 	o := Outcome{Pending: target.IsName() && !target.tried}
 	current := namePass{targetSet: p.targets, situation: situation{conns: p.connList(), members: p.directory()}}
 	for _, t := range target.addressTargets() {
@@ -224,6 +233,9 @@ func (p *Planner) memberAt(t *Target, current *namePass) (name peer.Name, guesse
 		return current.owner(t.address)
 	}
 	if name := p.targets.neighbourAt(t, current.conns); name != 0 {
+		return name, false
+	}
+	if name := current.members.host(t); name != 0 {
 		return name, false
 	}
 	if t.answered == p.self || p.topo.Graph().Reaches(t.answered) {

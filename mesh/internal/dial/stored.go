@@ -34,7 +34,7 @@ func (p *Planner) AddressBook() addressbook.Book {
 		presentAt = p.cutOff.since
 	}
 
-	b := addressbook.Book{Owner: p.self, Targets: p.Configured(), Unnamed: p.unnamed}
+	b := addressbook.Book{Owner: p.self, Targets: p.ConfiguredAddresses(), Unnamed: p.unnamed}
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		stored := all[name].Member
 		if !all[name].isLongAbsent(presentAt) {

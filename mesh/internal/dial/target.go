@@ -8,13 +8,14 @@ import (
 	"strings"
 	"time"
 
+	"github.com/overweave/overweave/internal/format/hosttarget"
 	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
 // Target is an address to dial, or a host name to look up.
 type Target struct {
-	Key      string // "ip:port" or "host:port"; see renewTarget for the addresses of a host name
+	Key      string // "ip:port", "host:port" or "nickname@ip:port"; see renewTarget for the addresses of a host name
 	Direct   bool   // configured rather than discovered
 	Probe    bool   // the current attempt only asks which peer has the address, and then hangs up
 	Password int    // index of the password to try first; see Planner.ResumeAt
@@ -29,6 +30,9 @@ type Target struct {
 	OnlyPAKE bool
 	// CutOff tells the other end that this peer has lost most of the mesh.
 	CutOff bool
+	// Preferred is set for the public address of a host target. It is the host's first address, which is used
+	// instead if it responds too.
+	Preferred netip.AddrPort
 
 	endpoint endpoint
 	state    targetState
@@ -42,6 +46,8 @@ type Target struct {
 	lost     bool // the address was last dialled as the address of an unreachable peer
 	quiet    bool // the address was a neighbour's in an earlier run; only a refusal is reported
 	once     bool // a failed attempt is repeated only after hours
+	fallback bool // this is the public address of a host target
+	verified bool // the expected peer has answered the last attempt
 
 	// lastChannels is the filter of the last member that has gone from the address; see missing.go. The zero
 	// value matches every channel.
@@ -57,8 +63,11 @@ type Target struct {
 
 // IsSpeculative reports whether attempts may well fail in a healthy mesh, and should not be reported.
 func (t *Target) IsSpeculative() bool {
-	return t.Publisher != 0 || t.quiet || (t.address != nil && t.address.configured != nil)
+	return t.Publisher != 0 || t.quiet || t.fallback || (t.address != nil && t.address.configured != nil)
 }
+
+// IsFallback reports whether the target is the public address of a host target.
+func (t *Target) IsFallback() bool { return t.fallback }
 
 // IsName reports whether the target is a host name. An attempt is then a lookup, whose result must be
 // passed to Planner.Resolved.
@@ -120,6 +129,10 @@ type endpoint struct {
 	host string
 	addr netip.Addr // invalid for a host name
 	port uint16     // 0: not given
+
+	// These fields are set for a host target; see host.go.
+	nickname string
+	public   *endpoint // may be nil
 }
 
 // addrPort returns the address to dial. The result is invalid for a host name.
@@ -127,8 +140,25 @@ func (e endpoint) addrPort(defaultPort uint16) netip.AddrPort {
 	return netip.AddrPortFrom(e.addr, cmp.Or(e.port, defaultPort))
 }
 
+// addresses returns the result of addrPort, followed by the public address if there is one.
+func (e endpoint) addresses(defaultPort uint16) []netip.AddrPort {
+	list := []netip.AddrPort{e.addrPort(defaultPort)}
+	if e.public != nil {
+		list = append(list, e.public.addrPort(defaultPort))
+	}
+	return list
+}
+
 // parseTarget parses a target.
 func parseTarget(text string) (endpoint, error) {
+	if parts := hosttarget.Split(text); parts.Nickname != "" {
+		return parseHostTarget(parts)
+	}
+	return parseAddress(text)
+}
+
+// parseAddress parses "host" or "host:port".
+func parseAddress(text string) (endpoint, error) {
 	bad := fmt.Errorf("invalid peer address %q: want host or host:port", text)
 	if a, err := netip.ParseAddr(text); err == nil {
 		return endpoint{text: text, host: text, addr: a.Unmap()}, nil

@@ -30,16 +30,23 @@ type targetSet struct {
 	// adrift is set if the last pass has found that only lost members can lead back to the mesh.
 	adrift bool
 
-	expected map[peer.Name]*expectation // see restart.go
+	expected map[peer.Name]*expectation   // see restart.go
+	hosts    map[netip.AddrPort][]*Target // the host targets that needed a connection in the last pass
 }
 
 func newTargetSet(port uint16, random func(n int64) int64) *targetSet {
-	return &targetSet{port: port, random: random, direct: map[string]endpoint{}, targets: map[string]*Target{}, expected: map[peer.Name]*expectation{}}
+	return &targetSet{
+		port: port, random: random, direct: map[string]endpoint{}, targets: map[string]*Target{},
+		expected: map[peer.Name]*expectation{}, hosts: map[netip.AddrPort][]*Target{},
+	}
 }
 
 // key returns the "host:port" under which an endpoint's target is stored. An SRV name has no port.
 func (d *targetSet) key(e endpoint) string {
 	port := cmp.Or(e.port, d.port)
+	if e.nickname != "" {
+		return e.nickname + "@" + netip.AddrPortFrom(e.addr, port).String()
+	}
 	if e.addr.IsValid() {
 		return netip.AddrPortFrom(e.addr, port).String()
 	}
@@ -65,6 +72,9 @@ func (d *targetSet) connect(replace bool, texts []string, now time.Time) error {
 		d.direct[text] = e
 		t := d.configured(e)
 		t.restart(now)
+		if public := d.targets[d.publicKey(t)]; public != nil {
+			public.restart(now)
+		}
 		if t.IsName() {
 			for _, a := range t.listing.answer {
 				a.target.restart(now)
@@ -137,13 +147,14 @@ type situation struct {
 	search        search             // empty unless the peer is cut off
 	reachable     func(peer.Name) bool
 	isLeaf        func(peer.Name) bool // may be nil
-	members       directory            // needed only for host names
+	members       directory            // needed only for host names and host targets
 }
 
 // Conn describes an open connection.
 type Conn struct {
 	Name     peer.Name
 	UID      peer.UID
+	Nickname string
 	Addr     netip.AddrPort
 	Outbound bool
 	Port     uint16 // the listening port that the peer announced, or 0
@@ -168,6 +179,7 @@ func (d *targetSet) pass(s situation, now time.Time) (dial []*Target) {
 	for _, e := range configured {
 		t := d.configured(e)
 		t.endpoint = e // the address may have been discovered first
+		t.identifyHost(s.members)
 		if t.inquiry != nil {
 			inquired = append(inquired, t)
 		}
@@ -190,10 +202,11 @@ func (d *targetSet) pass(s situation, now time.Time) (dial []*Target) {
 			}
 		}
 	}
+	d.indexHosts(valid)
 	learned := map[string]bool{}
 	for _, c := range s.learned {
 		key := c.key()
-		if _, direct := configured[c.addr.String()]; direct || learned[key] || connectedTo(s.conns, c.addr) {
+		if _, direct := configured[c.addr.String()]; direct || learned[key] || connectedTo(s.conns, c.addr) || d.hostAt(c) != nil {
 			continue
 		}
 		learned[key] = true
@@ -213,6 +226,7 @@ func (d *targetSet) pass(s situation, now time.Time) (dial []*Target) {
 			dial, starts = append(dial, t), starts-1
 		}
 	}
+	dial = append(dial, d.dialPublic(valid, learned, now)...)
 	plan := namePass{targetSet: d, situation: s, now: now, starts: starts, keep: learned}
 	uncovered, unreliable := plan.run(names)
 	plan.runInquiries(inquired)
@@ -265,6 +279,13 @@ func (d *targetSet) needsConnection(t *Target, s situation) bool {
 func (d *targetSet) neighbourAt(t *Target, conns []Conn) peer.Name {
 	addr := t.endpoint.addrPort(d.port)
 	for _, c := range conns {
+		if t.Nickname() != "" && c.Nickname != "" {
+			if c.Nickname == t.Nickname() {
+				return c.Name
+			}
+			continue
+		}
+
 		dialledUs := t.endpoint.port == 0 && !c.Outbound && c.Addr.Addr() == addr.Addr()
 		if c.Name == t.answered || c.Addr == addr || dialledUs {
 			return c.Name
@@ -275,7 +296,7 @@ func (d *targetSet) neighbourAt(t *Target, conns []Conn) peer.Name {
 
 // promising reports whether an address has not failed since it was last connected.
 func (d *targetSet) promising(c candidate) bool {
-	t := d.targets[c.key()]
+	t := d.targetOf(c)
 	return t == nil || t.err == nil || errors.Is(t.err, reason.ErrSurplus)
 }
 
@@ -334,6 +355,7 @@ func (d *targetSet) start(t *Target, now time.Time) bool {
 		d.eager--
 	}
 	t.state = targetAttempting
+	t.verified = false
 	return true
 }
 

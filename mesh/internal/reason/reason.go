@@ -41,6 +41,7 @@ var (
 	ErrProbe      = errors.New("handshake was only a probe")
 	ErrDuplicate  = errors.New("another connection to the same peer was kept")
 	ErrUnknown    = errors.New("discovered address leads to an unknown peer")
+	ErrWrongPeer  = errors.New("address leads to another host")
 	ErrSilence    = errors.New("no data received for too long")
 	ErrRerouted   = errors.New("peer stopped responding and the local source address changed")
 	ErrHostSilent = errors.New("host answers neither UDP nor TCP")

@@ -22,6 +22,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/format/hosttarget"
 	"github.com/overweave/overweave/mesh"
 )
 
@@ -185,7 +186,7 @@ func writeHealth(out io.Writer, r api.Report) {
 
 // configuredTargets returns the state of each peer that the daemon was given.
 func configuredTargets(r api.Report) (list []mesh.TargetStatus) {
-	for _, p := range r.Targets {
+	for _, p := range hosttarget.Addresses(r.Targets) {
 		// The router has no entry for a peer that had connected before the router could dial it.
 		t := mesh.TargetStatus{Address: addPort(p, r.Router.Listen.Port()), State: "suspended"}
 

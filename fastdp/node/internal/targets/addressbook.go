@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/format/addressbook"
+	"github.com/overweave/overweave/internal/format/hosttarget"
 )
 
 // The address book is stored soon after the first connection, because a new host may lose power at any time,
@@ -67,7 +68,7 @@ func (l *List) KeepAddressBook(ctx context.Context, log *slog.Logger) error {
 
 	// The router has ignored a record with other targets. They may only be mistyped, so the record stays until
 	// they have led to a peer.
-	isCurrent := last.Book != nil && slices.Equal(last.Targets, l.Current())
+	isCurrent := last.Book != nil && slices.Equal(last.Targets, hosttarget.Addresses(l.Current()))
 	if !isCurrent && l.Router.WaitPeers(ctx, 1) != nil {
 		return nil
 	}
@@ -93,7 +94,7 @@ func (l *List) KeepAddressBook(ctx context.Context, log *slog.Logger) error {
 
 // recordOf returns the record for an address book, with the neighbours that release 0.8 dials after a rollback.
 func (l *List) recordOf(data []byte) bookRecord {
-	record := bookRecord{Book: data, Targets: l.Current()}
+	record := bookRecord{Book: data, Targets: hosttarget.Addresses(l.Current())}
 
 	book, _ := addressbook.Parse(data) // the router has just encoded it
 	presentFirst := func(a, b addressbook.Member) int { return a.Lost.Compare(b.Lost) }

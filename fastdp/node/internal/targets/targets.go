@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/internal/format/hosttarget"
 	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/mesh"
 )
@@ -25,8 +26,9 @@ type List struct {
 // Open returns the list of the previous run, including its changes, if the configured peers and the launch ID are
 // the same as then, or if resume is set. Otherwise it returns the configured peers.
 func Open(s *store.Store, peers []string, resume bool, launchID string) (*List, error) {
-	var last targetsRecord
-	known := s.Get(store.KeyTargets, &last)
+	var stored storedTargets
+	known := s.Get(store.KeyTargets, &stored)
+	last := stored.record()
 	given := canonical(peers)
 	last.Given, last.Now = canonical(last.Given), canonical(last.Now)
 	if !resume && (!known || !slices.Equal(last.Given, given) || last.Launch != launchID) {
@@ -38,14 +40,36 @@ func Open(s *store.Store, peers []string, resume bool, launchID string) (*List, 
 		}
 	}
 	l := &List{store: s, targetsRecord: targetsRecord{Given: given, Launch: launchID, Now: last.Now}}
-	return l, s.Set(store.KeyTargets, l.targetsRecord)
+	return l, s.Set(store.KeyTargets, l.stored())
 }
 
-// targetsRecord is the stored form of the list.
+// targetsRecord is the state of the list.
 type targetsRecord struct {
 	Given  []string // as configured
 	Launch string   `json:",omitempty"` // nodeext.Options.LaunchID
 	Now    []string // after Connect and Forget
+}
+
+// storedTargets is the stored form of the list. Release 0.8 reads only the embedded record, and cannot parse a
+// target that names its host. That record therefore has plain addresses. Release 0.8 drops Full when it starts.
+type storedTargets struct {
+	targetsRecord
+	Full *targetsRecord `json:",omitempty"` // nil unless it differs
+}
+
+func (r targetsRecord) stored() storedTargets {
+	plain := targetsRecord{Given: hosttarget.Addresses(r.Given), Launch: r.Launch, Now: hosttarget.Addresses(r.Now)}
+	if slices.Equal(plain.Given, r.Given) && slices.Equal(plain.Now, r.Now) {
+		return storedTargets{targetsRecord: r}
+	}
+	return storedTargets{targetsRecord: plain, Full: &r}
+}
+
+func (s storedTargets) record() targetsRecord {
+	if s.Full != nil {
+		return *s.Full
+	}
+	return s.targetsRecord
 }
 
 // canonical returns the targets in canonical form. An earlier release stored them as typed.
@@ -104,7 +128,7 @@ func (l *List) connect(replace bool, valid []string) error {
 		}
 	}
 	l.Now = now
-	l.store.SetLater(store.KeyTargets, l.targetsRecord)
+	l.store.SetLater(store.KeyTargets, l.stored())
 	// The router gets all peers in one call, because their number sets the quorum for the first address ring.
 	return l.Router.Connect(replace, valid...)
 }
@@ -119,7 +143,12 @@ func (l *List) forget(peers []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	gone := canonical(input.List(peers...))
+	for _, p := range l.Now {
+		if slices.Contains(gone, hosttarget.Split(p).Address) { // the status shows only this part
+			gone = append(gone, p)
+		}
+	}
 	l.Router.Forget(gone...)
 	l.Now = slices.DeleteFunc(slices.Clone(l.Now), func(p string) bool { return slices.Contains(gone, p) })
-	l.store.SetLater(store.KeyTargets, l.targetsRecord)
+	l.store.SetLater(store.KeyTargets, l.stored())
 }

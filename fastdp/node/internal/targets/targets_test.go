@@ -1,0 +1,39 @@
+package targets
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/mesh"
+)
+
+func TestStoredHostTargets(t *testing.T) {
+	s, err := store.Open(nodeext.Prefix(t.TempDir() + "/"))
+	require.NoError(t, err)
+	defer s.Close()
+
+	list, err := Open(s, []string{"Web@10.0.0.2+192.0.2.2"}, false, "")
+	require.NoError(t, err)
+	list.Router, err = mesh.New(mesh.Config{Name: 1, Targets: list.Current()})
+	require.NoError(t, err)
+	require.NoError(t, list.Connect(false, []string{"db@10.0.0.3", "old@10.0.0.4"}))
+	require.NoError(t, list.Forget([]string{"10.0.0.4"}))
+
+	resumed, err := Open(s, nil, true, "")
+	require.NoError(t, err)
+	require.Equal(t, []string{"Web@10.0.0.2+192.0.2.2", "db@10.0.0.3"}, resumed.Current())
+
+	// Release 0.8 finds plain addresses, and what it stores is valid after the next upgrade.
+	var released targetsRecord
+	require.True(t, s.Get(store.KeyTargets, &released))
+	require.Equal(t, []string{"10.0.0.2", "10.0.0.3"}, released.Now)
+
+	released.Now = []string{"10.0.0.5"}
+	require.NoError(t, s.Set(store.KeyTargets, released))
+	resumed, err = Open(s, nil, true, "")
+	require.NoError(t, err)
+	require.Equal(t, released.Now, resumed.Current())
+}
