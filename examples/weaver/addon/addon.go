@@ -34,6 +34,10 @@ type Config struct {
 	// KeepPeers leaves the daemon's list of peers unchanged. Otherwise the daemon connects to the
 	// cluster's nodes.
 	KeepPeers bool
+	// DialExternalIPs lets the daemon reach nodes in other networks. It dials a node's ExternalIP if the
+	// InternalIP does not lead to that node. The daemon must have a password, and the nickname of each
+	// daemon must be the name of its Node.
+	DialExternalIPs bool
 	// Host is the directory at which the host's file system is mounted. The CNI files are installed
 	// below it, or not at all if it is empty.
 	Host string

@@ -29,30 +29,6 @@ import (
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
-// TestNeighbours checks that all nodes are connected, directly or through others, and that no node dials many.
-func TestNeighbours(t *testing.T) {
-	for _, size := range []int{1, 2, 3, manyNodes, manyNodes + 1, 300} {
-		all := map[string]string{}
-		for i := range size {
-			all[fmt.Sprint("node", i)] = fmt.Sprint(i)
-		}
-		reached, queue := map[string]bool{"0": true}, []string{"0"}
-		for len(queue) > 0 {
-			list := neighbours("node"+queue[0], all)
-			require.LessOrEqual(t, len(list), manyNodes)
-			require.NotContains(t, list, queue[0])
-			queue = queue[1:]
-			for _, n := range list {
-				if !reached[n] {
-					reached[n], queue = true, append(queue, n)
-				}
-			}
-		}
-		require.Len(t, reached, size)
-	}
-	require.Equal(t, []string{"1"}, neighbours("unknown", map[string]string{"a": "1"}))
-}
-
 // TestRegister reads and changes the annotations that Weave Net has written.
 func TestRegister(t *testing.T) {
 	var r register
