@@ -165,6 +165,7 @@ func runInCluster(ctx context.Context, args []string) error {
 	surviveHangups(ctx, c.Log)
 	c.Identity = env.Node
 	config := addon.Config{Node: env.Node, Control: env.Control, KeepPeers: len(env.Peers) > 0, Host: env.Host, NoHairpin: !env.Hairpin, Expose: env.Expose, Log: c.Log}
+	config.DialExternalIPs = len(c.Password) > 0 && c.Nickname == env.Node
 	if env.Init {
 		config.Host = "" // a container that has run before has installed the files
 	}
