@@ -341,7 +341,7 @@ func TestEveryProblemIsProvoked(t *testing.T) {
 		problem.MeshFailed, problem.DatapathFailed, problem.EncryptionFailed, problem.FirewallBlocks, problem.FirewallMayBlock,
 		problem.GuardInactive, problem.RefusalFailed, problem.AddressTakeover, problem.IPv6Disabled, problem.HostAddressMissing,
 		problem.PortNotMapped, problem.RouteUnused, problem.DNSNotListening, problem.DNSPortNotShared,
-		problem.DNSOverloaded, problem.ConnectionsLimited, problem.GroupsLimited,
+		problem.DNSOverloaded, problem.ConnectionsLimited, problem.GroupsLimited, problem.MACChanged,
 	}
 	for _, k := range problem.Kinds() {
 		require.NotEqual(t, provocations[k.Code] != nil, slices.Contains(needsKernel, k.Code), k.Code)
