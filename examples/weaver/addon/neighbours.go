@@ -84,7 +84,7 @@ func (a *Addon) targets(all []*core.Node) (list []string) {
 
 // neighbours returns the nodes to which this node connects, possibly with repetitions. Nobody dials a leaf.
 func (a *Addon) neighbours(all []*core.Node) []*core.Node {
-	// Gateways are the nodes that can probably be reached from any network.
+	isGateway := a.gatewayTest(all)
 	var gateways, others []*core.Node
 	self := &core.Node{} // the node may register itself later
 	for _, n := range all {
@@ -92,7 +92,7 @@ func (a *Addon) neighbours(all []*core.Node) []*core.Node {
 		case n.Name == a.Node:
 			self = n
 		case isLeaf(n), address(n) == "":
-		case a.isGateway(n):
+		case isGateway(n):
 			gateways = append(gateways, n)
 		default:
 			others = append(others, n)
@@ -114,7 +114,7 @@ func (a *Addon) neighbours(all []*core.Node) []*core.Node {
 
 	// The ring may pair this node only with private addresses of other sites. The gateways therefore form
 	// a ring of their own, and every other node joins that ring.
-	if a.isGateway(self) {
+	if isGateway(self) {
 		return append(list, ring(a.Node, gateways)...)
 	}
 	return append(list, sample(a.Node, gateways)...)
@@ -144,12 +144,20 @@ func sample(self string, others []*core.Node) []*core.Node {
 	return ranked[:min(len(ranked), fewNodes)]
 }
 
-// isGateway reports whether a node is dialled at an ExternalIP, or at an InternalIP that is a public address.
-func (a *Addon) isGateway(n *core.Node) bool {
-	return slices.ContainsFunc(a.dialledAddresses(n), func(text string) bool {
-		addr, _ := netip.ParseAddr(text) // it has been parsed before
-		return !addr.IsPrivate() || text == externalIP(n)
-	})
+// gatewayTest returns a function that reports whether a node can probably be reached from any network. An InternalIP
+// outside the private ranges is weaker evidence than an ExternalIP, because some private networks use such addresses.
+func (a *Addon) gatewayTest(all []*core.Node) func(*core.Node) bool {
+	dialledExternally := func(n *core.Node) bool {
+		return !isLeaf(n) && slices.Contains(a.dialledAddresses(n), externalIP(n))
+	}
+	if slices.ContainsFunc(all, dialledExternally) {
+		return dialledExternally
+	}
+
+	return func(n *core.Node) bool {
+		addr, err := netip.ParseAddr(address(n))
+		return err == nil && !addr.IsPrivate()
+	}
 }
 
 // dialledAddresses returns the addresses at which this node dials a node: none, one, or the preferred address and

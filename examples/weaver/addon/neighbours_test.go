@@ -114,6 +114,19 @@ func TestNeighboursConnectSites(t *testing.T) {
 	}
 }
 
+func TestLeafFindsTheGateway(t *testing.T) {
+	leaf := asLeaf(nodeAt("shop", "192.168.1.2", ""))
+	all := append(numberedNodes(100), leaf, nodeAt("public", "198.51.100.1", ""))
+	require.Contains(t, targetsOf("shop", true, all...), "public@198.51.100.1")
+
+	// A private network may use addresses that look public.
+	for i, n := range all[:100] {
+		n.Status.Addresses[0].Address = fmt.Sprint("100.64.0.", 1+i)
+	}
+	all = append(all, nodeAt("gateway", "100.64.1.1", "192.0.2.1"))
+	require.Contains(t, targetsOf("shop", true, all...), "gateway@100.64.1.1+192.0.2.1")
+}
+
 func TestExternalIPsOnAllNodesAddNoTargets(t *testing.T) {
 	all := numberedNodes(100)
 	for i, n := range all {

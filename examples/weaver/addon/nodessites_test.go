@@ -59,7 +59,7 @@ func TestNodesAtSitesWithTheSameAddresses(t *testing.T) {
 	cluster.Stop()
 	b.reboot()
 	b.start(password).awaitOutput("status peers", "(a)")
-	b.awaitOutput("report", "a@172.16.0.2+192.0.2.1")
+	b.awaitOutput("status --json", "a@172.16.0.2+192.0.2.1")
 
 	// Release 0.8 can read them.
 	b.stop(syscall.SIGTERM)
