@@ -37,7 +37,9 @@ func TestSplit(t *testing.T) {
 		reflect.ValueOf(&all).Elem().FieldByIndex(field.Index).Set(reflect.ValueOf(samples[i]))
 		got := reflect.ValueOf(c.split())
 		require.False(t, got.IsZero(), field.Name)
-		if same := got.FieldByName(field.Name); same.IsValid() {
+
+		// Config.Cluster goes to the Kubernetes feature. The core's field of that name is the cluster's ID.
+		if same := got.FieldByName(field.Name); same.IsValid() && field.Name != "Cluster" {
 			require.False(t, same.IsZero(), field.Name)
 		}
 	}
@@ -49,6 +51,7 @@ func TestSplit(t *testing.T) {
 		"Config.DockerBridge", "Config.AllowDockerBridge", // package launch copies them from Docker
 		"Kubernetes.File",                  // only --network-policies follows a file
 		"Kubernetes.ExemptSecondary",       // only the command has this setting
+		"Config.Cluster",                   // only the Kubernetes add-on knows the ID
 		"Config.Gaps", "Security.Contents", // set by load
 		"Kubernetes.Addon", "Kubernetes.IsNode", "Kubernetes.Backends", "Flows.Services", // callbacks of the Kubernetes add-on
 	}
