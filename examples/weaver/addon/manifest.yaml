@@ -93,6 +93,7 @@ items:
           - {name: cni-conf, mountPath: /host/etc/cni/net.d}
           - {name: machine-id, mountPath: /host/etc/machine-id, readOnly: true}
           - {name: netns, mountPath: /run/netns, mountPropagation: HostToContainer}
+          - {name: xtables-lock, mountPath: /run/xtables.lock}
           {{- if .passwordSecret}}
           - {name: password, mountPath: /etc/weaver/secret, readOnly: true}
           {{- end}}
@@ -105,3 +106,4 @@ items:
         - {name: cni-conf, hostPath: {path: {{toJson .cniConfDir}}, type: DirectoryOrCreate}}
         - {name: machine-id, hostPath: {path: /etc/machine-id, type: FileOrCreate}}
         - {name: netns, hostPath: {path: /run/netns, type: DirectoryOrCreate}}
+        - {name: xtables-lock, hostPath: {path: /run/xtables.lock, type: FileOrCreate}}

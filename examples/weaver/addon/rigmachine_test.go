@@ -34,6 +34,9 @@ type machine struct {
 	id     string // the machine ID, which takes effect at the next boot
 	weaver string // the binary that start runs
 
+	// weaveNetManifest makes start use the command of Weave Net's manifest.
+	weaveNetManifest bool
+
 	rig     *rig
 	site    *site
 	cluster *controlPlane
@@ -136,6 +139,11 @@ func (m *machine) start(env ...string) *machine {
 
 	// The lab kills the add-on, after explain has asked for its status.
 	cmd := m.command(context.Background(), m.weaver, "cluster", "run")
+	if m.weaveNetManifest {
+		launcher := filepath.Join(t.TempDir(), "launch.sh")
+		require.NoError(t, os.Symlink(m.weaver, launcher))
+		cmd = m.command(context.Background(), launcher)
+	}
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.Env = slices.Concat(cmd.Env, []string{
 		"HOSTNAME=" + m.name,

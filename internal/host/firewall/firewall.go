@@ -118,6 +118,8 @@ type Result struct {
 	Moved int
 	// Obstacles describe rules and settings of the host that may still block the overlay's traffic, and how to change them.
 	Obstacles []Trouble
+	// Blocked is as in [Status].
+	Blocked string
 }
 
 // ForwardingDisabled is the obstacle of an exposed host with net.ipv4.ip_forward=0. Unlike the other
@@ -135,6 +137,7 @@ type WeaveNetRules struct {
 	Policy  bool     // chains of the policy controller exist, and were not removed
 
 	controller bool // remove these, too
+	replaced   bool // our rules take over, so the containers must not lose their traffic
 }
 
 var (
@@ -211,4 +214,10 @@ type Status struct {
 	Repairs    int            // how often missing rules were restored
 	Trouble    []Trouble      // rules and settings that may block the overlay's traffic
 	Unfiltered string         // why the guard of encrypted tunnels is missing or incomplete
+
+	// Blocked describes a rule that is certain to drop every TCP connection between containers over
+	// IPv4, or is empty. Other trouble may be intended, or may affect nobody.
+	Blocked string
+	// Inspected is false until the rules of other programs have been read for the first time.
+	Inspected bool
 }

@@ -41,9 +41,17 @@ type forwardChain struct {
 // forwardAttempts is the number of attempts if another program changes the same rules concurrently.
 const forwardAttempts = 5
 
+// forwardChains open the FORWARD chains of both variants of iptables. A packet must pass both.
+var forwardChains = []func(bridge string, v6 bool, wanted []rule) (Result, error){openForward, openLegacyForward}
+
 // openForward makes wanted our only rules in the FORWARD chain of one IP version, if the host has that chain.
 // Rules that are still needed stay in effect, and the rules of other programs are neither changed nor moved.
-func openForward(bridge string, family nftables.TableFamily, wanted []rule) (done Result, err error) {
+func openForward(bridge string, v6 bool, wanted []rule) (done Result, err error) {
+	family := nftables.TableFamilyIPv4
+	if v6 {
+		family = nftables.TableFamilyIPv6
+	}
+
 	for range forwardAttempts {
 		err = nft.Do(0, func(conn *nftables.Conn) error {
 			there, err := readRules(conn, bridge, family)
@@ -74,10 +82,22 @@ func readRules(conn *nftables.Conn, bridge string, family nftables.TableFamily) 
 	}
 	r.chain = chains[i]
 	r.rules, err = conn.GetRules(r.chain.Table, r.chain)
-	for r.fallback < len(r.rules) && !beginsDefault(conn, r.rules[r.fallback]) {
+	for r.fallback < len(r.rules) && !r.beginsDefault(conn, actionOf(r.rules[r.fallback])) {
 		r.fallback++
 	}
 	return r, err
+}
+
+// beginsDefault is [action.beginsDefault] for iptables-nft. Weave Net's policy controller counts as
+// the default too, because it drops the traffic of all pods that it does not know.
+func (r *forwardChain) beginsDefault(conn *nftables.Conn, a action) bool {
+	return strings.HasPrefix(a.chain, policyChain) || a.beginsDefault(func(chain string) (list []action) {
+		rules, _ := conn.GetRules(r.chain.Table, &nftables.Chain{Name: chain}) // an unreadable chain counts as an explicit denial
+		for _, rule := range rules {
+			list = append(list, actionOf(rule))
+		}
+		return list
+	})
 }
 
 // change adds the changes of the FORWARD chain to the transaction. The first wanted rule is for traffic
@@ -143,7 +163,7 @@ func (r *forwardChain) places() (top, bottom int) {
 		if leading = leading && (leadingJump(rule) || markedForAny(rule)); leading && leadingJump(rule) {
 			top = i + 1
 		}
-		if mayDeny(rule) && !markedForAny(rule) {
+		if actionOf(rule).mayDeny() && !markedForAny(rule) {
 			bottom = i + 1
 		}
 	}
@@ -154,40 +174,37 @@ func has[E expr.Any](r *nftables.Rule) bool {
 	return slices.ContainsFunc(r.Exprs, func(e expr.Any) bool { _, ok := e.(E); return ok })
 }
 
-// leadingJump reports whether a rule jumps to a chain in which Kubernetes or a user of Docker may drop.
-func leadingJump(r *nftables.Rule) bool {
-	a := actionOf(r)
-	return a.chain == "DOCKER-USER" || strings.HasPrefix(a.chain, "KUBE-")
-}
+func leadingJump(r *nftables.Rule) bool { return actionOf(r).leads() }
 
-func mayDeny(r *nftables.Rule) bool {
-	a := actionOf(r)
-	return a.denies || a.delegates
-}
+// leads reports whether a rule jumps to a chain in which Kubernetes or a user of Docker may drop.
+func (a action) leads() bool { return a.chain == "DOCKER-USER" || strings.HasPrefix(a.chain, "KUBE-") }
+
+func (a action) mayDeny() bool { return a.denies || a.delegates }
 
 // beginsDefault reports whether a rule and the rules below it handle the traffic that nobody has
-// decided about. ufw logs such traffic as blocked before it applies the policy. Weave Net's policy
-// controller drops the traffic of all pods that it does not know.
-func beginsDefault(conn *nftables.Conn, r *nftables.Rule) bool {
-	a := actionOf(r)
-	if strings.HasSuffix(a.chain, "-after-logging-forward") || strings.HasPrefix(a.chain, policyChain) {
+// decided about. ufw logs such traffic as blocked before it applies the policy. actions returns the
+// rules of a chain.
+func (a action) beginsDefault(actions func(chain string) []action) bool {
+	if strings.HasSuffix(a.chain, "-after-logging-forward") {
 		return true
 	}
-	return !leadingJump(r) && deniesAll(conn, r.Table, a, 0)
+	return !a.leads() && a.deniesAll(actions, 0)
 }
+
+// maxJumps is the depth of the kernel's jump stack in nftables.
+const maxJumps = 16
 
 // deniesAll reports whether an action is unconditional, and denies or leads to a chain that denies by
 // default.
-func deniesAll(conn *nftables.Conn, table *nftables.Table, a action, depth int) bool {
-	const maxDepth = 16 // of the kernel's jump stack
-	if a.conditional || a.chain == "" || depth == maxDepth {
+func (a action) deniesAll(actions func(chain string) []action, depth int) bool {
+	if a.conditional || a.chain == "" || depth == maxJumps {
 		return a.denies && !a.conditional
 	}
-	rules, _ := conn.GetRules(table, &nftables.Chain{Name: a.chain}) // an unreadable chain counts as an explicit denial
-	for _, r := range rules {
-		if a := actionOf(r); a.ends && !a.conditional {
+	for _, next := range actions(a.chain) {
+		if next.ends && !next.conditional {
 			return false
-		} else if deniesAll(conn, table, a, depth+1) {
+		}
+		if next.deniesAll(actions, depth+1) {
 			return true
 		}
 	}

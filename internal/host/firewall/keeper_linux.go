@@ -189,17 +189,30 @@ func (k *Keeper) apply(want Rules) (done Result, err error) {
 	}
 	err = k.explainer.Explain(err, prereq.Firewall, prereq.Routes)
 	done, k.done, k.inspected = k.done, Result{}, time.Now()
-	for _, family := range forwardFamilies {
-		if err == nil {
-			var forward Result
-			forward, err = openForward(want.Bridge, family, want.family(family == nftables.TableFamilyIPv6).forwarding())
-			k.restored = k.restored || k.opened && len(forward.Added)+forward.Removed > 0
-			done.Added, done.Removed, done.Moved = append(done.Added, forward.Added...), done.Removed+forward.Removed, done.Moved+forward.Moved
-		}
+	if err == nil {
+		err = k.openForward(want, &done)
 	}
-	k.opened, done.Obstacles = k.opened || err == nil, hostObstacles(want)
+	k.opened = k.opened || err == nil
+	done.Obstacles, done.Blocked = hostObstacles(want)
 	k.readingTime.Store(int64(time.Since(k.inspected)))
 	return done, privilege.Wrap(err, "the packet filter")
+}
+
+// openForward accepts the overlay's traffic in all FORWARD chains, and adds the changes to done. The
+// caller holds mu.
+func (k *Keeper) openForward(want Rules, done *Result) (err error) {
+	for _, open := range forwardChains {
+		for _, v6 := range []bool{false, true} {
+			forward, failure := open(want.Bridge, v6, want.family(v6).forwarding())
+			err = errors.Join(err, failure)
+
+			k.restored = k.restored || (k.opened && len(forward.Added)+forward.Removed > 0)
+			done.Added = append(done.Added, forward.Added...)
+			done.Removed += forward.Removed
+			done.Moved += forward.Moved
+		}
+	}
+	return err
 }
 
 func (f Rules) check() error {
@@ -228,6 +241,8 @@ func (k *Keeper) report(done Result, err error) {
 		}
 	}
 	k.status.Trouble = trouble
+	k.status.Blocked = done.Blocked
+	k.status.Inspected = true
 	if err != nil {
 		return
 	}
@@ -247,7 +262,7 @@ func (k *Keeper) report(done Result, err error) {
 
 // replaceWeaveNet removes the rules of Weave Net, which ours replace. It describes problems with rules that stay.
 func (k *Keeper) replaceWeaveNet() (trouble []Trouble) {
-	found, err := RemoveWeaveNetRules(weaveNetBridge)
+	found, err := replaceWeaveNetRules(weaveNetBridge)
 	if err != nil {
 		trouble = append(trouble, Trouble{SubjectOther, err.Error()})
 	}

@@ -36,6 +36,8 @@ type Obstacle struct {
 	Extent Extent
 	// Deliberate is set for a rule that singles the traffic out, as on a host that is meant only to dial out.
 	Deliberate bool
+
+	cutsOff bool // no TCP connection between containers can be established
 }
 
 // An Extent says how much of some Traffic an Obstacle drops.

@@ -1,6 +1,7 @@
 package firewall
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -19,24 +20,28 @@ import (
 // default or that single out a part of it. It disregards our own tables, and assumes that [Ensure] has run.
 // It changes nothing.
 func Obstacles(t Traffic) (list []Obstacle, err error) {
-	list = legacyObstacles(t)
+	list = legacyObstacles(t, readFilterAsEnsured(t))
 	err = inspect(func(in *inspection) { list = append(list, in.obstacles(t)...) })
 	return list, err
 }
 
 // hostObstacles describes the rules of other programs that drop the traffic of containers, and the kernel
-// settings that keep an exposed host from routing.
-func hostObstacles(f Rules) (list []Trouble) {
+// settings that keep an exposed host from routing. blocked is as in [Status].
+func hostObstacles(f Rules) (list []Trouble, blocked string) {
 	traffic := f.traffic()
 	add := func(t Traffic, found []Obstacle) {
 		for _, o := range found {
 			if trouble, ok := o.summary(t.Kind); ok && !slices.Contains(list, trouble) {
 				list = append(list, trouble)
 			}
+			if o.cutsOff && !t.IPv6 {
+				blocked = cmp.Or(blocked, o.String())
+			}
 		}
 	}
+	legacy := map[bool]*xtTable{false: readFilter(f.Bridge, false), true: readFilter(f.Bridge, true)}
 	for _, t := range traffic {
-		add(t, legacyObstacles(t))
+		add(t, legacyObstacles(t, legacy[t.IPv6]))
 	}
 	err := inspect(func(in *inspection) {
 		for _, t := range traffic {
@@ -52,7 +57,7 @@ func hostObstacles(f Rules) (list []Trouble) {
 	if slices.ContainsFunc(f.Exposed, is6) && device.Sysctl("ipv6/conf/all/forwarding") == "0" {
 		list = append(list, Trouble{SubjectForwarding6, ForwardingDisabled6})
 	}
-	return list
+	return list, blocked
 }
 
 // traffic returns the traffic that a host with these rules has to accept from its containers.

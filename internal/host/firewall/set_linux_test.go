@@ -370,18 +370,20 @@ func TestObstaclesAreNamed(t *testing.T) {
 
 func TestLegacyObstacles(t *testing.T) {
 	in, out, drop := [3]string{"weave", "", "ACCEPT"}, [3]string{"", "weave", "ACCEPT"}, [3]string{"", "", "DROP"}
+	denied := [3]string{"weave", "", "DROP"}
 	for name, tt := range map[string]struct {
 		policy  string
 		rules   [][3]string
 		blocked bool
 	}{
-		"empty table":         {policy: "ACCEPT"},
-		"policy drops":        {policy: "DROP", blocked: true},
-		"rule drops":          {policy: "ACCEPT", rules: [][3]string{drop}, blocked: true},
-		"remedy applied":      {policy: "DROP", rules: [][3]string{out, in, drop}},
-		"bridged only":        {policy: "DROP", rules: [][3]string{{"weave", "weave", "ACCEPT"}}},
-		"one direction":       {policy: "DROP", rules: [][3]string{out}, blocked: true},
-		"accepted after drop": {policy: "ACCEPT", rules: [][3]string{drop, in, out}, blocked: true},
+		"empty table":       {policy: "ACCEPT"},
+		"policy drops":      {policy: "DROP"}, // the daemon's rules override the default
+		"final rule drops":  {policy: "ACCEPT", rules: [][3]string{drop}},
+		"bridge is denied":  {policy: "ACCEPT", rules: [][3]string{denied}, blocked: true},
+		"other is denied":   {policy: "DROP", rules: [][3]string{{"eth7", "", "DROP"}}},
+		"remedy applied":    {policy: "DROP", rules: [][3]string{out, in, denied}},
+		"bridged only":      {policy: "DROP", rules: [][3]string{{"weave", "weave", "ACCEPT"}, denied}},
+		"accepted too late": {policy: "DROP", rules: [][3]string{denied, in, out}, blocked: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			h, err := labtest.New(t).Host("a")

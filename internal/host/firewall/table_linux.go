@@ -29,9 +29,6 @@ var tableKinds = [...]tableKind{
 	{nftables.TableFamilyIPv6, Table, func(f Rules) table { return f.natTable(true) }},
 }
 
-// forwardFamilies are the families in which iptables has a FORWARD chain.
-var forwardFamilies = []nftables.TableFamily{nftables.TableFamilyIPv4, nftables.TableFamilyIPv6}
-
 // addTable adds the contents of tableKinds[kind] to a batch, and returns the rules by their IDs.
 func addTable(b *nft.Batch, kind int, f Rules, ended *conntrack.Ended) map[nft.RuleID]rule {
 	t, rules := tableKinds[kind].describe(f), map[nft.RuleID]rule{}
@@ -79,9 +76,11 @@ func Remove(bridge string) error {
 		return err
 	}
 	var errs []error
-	for _, family := range forwardFamilies {
-		if _, err := openForward(bridge, family, nil); !errors.Is(err, errors.ErrUnsupported) {
-			errs = append(errs, err)
+	for _, open := range forwardChains {
+		for _, v6 := range []bool{false, true} {
+			if _, err := open(bridge, v6, nil); !errors.Is(err, errors.ErrUnsupported) {
+				errs = append(errs, err)
+			}
 		}
 	}
 	for _, kind := range tableKinds {

@@ -2,7 +2,6 @@ package firewall
 
 import (
 	"errors"
-	"os"
 	"slices"
 	"strings"
 
@@ -43,6 +42,13 @@ func RemoveWeaveNetRules(bridge string) (found WeaveNetRules, err error) {
 	return found, privilege.Wrap(err, "removing the firewall rules of Weave Net")
 }
 
+// replaceWeaveNetRules is like [RemoveWeaveNetRules] for a host whose containers keep running.
+func replaceWeaveNetRules(bridge string) (WeaveNetRules, error) {
+	found := WeaveNetRules{replaced: true}
+	err := found.remove(bridge)
+	return found, privilege.Wrap(err, "removing the firewall rules of Weave Net")
+}
+
 // remove removes the rules from both variants of iptables.
 func (w *WeaveNetRules) remove(bridge string) error {
 	err := nft.Do(0, func(conn *nftables.Conn) error { return w.removeNFT(conn, bridge) })
@@ -50,9 +56,7 @@ func (w *WeaveNetRules) remove(bridge string) error {
 		err = nil
 	}
 	for _, table := range iptables {
-		if legacy := w.removeLegacy(table, bridge); !errors.Is(legacy, os.ErrNotExist) {
-			err = errors.Join(err, legacy)
-		}
+		err = errors.Join(err, w.removeLegacy(table, bridge))
 	}
 	return err
 }

@@ -1,7 +1,6 @@
 package firewall
 
 import (
-	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -31,7 +30,7 @@ func RemoveWeaveNetPolicy(bridge string) (removed []string, err error) {
 	if err := device.CheckNames(bridge); err != nil {
 		return nil, err
 	}
-	found := WeaveNetRules{controller: true}
+	found := WeaveNetRules{controller: true, replaced: true}
 	if err := found.remove(bridge); err != nil {
 		return found.Removed, privilege.Wrap(err, "removing the policy rules of Weave Net")
 	}
@@ -83,18 +82,6 @@ func denies(r *nftables.Rule, bridge string) bool {
 		l, ok := e.(*expr.Log)
 		return ok && l.Group == policyLogGroup
 	})
-}
-
-// denies is the same for a rule of iptables-legacy.
-func (e xtEntry) denies(bridge string) bool {
-	const in, out = 16, 32
-	if e[in] != 0 || !bytes.HasPrefix(e[out:], append([]byte(bridge), 0)) {
-		return false
-	}
-	if v, ok := e.verdict(); ok {
-		return v == xtDrop && binary.NativeEndian.Uint16(e[xtTargetAt:]) == xtHeader && bytes.Equal(e[:in], make([]byte, in))
-	}
-	return e.targetName() == "NFLOG" && binary.NativeEndian.Uint16(e.target()[xtTargetHeader+4:]) == policyLogGroup
 }
 
 // mentions reports whether a rule contains a comparison with the name of a device.

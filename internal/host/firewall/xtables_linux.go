@@ -1,40 +1,39 @@
 package firewall
 
 import (
-	"bytes"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"os"
 	"runtime"
 	"slices"
 	"strings"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
 
-// The interface of iptables-legacy, from linux/netfilter_ipv4/ip_tables.h: a table is read and replaced as a whole. It is a list
-// of entries. A user-defined chain begins with an entry whose target ERROR contains its name. A jump is the offset of an entry.
+// The kernel's interface for iptables-legacy consists of socket options, which read and replace a
+// table as a whole. See linux/netfilter_ipv4/ip_tables.h and linux/netfilter_ipv6/ip6_tables.h.
 const (
-	xtReplace = 64 // to set
-	xtInfo    = 64 // to get
-	xtEntries = 65 // to get
-
-	xtHeader       = 112 // of an entry: addresses, interfaces, offsets, counters
-	xtTargetHeader = 32  // size, name, revision
-	xtNameLen      = 29
-	xtTargetAt     = 88 // position of the target's offset in an entry
-	xtNextAt       = 90 // position of the next entry's offset in an entry
-
-	xtDrop, xtAccept = -1, -2
-	invertOut        = 2 // the rule matches all other interfaces
+	xtGetInfo, xtGetEntries     = 64, 65
+	xtSetReplace, xtAddCounters = 64, 65
 )
 
-// xtTable is struct ipt_getinfo.
-type xtTable struct {
+// xtLockFile is the lock that the iptables programs hold from reading a table until they have
+// replaced it.
+var xtLockFile = "/run/xtables.lock"
+
+// xtLockTimeout is short because attaching a container may wait for the firewall. The next
+// inspection tries again.
+const xtLockTimeout = 2 * time.Second
+
+// xtInfo is struct ipt_getinfo.
+type xtInfo struct {
 	Name                 [32]byte
 	Hooks                uint32
-	HookEntry, Underflow [5]uint32
+	HookEntry, Underflow [unix.NF_INET_NUMHOOKS]uint32
 	Entries, Size        uint32
 }
 
@@ -42,166 +41,170 @@ type xtTable struct {
 type xtReplacement struct {
 	Name                 [32]byte
 	Hooks, Entries, Size uint32
-	HookEntry, Underflow [5]uint32
+	HookEntry, Underflow [unix.NF_INET_NUMHOOKS]uint32
 	OldEntries           uint32
-	Counters             unsafe.Pointer // to a buffer with 16 bytes for each old entry
+	Counters             unsafe.Pointer // to a buffer that receives the counters of the old entries
 }
 
-// xtEntry is a rule or the beginning of a chain: struct ipt_entry.
-type xtEntry []byte
-
-func (e xtEntry) target() []byte { return e[binary.NativeEndian.Uint16(e[xtTargetAt:]):] }
-
-func (e xtEntry) targetName() string { return unix.ByteSliceToString(e.target()[2 : 2+xtNameLen]) }
-
-// chain returns the name of the user-defined chain that begins with the entry, "" for other entries.
-func (e xtEntry) chain() string {
-	if e.targetName() != "ERROR" {
-		return ""
+// editLegacy lets edit change a table of iptables-legacy, and atomically replaces the table if edit
+// returns true. It may call edit several times. A table that is not in use is left alone.
+func editLegacy(v *xtVersion, name string, edit func(*xtTable) (changed bool, err error)) error {
+	// Nearly all calls change nothing, and need not wait for the lock.
+	if t, err := editedCopy(v, name, edit); t == nil {
+		return err
 	}
-	return unix.ByteSliceToString(e.target()[xtTargetHeader:])
-}
 
-// verdict returns the offset of a jump, or a negative number for a verdict. ok is false if the target is not a standard one.
-func (e xtEntry) verdict() (v int32, ok bool) {
-	if e.targetName() != "" {
-		return 0, false
+	unlock, err := lockLegacy()
+	if err != nil {
+		return fmt.Errorf("%s: %w", v.program, err)
 	}
-	return int32(binary.NativeEndian.Uint32(e.target()[xtTargetHeader:])), true
-}
+	defer unlock()
 
-// readXT reads a table of iptables-legacy. The error wraps [os.ErrNotExist] if the table is not in use. It checks that first,
-// since the kernel would otherwise create the table.
-func readXT(socket int, name string) (t xtTable, entries []xtEntry, err error) {
-	used, err := os.ReadFile("/proc/thread-self/net/ip_tables_names")
-	if err != nil || !slices.Contains(strings.Fields(string(used)), name) {
-		return t, nil, os.ErrNotExist
-	}
-	copy(t.Name[:], name)
-	if err := xtGet(socket, xtInfo, unsafe.Pointer(&t), unsafe.Sizeof(t)); err != nil {
-		return t, nil, err
-	}
-	const header = 40 // name and size, aligned
-	buf := make([]byte, header+int(t.Size))
-	copy(buf, name)
-	binary.NativeEndian.PutUint32(buf[len(t.Name):], t.Size)
-	if err := xtGet(socket, xtEntries, unsafe.Pointer(&buf[0]), uintptr(len(buf))); err != nil {
-		return t, nil, err
-	}
-	for rest := buf[header:]; len(rest) >= xtHeader; {
-		next := int(binary.NativeEndian.Uint16(rest[xtNextAt:]))
-		if next < xtHeader || next > len(rest) {
-			return t, nil, fmt.Errorf("table %s: invalid entry size %d", name, next)
+	// The kernel returns EAGAIN if a program that does not share our lock has changed the number of
+	// entries since we read them.
+	for range forwardAttempts {
+		var t *xtTable
+		if t, err = editedCopy(v, name, edit); t == nil {
+			return err
 		}
-		entries, rest = append(entries, xtEntry(rest[:next])), rest[next:]
+		if err = t.write(); !errors.Is(err, unix.EAGAIN) {
+			break
+		}
 	}
-	return t, entries, nil
-}
-
-func xtGet(socket, option int, value unsafe.Pointer, size uintptr) error {
-	length := uint32(size)
-	_, _, errno := unix.Syscall6(unix.SYS_GETSOCKOPT, uintptr(socket), unix.IPPROTO_IP, uintptr(option),
-		uintptr(value), uintptr(unsafe.Pointer(&length)), 0)
-	if errno != 0 {
-		return os.NewSyscallError("getsockopt", errno)
+	if err != nil {
+		return fmt.Errorf("%s: replace table %s: %w", v.program, name, err)
 	}
 	return nil
 }
 
-// replaceXT atomically replaces a table by a subset of its entries. Their counters are reset.
-func replaceXT(socket int, t xtTable, entries []xtEntry, stays func(i int) bool) error {
-	moved := map[uint32]uint32{} // new offsets; a removed entry has that of the next remaining one
-	var kept []xtEntry
-	old, size := uint32(0), uint32(0)
-	for i, e := range entries {
-		moved[old] = size
-		old += uint32(len(e))
-		if stays(i) {
-			kept, size = append(kept, e), size+uint32(len(e))
-		}
+// editedCopy reads a table and applies edit. It returns nil unless the table needs to be written.
+func editedCopy(v *xtVersion, name string, edit func(*xtTable) (bool, error)) (*xtTable, error) {
+	t, err := readLegacy(v, name)
+	if t == nil {
+		return nil, err
 	}
-	counters := make([]byte, 16*max(len(entries), 1))
-	r := xtReplacement{
-		Name: t.Name, Hooks: t.Hooks, Entries: uint32(len(kept)), Size: size, HookEntry: t.HookEntry, Underflow: t.Underflow,
-		OldEntries: t.Entries, Counters: unsafe.Pointer(&counters[0]),
+	if changed, err := edit(t); !changed || err != nil {
+		return nil, err
 	}
-	for hook := range r.HookEntry {
-		if t.Hooks&(1<<hook) != 0 {
-			r.HookEntry[hook], r.Underflow[hook] = moved[t.HookEntry[hook]], moved[t.Underflow[hook]]
-		}
-	}
-	buf := append([]byte(nil), unsafe.Slice((*byte)(unsafe.Pointer(&r)), unsafe.Sizeof(r))...)
-	for _, e := range kept {
-		e = slices.Clone(e)
-		if v, ok := e.verdict(); ok && v >= 0 {
-			binary.NativeEndian.PutUint32(e.target()[xtTargetHeader:], moved[uint32(v)])
-		}
-		buf = append(buf, e...)
-	}
-	err := unix.SetsockoptString(socket, unix.IPPROTO_IP, xtReplace, string(buf))
-	runtime.KeepAlive(counters)
-	return os.NewSyscallError("setsockopt", err)
+	return t, nil
 }
 
-// forwards reports whether an entry is one of Weave Net's rules for traffic that enters or leaves by a bridge.
-func (e xtEntry) forwards(bridge string) bool {
-	const in, out, inMask, outMask, end, inverted = 16, 32, 48, 64, 80, 83
-	v, _ := e.verdict()
-	simple := binary.NativeEndian.Uint16(e[xtTargetAt:]) == xtHeader
-	addresses := bytes.Equal(e[:in], make([]byte, in)) && binary.NativeEndian.Uint16(e[end:]) == 0
-	name := append([]byte(bridge), 0)
-	exact := func(at, mask int) bool {
-		return bytes.HasPrefix(e[at:at+in], name) && bytes.Count(e[mask:mask+in], []byte{0xff}) == len(name)
+// lockLegacy takes the lock of the iptables programs.
+func lockLegacy() (unlock func(), err error) {
+	file, err := os.OpenFile(xtLockFile, os.O_RDONLY|os.O_CREATE, 0o600)
+	if err != nil {
+		// A user namespace or a read-only /run has no lock that other programs could take.
+		return func() {}, nil
 	}
-	entering, leaving := exact(in, inMask), exact(out, outMask)
-	switch {
-	case !addresses || !leaving:
-		return false
-	case entering:
-		return simple && v == xtAccept && e[inverted]&^invertOut == 0
-	case simple:
-		return v == xtDrop && e[inverted] == 0 && unix.ByteSliceToString(e[in:out]) == "docker0"
+
+	for end := time.Now().Add(xtLockTimeout); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+		if unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil {
+			return func() { _ = file.Close() }, nil
+		}
 	}
-	match := unix.ByteSliceToString(e[xtHeader+2:][:xtNameLen])
-	return v == xtAccept && e[inverted] == 0 && (match == "conntrack" || match == "state") && e[in] == 0
+	return nil, errors.Join(fmt.Errorf("another program holds the lock %s", xtLockFile), file.Close())
 }
 
-// removeLegacy removes chains and rules of a table of iptables-legacy in one step.
-func (w *WeaveNetRules) removeLegacy(table, bridge string) error {
-	socket, err := unix.Socket(unix.AF_INET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.IPPROTO_RAW)
+// readLegacy reads a table of iptables-legacy. It returns nil if the table is not in use.
+func readLegacy(v *xtVersion, name string) (*xtTable, error) {
+	// Asking for an unused table would make the kernel create it.
+	used, _ := os.ReadFile("/proc/thread-self/net/" + v.namesFile) // missing without iptables-legacy
+	if !slices.Contains(strings.Fields(string(used)), name) {
+		return nil, nil
+	}
+
+	// The kernel returns EAGAIN if the table's size has changed between the two requests.
+	var t *xtTable
+	var err error
+	for range forwardAttempts {
+		if t, err = v.read(name); !errors.Is(err, unix.EAGAIN) {
+			break
+		}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s: read table %s: %w", v.program, name, err)
+	}
+	return t, nil
+}
+
+func (v *xtVersion) read(name string) (*xtTable, error) {
+	var info xtInfo
+	copy(info.Name[:], name)
+	if err := v.get(xtGetInfo, bytesOf(&info)); err != nil {
+		return nil, err
+	}
+
+	header := xtRequest(info.Name, info.Size)
+	buf := append(header, make([]byte, info.Size)...)
+	if err := v.get(xtGetEntries, buf); err != nil {
+		return nil, err
+	}
+	return parseLegacy(v, info, buf[len(header):])
+}
+
+// write replaces the kernel's table. The remaining rules keep their counters.
+func (t *xtTable) write() error {
+	info, entries, origins := t.encode()
+	old := make([]byte, xtCounterSize*t.info.Entries)
+	request := xtReplacement{
+		Name: info.Name, Hooks: info.Hooks, Entries: info.Entries, Size: info.Size,
+		HookEntry: info.HookEntry, Underflow: info.Underflow,
+		OldEntries: t.info.Entries, Counters: unsafe.Pointer(&old[0]),
+	}
+
+	// The request is copied as bytes, so the runtime would not adjust the pointer if old moved.
+	var pinner runtime.Pinner
+	pinner.Pin(&old[0])
+	defer pinner.Unpin()
+	if err := t.version.set(xtSetReplace, append(xtPadded(bytesOf(&request)), entries...)); err != nil {
+		return err
+	}
+
+	counters := xtRequest(info.Name, info.Entries)
+	for _, origin := range origins {
+		if origin == xtAdded {
+			counters = append(counters, make([]byte, xtCounterSize)...)
+		} else {
+			counters = append(counters, old[origin*xtCounterSize:][:xtCounterSize]...)
+		}
+	}
+	_ = t.version.set(xtAddCounters, counters) // the rules are in effect, which matters more
+	return nil
+}
+
+// xtRequest returns the header of struct ipt_get_entries or xt_counters_info.
+func xtRequest(table [32]byte, n uint32) []byte {
+	return xtPadded(binary.NativeEndian.AppendUint32(table[:], n))
+}
+
+func bytesOf[T any](p *T) []byte { return unsafe.Slice((*byte)(unsafe.Pointer(p)), unsafe.Sizeof(*p)) }
+
+func (v *xtVersion) get(option int, value []byte) error {
+	return v.withSocket("getsockopt", func(fd int) error {
+		length := uint32(len(value))
+		_, _, errno := unix.Syscall6(unix.SYS_GETSOCKOPT, uintptr(fd), uintptr(v.level), uintptr(option),
+			uintptr(unsafe.Pointer(&value[0])), uintptr(unsafe.Pointer(&length)), 0)
+		if errno != 0 {
+			return errno
+		}
+		return nil
+	})
+}
+
+func (v *xtVersion) set(option int, value []byte) error {
+	return v.withSocket("setsockopt", func(fd int) error {
+		return unix.SetsockoptString(fd, v.level, option, string(value))
+	})
+}
+
+// withSocket makes a system call on a new socket. Any socket of the IP version will do, and a UDP
+// socket does not require CAP_NET_RAW.
+func (v *xtVersion) withSocket(call string, f func(fd int) error) error {
+	fd, err := unix.Socket(v.domain, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return os.NewSyscallError("socket", err)
 	}
-	defer unix.Close(socket)
-	t, entries, err := readXT(socket, table)
-	if err != nil {
-		return err
-	}
-	var chains []string
-	starts, offset, previous := map[uint32]string{}, uint32(0), ""
-	for _, e := range entries {
-		if previous != "" {
-			starts[offset] = previous
-		}
-		if previous = e.chain(); previous != "" {
-			chains = append(chains, previous)
-		}
-		offset += uint32(len(e))
-	}
-	remove := w.classify(table, chains)
-	if len(remove) == 0 {
-		return nil
-	}
-	inside := ""
-	goes := make([]bool, len(entries))
-	for i, e := range entries {
-		if name := e.chain(); name != "" {
-			inside = name
-		}
-		v, ok := e.verdict()
-		leads := ok && v >= 0 && slices.Contains(remove, starts[uint32(v)])
-		ours := !w.Policy && e.forwards(bridge) || w.controller && e.denies(bridge)
-		goes[i] = leads || slices.Contains(remove, inside) || inside == "" && table == "filter" && ours
-	}
-	return replaceXT(socket, t, entries, func(i int) bool { return !goes[i] })
+	defer unix.Close(fd)
+
+	return os.NewSyscallError(call, f(fd))
 }

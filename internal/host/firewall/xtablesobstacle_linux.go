@@ -4,37 +4,54 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
-	"os"
+	"net"
+	"net/netip"
 	"slices"
-	"strings"
 
+	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 )
 
-// legacyObstacles describes the filter table of iptables-legacy, if it may drop the traffic. The table
-// exists as soon as somebody has listed it, so its presence alone means nothing.
-func legacyObstacles(t Traffic) []Obstacle {
-	if t.Kind == Bridged && !t.class().BridgeNetfilter {
+// readFilter returns the filter table of iptables-legacy without the rules of Weave Net, so that an
+// obstacle is known before those rules are removed. It returns nil if there is no such table.
+func readFilter(bridge string, v6 bool) *xtTable {
+	t, _ := readLegacy(xtVersionOf(v6), "filter") // openLegacyForward reports the error
+	if t != nil && bridge == weaveNetBridge {
+		(&WeaveNetRules{controller: true}).removeFrom(t, "filter", bridge)
+	}
+	return t
+}
+
+// readFilterAsEnsured is like readFilter, but adds our rules, as [Ensure] would.
+func readFilterAsEnsured(traffic Traffic) *xtTable {
+	t := readFilter(traffic.Bridge, traffic.IPv6)
+	if t != nil && len(traffic.Bridge) < unix.IFNAMSIZ {
+		t.openForward(traffic.Bridge, Rules{Bridge: traffic.Bridge}.forwarding())
+	}
+	return t
+}
+
+// legacyObstacles describes a filter table of iptables-legacy, if it may drop the traffic. The table
+// may be nil.
+func legacyObstacles(t Traffic, table *xtTable) []Obstacle {
+	if table == nil || (t.Kind == Bridged && !t.class().BridgeNetfilter) {
 		return nil
 	}
-	file, program := "ip_tables_names", "iptables-legacy"
-	if t.IPv6 {
-		file, program = "ip6_tables_names", "ip6tables-legacy"
+
+	judge := table.forwardExtent
+	if t.Kind == ToDNS || t.Kind == FromPeers {
+		judge = table.inputExtent
 	}
-	names, _ := os.ReadFile("/proc/thread-self/net/" + file) // missing where there is no iptables-legacy
-	if !slices.Contains(strings.Fields(string(names)), "filter") {
-		return nil
-	}
-	drops, excepted := true, true // the IPv6 table is not decoded, so it can only explain a loss
-	if !t.IPv6 {
-		drops, excepted = legacyDrops(t)
-	}
+	extent, drops := judge(t)
 	if !drops {
 		return nil
 	}
-	o := Obstacle{Cause: fmt.Sprintf("%s has rules that may drop %s", program, t.Kind), Extent: Likely}
-	if excepted {
-		o.Extent = Some
+
+	program := table.version.program
+	o := Obstacle{Cause: fmt.Sprintf("%s has rules that may drop %s", program, t.Kind), Extent: extent}
+	if extent == All {
+		o.Cause = fmt.Sprintf("%s drops %s", program, t.Kind)
+		o.cutsOff = t.Kind == Bridged
 	}
 	if plainName.MatchString(t.Bridge) {
 		o.Fix = t.iptablesFix(program)
@@ -42,57 +59,176 @@ func legacyObstacles(t Traffic) []Obstacle {
 	return []Obstacle{o}
 }
 
-// legacyDrops reports whether the IPv4 filter table may drop the traffic, and whether it seems to make
-// an exception for it. Chains other than FORWARD and INPUT are not followed.
-func legacyDrops(t Traffic) (drops, excepted bool) {
-	socket, err := unix.Socket(unix.AF_INET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.IPPROTO_RAW)
-	if err != nil {
-		return true, false
+// cutsOff reports whether the table drops all connections between the containers of a bridge.
+func (t *xtTable) cutsOff(bridge string) bool {
+	found := legacyObstacles(Traffic{Kind: Bridged, Bridge: bridge}, t)
+	return len(found) > 0 && found[0].cutsOff
+}
+
+// inputExtent judges traffic to the host. It does not follow jumps, and takes any rule that mentions
+// the port for an exception.
+func (t *xtTable) inputExtent(traffic Traffic) (extent Extent, drops bool) {
+	dropsAll := func(r xtRule) bool { return r.drops() && r.unconditional() }
+	if !slices.ContainsFunc(t.builtIn(unix.NF_INET_LOCAL_IN).all(), dropsAll) {
+		return Some, false
 	}
-	defer unix.Close(socket)
-	table, entries, err := readXT(socket, "filter")
-	if err != nil {
-		return true, false
-	}
-	if t.Kind == ToDNS || t.Kind == FromPeers {
-		port := binary.NativeEndian.AppendUint16(nil, t.Port) // as the matches tcp, udp and multiport store it
-		return slices.ContainsFunc(table.chain(entries, unix.NF_INET_LOCAL_IN), func(e xtEntry) bool { return e.drops() && e.matchesOnly("", "") }),
-			slices.ContainsFunc(entries, func(e xtEntry) bool { return bytes.Contains(e[xtHeader:len(e)-len(e.target())], port) })
-	}
-	for _, e := range table.chain(entries, unix.NF_INET_FORWARD) {
-		switch verdict, standard := e.verdict(); {
-		case e.drops():
-			return true, false
-		case verdict == xtAccept && (e.matchesOnly(t.Bridge, "") || t.Kind == Bridged && e.matchesOnly(t.Bridge, t.Bridge)):
-			return false, false
-		case standard && verdict != xtAccept: // another chain may drop
-			drops = true
+
+	port := binary.NativeEndian.AppendUint16(nil, traffic.Port) // as the matches tcp, udp and multiport store it
+	for _, c := range t.chains {
+		for _, r := range c.rules {
+			matches, _ := r.matches()
+			if slices.ContainsFunc(matches, func(m xtExtension) bool { return bytes.Contains(m.options(), port) }) {
+				return Some, true
+			}
 		}
 	}
-	return drops, false
+	return Likely, true
 }
 
-// chain returns the rules of a hook's chain, followed by the entry for its policy.
-func (t xtTable) chain(entries []xtEntry, hook int) (list []xtEntry) {
-	offset := uint32(0)
-	for _, e := range entries {
-		if t.HookEntry[hook] <= offset && offset <= t.Underflow[hook] {
-			list = append(list, e)
-		}
-		offset += uint32(len(e))
+// forwardExtent judges the first packets of forwarded connections.
+func (t *xtTable) forwardExtent(traffic Traffic) (extent Extent, drops bool) {
+	w := xtWalk{Traffic: traffic, chains: map[*xtChain]xtFate{}}
+	switch f := w.through(t.forward()); {
+	case !f.accepted:
+		return All, f.dropped
+	case f.droppedByDefault:
+		return Likely, true
+	default:
+		return Some, f.dropped
 	}
-	return list
 }
 
-func (e xtEntry) drops() bool {
-	verdict, _ := e.verdict()
-	return verdict == xtDrop || e.targetName() == "REJECT"
+// An xtFate says what may happen to some of the packets that enter a chain.
+type xtFate struct {
+	accepted, dropped, returned bool
+	droppedByDefault            bool // a rule drops all packets that earlier rules have left
 }
 
-// matchesOnly reports whether the rule's only conditions are these interfaces. "" matches any interface.
-func (e xtEntry) matchesOnly(in, out string) bool {
-	const inAt, outAt, masksAt, protocolAt, end = 16, 32, 48, 80, 84 // in struct ipt_ip
-	zero := func(b []byte) bool { return len(bytes.Trim(b, "\x00")) == 0 }
-	return binary.NativeEndian.Uint16(e[xtTargetAt:]) == xtHeader && zero(e[:inAt]) && zero(e[protocolAt:end]) &&
-		unix.ByteSliceToString(e[inAt:outAt]) == in && unix.ByteSliceToString(e[outAt:masksAt]) == out
+// An xtWalk follows the packets of some traffic through the chains of a table.
+type xtWalk struct {
+	Traffic
+	chains map[*xtChain]xtFate // each chain is evaluated once
+}
+
+func (w xtWalk) through(c *xtChain) (f xtFate) {
+	if known, ok := w.chains[c]; ok {
+		return known
+	}
+	w.chains[c] = xtFate{} // the kernel refuses loops
+	defer func() { w.chains[c] = f }()
+
+	for _, r := range c.all() {
+		applies := w.applies(r.xtEntry)
+		if applies == never {
+			continue
+		}
+
+		result, continues := w.apply(r)
+		f.accepted = f.accepted || result.accepted
+		f.dropped = f.dropped || result.dropped
+		f.returned = f.returned || result.returned
+		if applies == always {
+			f.droppedByDefault = f.droppedByDefault || result.droppedByDefault
+			if !continues {
+				break
+			}
+		}
+	}
+
+	// A RETURN in a built-in chain applies the policy.
+	if c.name == "" && f.returned {
+		f.accepted = f.accepted || c.last.verdict() == xtAccept
+		f.dropped = f.dropped || c.last.drops()
+	}
+	return f
+}
+
+// apply returns the fate of the packets that match a rule, and whether some reach the next rule.
+func (w xtWalk) apply(r xtRule) (f xtFate, continues bool) {
+	switch {
+	case r.jump != nil && r.isGoto():
+		return w.through(r.jump), false
+	case r.jump != nil:
+		f = w.through(r.jump)
+		continues, f.returned = f.returned, false
+		f.droppedByDefault = f.droppedByDefault && !continues
+		return f, continues
+	case r.drops():
+		return xtFate{dropped: true, droppedByDefault: true}, false
+	case r.verdict() == xtAccept:
+		return xtFate{accepted: true}, false
+	case r.verdict() == xtReturn:
+		return xtFate{returned: true}, false
+	case r.targetName() == "NFQUEUE":
+		return xtFate{accepted: true, dropped: true}, false
+	}
+	return xtFate{}, true
+}
+
+// A coverage says to how many packets of some traffic a condition applies.
+type coverage uint8
+
+const (
+	never coverage = iota
+	possibly
+	always
+)
+
+func coverageOf(all bool) coverage {
+	if all {
+		return always
+	}
+	return never
+}
+
+// applies evaluates the conditions of an entry.
+func (w xtWalk) applies(e xtEntry) coverage {
+	result := min(coverageOf(e.link(xtIn).matches(w.Bridge)), e.covers(xtIn, w.Subnet))
+
+	// Routed traffic leaves by an unknown device other than the bridge, for an unknown address.
+	switch out := e.link(xtOut); {
+	case w.Kind == Bridged:
+		result = min(result, coverageOf(out.matches(w.Bridge)), e.covers(xtOut, w.Subnet))
+	case out == named(w.Bridge):
+		result = never
+	case out == link{}, out == notNamed(w.Bridge):
+		result = min(result, e.covers(xtOut, netip.Prefix{}))
+	default:
+		result = min(result, possibly)
+	}
+
+	if !e.anyProtocol() {
+		result = min(result, possibly)
+	}
+
+	matches, _ := e.matches()
+	for _, m := range matches {
+		if states, ok := m.states(); ok {
+			result = min(result, coverageOf(states&expr.CtStateBitNEW != 0))
+		} else {
+			result = min(result, possibly)
+		}
+	}
+	return result
+}
+
+// covers evaluates the condition on an address for a subnet, which is zero if it is not known.
+func (e xtEntry) covers(s xtSide, subnet netip.Prefix) coverage {
+	addr, mask := e.address(s)
+	negated := e.negated()&s.notAddress() != 0
+	if allZero(mask) {
+		return coverageOf(!negated)
+	}
+
+	bits, size := net.IPMask(mask).Size() // size is 0 if the mask is no prefix
+	first, _ := netip.AddrFromSlice(addr)
+	switch prefix := netip.PrefixFrom(first, bits); {
+	case size == 0 || !subnet.IsValid():
+		return possibly
+	case !prefix.Overlaps(subnet):
+		return coverageOf(negated)
+	case bits <= subnet.Bits():
+		return coverageOf(!negated)
+	}
+	return possibly
 }

@@ -247,6 +247,7 @@ func clusterConfig(env addon.Environment, args []string) (c launch.Config, boots
 	}
 	f.secret = os.Getenv(secretVariable)
 	c, err = f.config(f.Args())
+	c.Kubernetes.ProbesStatus = filepath.Base(os.Args[0]) == "launch.sh" // see calledByWeaveNet
 	return c, f.Changed("ipalloc-init"), err
 }
 

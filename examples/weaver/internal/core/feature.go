@@ -146,6 +146,9 @@ type Hooks struct {
 	Report []func(*api.Report)
 	// Ready returns an error while a new container would not get a working network.
 	Ready []func() error
+	// StatusProbe is for a manifest whose readiness probe requests Weave Net's /status. While it
+	// returns an error, that request fails at --weave-addr. It may be nil.
+	StatusProbe func() error
 	// Control wraps the handler of the control socket, which listens at addr.
 	Control []func(addr net.Addr, next http.Handler) http.Handler
 	// HostExists is as in fastdp.Config. It may be nil.

@@ -40,7 +40,7 @@ func iptablesFirewall(program, blocks string) firewall {
 
 var firewalls = map[string]firewall{
 	"iptables":        iptablesFirewall("iptables", "..xx"),
-	"iptables-legacy": iptablesFirewall("iptables-legacy", ".xxx"),
+	"iptables-legacy": iptablesFirewall("iptables-legacy", "..xx"),
 	"ufw": {
 		start: `cp /usr/share/ufw/iptables/*.rules /usr/share/ufw/ufw.conf /etc/ufw/
 			sed -i -E 's/^(IPT_SYSCTL|IPT_MODULES)=.*/\1=/' /etc/default/ufw

@@ -28,6 +28,9 @@ type Config struct {
 	Cluster func(context.Context, *enforce.Enforcer) error
 	// Addon returns the state of the add-on. It is nil unless the daemon runs as the add-on.
 	Addon func() api.ClusterStatus
+	// ProbesStatus is set if the add-on runs with Weave Net's manifest, whose readiness probe requests
+	// /status. Our manifest uses that path for its liveness probe.
+	ProbesStatus bool
 	// IsNode reports whether an address belongs to a node of the cluster. It may be nil.
 	IsNode func(netip.Addr) bool
 	// Backends resolves the address of a Service; see addon.Addon.Backends. It may be nil.

@@ -15,13 +15,17 @@ import (
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/internal/host/engine"
 	"github.com/overweave/overweave/mesh"
 )
 
 // addNodeHooks adds the report and the readiness checks of a daemon that runs as the add-on.
 func (f *Feature) addNodeHooks() {
 	hooks := f.core.Hooks()
-	hooks.Ready = append(hooks.Ready, f.bridgeNetfilter, func() error { return cutOff(f.core.Router().Status()) })
+	hooks.Ready = append(hooks.Ready, f.bridgeNetfilter, f.firewallBlocks, func() error { return cutOff(f.core.Router().Status()) })
+	if f.cfg.ProbesStatus {
+		hooks.StatusProbe = f.firewallBlocks
+	}
 	hooks.Report = append(hooks.Report, func(r *api.Report) { r.Cluster = new(f.clusterStatus()) })
 	f.core.Hook(node.Hooks{Problems: f.clusterProblems})
 }
@@ -54,6 +58,23 @@ func (f *Feature) bridgeNetfilter() error {
 	err := nft.BridgeNetfilter()
 	f.bridgeErr.Store(&err)
 	return err
+}
+
+// firewallBlocks returns an error if the host's firewall is certain to cut the pods off. A rolling
+// update then stops at this node, instead of doing the same to the whole cluster.
+func (f *Feature) firewallBlocks() error {
+	host := f.core.Host()
+	if host == nil {
+		return nil
+	}
+
+	switch st := (*engine.Host)(host).Firewall().Status(); {
+	case !st.Inspected:
+		return errors.New("the host's firewall has not been checked yet")
+	case st.Blocked != "":
+		return errors.New("the host's firewall blocks the pods: " + st.Blocked)
+	}
+	return nil
 }
 
 // cutOff returns an error if at least as many nodes refuse our password as share it. Nodes in the

@@ -95,7 +95,7 @@ func (f *Feature) Init(s Daemon) error {
 func (f *Feature) Run(ctx context.Context) error {
 	g, s := group.New(ctx), f.core
 	if f.api != nil {
-		server := &http.Server{Handler: httpapi.WithErrorCodes(f.withAPI(f.api.Addr(), s.Mux()))}
+		server := &http.Server{Handler: httpapi.WithErrorCodes(f.withProbe(f.withAPI(f.api.Addr(), s.Mux())))}
 		g.Service("API", func(ctx context.Context) error { return httpapi.Serve(ctx, f.api, server, s.Log()) })
 	}
 	if f.status != nil {
@@ -107,4 +107,27 @@ func (f *Feature) Run(ctx context.Context) error {
 		g.Service("status", func(ctx context.Context) error { return httpapi.ServePublic(ctx, f.status, mux, s.Log()) })
 	}
 	return g.Wait()
+}
+
+// withProbe applies [core.Hooks.StatusProbe]. It is only for a listener on loopback.
+func (f *Feature) withProbe(next http.Handler) http.Handler {
+	probe := f.core.Hooks().StatusProbe
+	if probe == nil {
+		return next
+	}
+
+	probed := localOnly(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if err := probe(); err != nil {
+			http.Error(w, status.OneLine(err.Error()), http.StatusServiceUnavailable)
+			return
+		}
+		next.ServeHTTP(w, r)
+	}))
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/status" {
+			probed.ServeHTTP(w, r)
+		} else {
+			next.ServeHTTP(w, r)
+		}
+	})
 }
