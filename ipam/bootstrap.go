@@ -17,7 +17,7 @@ const phaseTicks = 4
 // voteTimeout is how long the first phase waits for the last reachable peer.
 const voteTimeout = 3 * time.Second
 
-// bootstrapper creates the first ring, from configured seeds or by a Paxos vote. See section 3.3 of
+// bootstrapper creates the first ring, from configured seeds, by a Paxos vote or on request. See section 3.3 of
 // docs/protocol/weavenet-ipam.md.
 type bootstrapper struct {
 	*state
@@ -213,6 +213,13 @@ func (b *bootstrapper) useSeeds(now time.Time) {
 		b.unconfirmed = b.targetCount() > 0
 		b.out.broadcast = true
 	}
+}
+
+// found creates a ring in which this peer owns everything.
+func (b *bootstrapper) found(now time.Time) {
+	b.install(ring.Divide(b.universe, []peer.Name{b.self}), true, now)
+	b.out.broadcast = true
+	b.wake(now)
 }
 
 // install makes r our first ring. fresh reports that the ring has only just been created.

@@ -157,6 +157,7 @@ const (
 	byConsensus bootstrapMode = iota
 	bySeed
 	byObserving
+	byCall // to Allocator.Found
 )
 
 // Consensus returns a Bootstrap in which the peers vote on the initial ring when the first address
@@ -186,13 +187,20 @@ func Seed(names ...peer.Name) Bootstrap {
 // among three voters. Use it for hosts that may disappear in large numbers at once.
 func Observer() Bootstrap { return Bootstrap{mode: byObserving} }
 
-// String returns "consensus", "consensus=3", "seed=..." or "observer".
+// Manual returns a Bootstrap for clusters in which something else chooses the first peer, such as a
+// lock in a database. The peers do not vote on the initial ring. They wait until the program calls
+// [Allocator.Found] on one of them. Unlike an [Observer], each peer can vote on reclaims.
+func Manual() Bootstrap { return Bootstrap{mode: byCall, size: 1} }
+
+// String returns "consensus", "consensus=3", "seed=...", "observer" or "manual".
 func (b Bootstrap) String() string {
 	switch {
 	case b.mode == bySeed:
 		return fmt.Sprintf("seed=%v", b.seeds)
 	case b.mode == byObserving:
 		return "observer"
+	case b.mode == byCall:
+		return "manual"
 	case b.size > 0:
 		return fmt.Sprintf("consensus=%d", b.size)
 	}

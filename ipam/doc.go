@@ -96,9 +96,9 @@
 //
 // # Bootstrap
 //
-// The peers either agree on the initial ring using Paxos or read it from their configuration; see
-// [Bootstrap]. By default they vote when the first address is needed, and the quorum is derived
-// from the number of peers that the bus expects.
+// The peers agree on the initial ring using Paxos, read it from their configuration, or wait for
+// the program to choose a founder; see [Bootstrap]. By default they vote when the first address is
+// needed, and the quorum is derived from the number of peers that the bus expects.
 //
 // Warning: if the bus does not implement [gossip.SizedBus], and neither [Config.Bootstrap] nor
 // [Config.Targets] is set, a peer that sees no other member has a quorum of one. If it allocates

@@ -76,9 +76,9 @@ type Status struct {
 
 // Vote is the state of the vote on the initial ring.
 type Vote struct {
-	Elector    bool // the local peer votes; false for an [Observer]
+	Elector    bool // the local peer votes; false for [Observer] and [Manual]
 	KnownNodes int  // number of known voters, including the local peer
-	Quorum     int  // number of voters that must agree; 0 for an Observer
+	Quorum     int  // number of voters that must agree; 0 if Elector is false
 }
 
 // Entry is one range in the ring. A range that wraps around the end of the universe appears as two
