@@ -95,7 +95,8 @@ const (
 	// kernelUsers are the only packages of the daemon that may reach the kernel without the SDK's public
 	// API. The core is a user of package node, and must never join this list.
 	kernelUsers = `check cni container docker docker/plugin docker/wait host policy/nft status trace weave
-		internal/cli internal/cninode internal/confine internal/dnsrelay internal/inspect internal/match internal/netmanager internal/policygate internal/probe
+		internal/cli internal/clusterstate internal/cninode internal/confine internal/dnsrelay internal/inspect internal/match
+		internal/netmanager internal/policygate internal/probe
 		internal/feature/diagnostics internal/feature/docker internal/feature/hostdns
 		internal/feature/kubernetes internal/feature/podmandns internal/feature/weavenet`
 	// nodeextUsers may use the private parts of a node that only Weave Net and Docker's driver need.

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"k8s.io/client-go/rest"
-	"k8s.io/client-go/tools/cache"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/policy/kube"
@@ -46,6 +45,11 @@ type Config struct {
 	// Expose is the host's overlay address, with a prefix length. If it is empty, the daemon
 	// allocates the address.
 	Expose string
+	// Belongs reports whether the daemon's state belongs to the cluster. [Addon.Run] calls it when the API
+	// server first answers. Unless it returns true, the daemon is not connected to the cluster's nodes, and
+	// is not registered. Later calls announce that Membership.Leaf has changed, and their result is
+	// ignored. If Belongs is nil, the state belongs to any cluster.
+	Belongs func(Membership) bool
 	// Log receives log messages. If it is nil, they are discarded.
 	Log *slog.Logger
 }
@@ -85,6 +89,8 @@ func New(c Config) (*Addon, error) {
 const (
 	firstRetry = time.Second
 	lastRetry  = 30 * time.Second
+	// daemonRetry is the longest pause while the add-on waits for the daemon.
+	daemonRetry = 2 * time.Second
 )
 
 // Run runs the add-on until ctx is canceled. It retries while the API server or the daemon is
@@ -95,29 +101,49 @@ func (a *Addon) Run(ctx context.Context) error {
 	var parts sync.WaitGroup
 	defer parts.Wait()
 	parts.Go(func() { nodes.informer.RunWithContext(ctx) })
-	parts.Go(func() { nodes.follow(ctx) })
 	parts.Go(func() { nodes.keepConditions(ctx) })
-	a.persist(ctx, "node not ready for pods yet", func(ctx context.Context) error {
-		err := a.prepare(ctx)
+	parts.Go(func() { nodes.join(ctx) })
+
+	a.awaitDaemon(ctx)
+	a.persist(ctx, notReadyMessage, func(ctx context.Context) error {
+		err := a.install(ctx)
 		a.health.update(func(h *healthState) { h.notReady, h.prepared = err, err == nil })
 		return err
 	})
 	if ctx.Err() != nil {
 		return nil
 	}
+
 	a.Log.Info("node is ready for pods", "node", a.Node)
 	chans.Wake(nodes.prepared)
-	parts.Go(func() { a.monitor(ctx) })
-	if cache.WaitForCacheSync(ctx.Done(), nodes.informer.HasSynced) {
-		nodes.reclaim(ctx)
-	}
+	a.monitor(ctx)
 	return nil
+}
+
+// join keeps the daemon connected to the cluster's nodes and registered, until ctx is canceled.
+func (n *nodes) join(ctx context.Context) {
+	membership, belongs := n.awaitMembership(ctx)
+	if !belongs {
+		return
+	}
+	n.health.update(func(h *healthState) { h.belongs = true })
+
+	var parts sync.WaitGroup
+	parts.Go(func() { n.follow(ctx) })
+	parts.Go(func() { n.followLeafLabel(ctx, membership) })
+	parts.Go(func() { n.reclaim(ctx) })
+	parts.Wait()
 }
 
 // persist repeats a task until it succeeds.
 func (a *Addon) persist(ctx context.Context, failure string, task func(context.Context) error) {
-	reported, retry := "", backoff.Delay{Min: firstRetry, Max: lastRetry}
-	for {
+	a.repeat(ctx, lastRetry, failure, task)
+}
+
+// repeat is like persist, but pauses for at most the given time between attempts.
+func (a *Addon) repeat(ctx context.Context, longest time.Duration, failure string, task func(context.Context) error) {
+	reported, retry := "", backoff.Delay{Min: firstRetry, Max: longest}
+	for ctx.Err() == nil {
 		err := task(ctx)
 		if err == nil || ctx.Err() != nil {
 			return
@@ -130,7 +156,19 @@ func (a *Addon) persist(ctx context.Context, failure string, task func(context.C
 	}
 }
 
-// prepare installs the CNI files if a pod that starts now gets a working network.
+const notReadyMessage = "node not ready for pods yet"
+
+// awaitDaemon waits until a pod that starts now gets a working network. Asking the local daemon is
+// cheap, so the pauses stay short however long the wait is.
+func (a *Addon) awaitDaemon(ctx context.Context) {
+	a.repeat(ctx, daemonRetry, notReadyMessage, func(ctx context.Context) error {
+		err := a.prepare(ctx)
+		a.health.update(func(h *healthState) { h.notReady = err })
+		return err
+	})
+}
+
+// prepare gives the host its overlay address, and returns an error unless the daemon is ready.
 func (a *Addon) prepare(ctx context.Context) error {
 	if a.Expose != "" {
 		if refused, err := a.daemon.WeaveNet(ctx, http.MethodPut, "/ip/weave:expose/"+a.Expose); err != nil || refused != "" {
@@ -142,7 +180,9 @@ func (a *Addon) prepare(ctx context.Context) error {
 	}
 	if err := a.daemon.Ready(ctx); err != nil {
 		r, _ := a.daemon.Report(ctx) // empty if there is no answer
-		if r.IPAM != nil && r.IPAM.NotGiving != "" {
+		if noRing := a.health.get().noRing; noRing != nil {
+			err = noRing
+		} else if r.IPAM != nil && r.IPAM.NotGiving != "" {
 			err = fmt.Errorf("%w; address allocation: %s", err, r.IPAM.State)
 		}
 		if r.Policies != nil && len(r.Policies.Faults) > 0 {
@@ -157,6 +197,11 @@ func (a *Addon) prepare(ctx context.Context) error {
 		}
 		a.health.update(func(h *healthState) { h.overlayAddrs = addrs })
 	}
+	return nil
+}
+
+// install installs the CNI files.
+func (a *Addon) install(ctx context.Context) error {
 	if a.Host == "" {
 		return nil
 	}

@@ -109,7 +109,7 @@ func TestNotReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		a.persist(ctx, "not ready", a.prepare)
+		a.awaitDaemon(ctx)
 	})
 	require.Empty(t, log.String())
 

@@ -63,11 +63,11 @@ func (h healthState) conditions() (list []condition) {
 func (n *nodes) keepConditions(ctx context.Context) {
 	failing := map[core.NodeConditionType]time.Time{}
 	for ; ctx.Err() == nil; n.awaitCheck(ctx) {
-		o, found, _ := n.list.GetByKey(n.Node) // the store never fails
-		if !found {
+		node := nodeIn(n.list, n.Node)
+		if node == nil {
 			continue
 		}
-		node, h := o.(*core.Node), n.health.get()
+		h := n.health.get()
 		var changed []any
 		for _, c := range h.conditions() {
 			if !c.failure {

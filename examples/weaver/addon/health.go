@@ -27,6 +27,8 @@ type health struct {
 type healthState struct {
 	notReady     error             // why the node takes no pods
 	prepared     bool              // the node has been ready, and has its CNI files
+	belongs      bool              // the daemon's state is known to belong to this cluster
+	noRing       error             // why the daemon has no address ring yet
 	overlayAddrs map[string]string // by annotation
 	installErr   error
 	warnings     []string
@@ -56,6 +58,9 @@ func (a *Addon) Status() api.ClusterStatus {
 	if h.apiErr != nil {
 		s.Problems = append(s.Problems, fmt.Sprintf("API server unavailable since %s, so changes to nodes, pods and policies do not arrive: %v",
 			h.apiSince.UTC().Format(time.RFC3339), h.apiErr))
+	}
+	if h.noRing != nil {
+		s.Problems = append(s.Problems, h.noRing.Error())
 	}
 	if h.installErr != nil {
 		s.Problems = append(s.Problems, h.installErr.Error())

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
-	"fmt"
 	"net/netip"
 	"slices"
 
@@ -38,11 +37,7 @@ func (n *nodes) follow(ctx context.Context) {
 		case <-n.changed:
 		}
 
-		var all []*core.Node
-		for _, o := range n.list.List() {
-			all = append(all, o.(*core.Node))
-		}
-		if peers := n.targets(all); first || !slices.Equal(peers, last) {
+		if peers := n.targets(nodesIn(n.list)); first || !slices.Equal(peers, last) {
 			n.persist(ctx, "peer list not updated", func(ctx context.Context) error { return n.daemon.Connect(ctx, true, peers...) })
 			last = peers
 		}
@@ -52,14 +47,9 @@ func (n *nodes) follow(ctx context.Context) {
 // Peers returns the daemon's targets, and the number of all nodes. The targets are the addresses of other nodes. With
 // [Config.DialExternalIPs], they also name their nodes. Peers fails if the API server does not answer in time.
 func (a *Addon) Peers(ctx context.Context) (peers []string, all int, err error) {
-	var list core.NodeList
-	if err := a.api.core.Get().Resource("nodes").Do(ctx).Into(&list); err != nil {
-		return nil, 0, fmt.Errorf("list nodes: %w", err)
-	}
-
-	nodes := make([]*core.Node, len(list.Items))
-	for i := range list.Items {
-		nodes[i] = &list.Items[i]
+	nodes, err := a.listNodes(ctx)
+	if err != nil {
+		return nil, 0, err
 	}
 	return a.targets(nodes), len(nodes), nil
 }

@@ -1,6 +1,8 @@
 package addon
 
 import (
+	"context"
+	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -62,6 +64,34 @@ func (n *nodes) names() map[string]bool {
 		names[name] = true
 	}
 	return names
+}
+
+// listNodes returns the current nodes, without relying on any cache.
+func (a *Addon) listNodes(ctx context.Context) (nodes []*core.Node, err error) {
+	var list core.NodeList
+	if err := a.api.core.Get().Resource("nodes").Do(ctx).Into(&list); err != nil {
+		return nil, fmt.Errorf("list nodes: %w", err)
+	}
+
+	for i := range list.Items {
+		nodes = append(nodes, &list.Items[i])
+	}
+	return nodes, nil
+}
+
+// nodesIn returns all nodes in a store.
+func nodesIn(store cache.Store) (nodes []*core.Node) {
+	for _, o := range store.List() {
+		nodes = append(nodes, o.(*core.Node))
+	}
+	return nodes
+}
+
+// nodeIn returns the named node from a store of nodes, or nil.
+func nodeIn(nodes cache.Store, name string) *core.Node {
+	o, _, _ := nodes.GetByKey(name) // the store never fails
+	node, _ := o.(*core.Node)
+	return node
 }
 
 // leafLabel marks a node as a leaf of the mesh.

@@ -3,7 +3,6 @@ package addon
 import (
 	"net/netip"
 
-	core "k8s.io/api/core/v1"
 	"k8s.io/client-go/tools/cache"
 )
 
@@ -13,13 +12,13 @@ func (a *Addon) podCIDRs(nodes cache.Store) (list []netip.Prefix) {
 	if nodes == nil {
 		return nil
 	}
-	own, found, _ := nodes.GetByKey(a.Node) // a store in memory does not fail
-	if !found {
+	own := nodeIn(nodes, a.Node)
+	if own == nil {
 		return nil
 	}
 
 	// The API server copies podCIDR into this list.
-	for _, text := range own.(*core.Node).Spec.PodCIDRs {
+	for _, text := range own.Spec.PodCIDRs {
 		if cidr, err := netip.ParsePrefix(text); err == nil {
 			list = append(list, cidr)
 		}

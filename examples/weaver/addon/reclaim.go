@@ -27,13 +27,30 @@ const (
 	maxShare = 128
 )
 
-// reclaim reclaims the address space of deleted nodes until ctx is canceled. The caller must wait
-// until the list of nodes is synced.
+// reclaim registers this node and reclaims the address space of deleted nodes, until ctx is canceled.
+// The caller must wait until the list of nodes is synced.
 func (n *nodes) reclaim(ctx context.Context) {
+	// A registered node counts as holding the ring. It need not be ready, because its own address may
+	// have to come from the space of a deleted node.
+	for !n.daemonHasRing(ctx) {
+		if backoff.Sleep(ctx, firstRetry) != nil {
+			return
+		}
+	}
+
 	scheduleReclaims(ctx, n.deleted, func() bool {
 		n.persist(ctx, "address ranges of deleted nodes not reclaimed", n.reclaimOnce)
 		return n.unreclaimed
 	})
+}
+
+// daemonHasRing reports whether the daemon has an address ring that it can rely on, or needs no ring.
+func (a *Addon) daemonHasRing(ctx context.Context) bool {
+	r, err := a.daemon.Report(ctx)
+	if err != nil || r.IPAM == nil {
+		return err == nil
+	}
+	return len(r.IPAM.Entries) > 0 && !r.IPAM.Suspect && !r.IPAM.Fenced
 }
 
 // scheduleReclaims calls attempt now, after each deletion, and every reclaimInterval. While attempt
@@ -70,19 +87,22 @@ func (n *nodes) reclaimOnce(ctx context.Context) error {
 	}
 	var mine []member
 	err = n.register(ctx, func(r *register) {
-		if !slices.Contains(r.members, self) {
-			r.members = append(r.members, self)
-		}
+		r.enter(self)
+		r.dropOutdatedReports(live, reached)
+
 		// A cloned node may have registered with the peer name of the original before it renamed itself.
 		elsewhere := map[string]bool{}
-		n.unreclaimed = false
 		for _, m := range r.members {
-			if !live[m.NodeName] {
-				n.unreclaimed = true
-			} else if m.NodeName != self.NodeName {
+			if live[m.NodeName] && m.NodeName != self.NodeName {
 				elsewhere[m.PeerName] = true
 			}
 		}
+
+		// The former peer of a reimaged node is gone too, although its Node exists.
+		n.unreclaimed = slices.ContainsFunc(r.members, func(m member) bool {
+			former := m.NodeName == self.NodeName && m != self && !elsewhere[m.PeerName]
+			return former || !live[m.NodeName]
+		})
 		gone := slices.DeleteFunc(slices.Clone(r.members), func(m member) bool {
 			return m == self || reached[m.PeerName] || elsewhere[m.PeerName]
 		})

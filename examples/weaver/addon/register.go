@@ -26,10 +26,11 @@ const (
 	prefix        = "kube-peers.weave.works/"
 	peersKey      = prefix + "peers"
 	maxConflicts  = 20
-	maxAnnotation = 256 << 10        // the API server's limit for all annotations of an object
-	lockSpace     = 16 << 10         // the part of that limit that is left for locks
-	overflowKey   = "overflow-peers" // in the ConfigMap's data
-	maxWait       = time.Second      // after a conflict, so that hundreds of nodes do not fail each other's updates
+	maxAnnotation = 256 << 10            // the API server's limit for all annotations of an object
+	lockSpace     = 16 << 10             // the part of that limit that is left for locks
+	overflowKey   = "overflow-peers"     // in the ConfigMap's data
+	ringlessKey   = "nodes-without-ring" // in the ConfigMap's data
+	maxWait       = time.Second          // after a conflict, so that hundreds of nodes do not fail each other's updates
 )
 
 // member is a peer with its node, in the form of Weave Net.
@@ -43,6 +44,58 @@ type member struct{ PeerName, NodeName string }
 type register struct {
 	members     []member
 	annotations map[string]string
+	ringless    map[string]bool // the nodes that have reported that they hold no address ring; in the data too
+}
+
+// readRegister decodes the register in a ConfigMap.
+func readRegister(c *core.ConfigMap) (r register, err error) {
+	if err := r.decode(maps.Clone(c.Annotations)); err != nil {
+		return r, err
+	}
+
+	r.ringless = map[string]bool{}
+	for node := range strings.FieldsSeq(c.Data[ringlessKey]) {
+		r.ringless[node] = true
+	}
+	return r, r.addOverflow(c.Data[overflowKey])
+}
+
+// write stores the register in a ConfigMap, and reports whether that has changed the ConfigMap.
+func (r *register) write(c *core.ConfigMap) (changed bool) {
+	data := map[string]string{}
+	maps.Copy(data, c.Data)
+	data[overflowKey] = r.cutOverflow()
+	data[ringlessKey] = strings.Join(slices.Sorted(maps.Keys(r.ringless)), "\n")
+	for _, key := range []string{overflowKey, ringlessKey} {
+		if data[key] == "" {
+			delete(data, key)
+		}
+	}
+
+	annotations := r.encode()
+	changed = !maps.Equal(annotations, c.Annotations) || !maps.Equal(data, c.Data)
+	c.Annotations, c.Data = annotations, data
+	return changed
+}
+
+// enter registers a peer that holds the address ring, or that is about to create it.
+func (r *register) enter(m member) {
+	if !slices.Contains(r.members, m) {
+		r.members = append(r.members, m)
+	}
+	delete(r.ringless, m.NodeName)
+}
+
+// dropOutdatedReports forgets the reports of a missing ring from nodes that are deleted, and from peers
+// that the caller reaches. The caller must have the ring, so those peers have it too. They may run a
+// release that would never say so.
+func (r *register) dropOutdatedReports(nodes, reached map[string]bool) {
+	maps.DeleteFunc(r.ringless, func(node string, _ bool) bool { return !nodes[node] })
+	for _, m := range r.members {
+		if reached[m.PeerName] {
+			delete(r.ringless, m.NodeName)
+		}
+	}
 }
 
 // lockKey returns the annotation that names the peer which removes another one.
@@ -134,26 +187,16 @@ func (a *Addon) register(ctx context.Context, change func(*register)) error {
 		if err != nil {
 			return err
 		}
-		var r register
-		if err := r.decode(found.Annotations); err != nil {
+		r, err := readRegister(found)
+		if err != nil {
 			return err
 		}
-		overflow := found.Data[overflowKey]
-		if err := r.addOverflow(overflow); err != nil {
-			return err
-		}
-		before := maps.Clone(r.annotations)
+
 		change(&r)
-		rest := r.cutOverflow()
-		if found.Annotations = r.encode(); maps.Equal(before, found.Annotations) && rest == overflow {
+		if !r.write(found) {
 			return nil
 		}
-		if delete(found.Data, overflowKey); rest != "" {
-			if found.Data == nil {
-				found.Data = map[string]string{}
-			}
-			found.Data[overflowKey] = rest
-		}
+
 		err = a.api.core.Put().Namespace(namespace).Resource("configmaps").Name(objectName).Body(found).Do(ctx).Error()
 		if !failures.IsConflict(err) {
 			return err
@@ -165,6 +208,19 @@ func (a *Addon) register(ctx context.Context, change func(*register)) error {
 	return errors.New("update the peer list in the ConfigMap: too many conflicting updates")
 }
 
+// members reads the register without creating it. A register that is missing, forbidden or damaged has
+// no members, because waiting would not repair it, and a node can join the network without it.
+func (a *Addon) members(ctx context.Context) ([]member, error) {
+	var c core.ConfigMap
+	err := a.api.core.Get().Namespace(namespace).Resource("configmaps").Name(objectName).Do(ctx).Into(&c)
+	if err != nil && !failures.IsNotFound(err) && !failures.IsForbidden(err) {
+		return nil, fmt.Errorf("get ConfigMap %s: %w", objectName, err)
+	}
+
+	r, _ := readRegister(&c) // updates of the register report the damage
+	return r.members, nil
+}
+
 // configMap returns the ConfigMap with the register, and creates it if it is missing.
 func (a *Addon) configMap(ctx context.Context) (*core.ConfigMap, error) {
 	c := &core.ConfigMap{}
@@ -174,7 +230,11 @@ func (a *Addon) configMap(ctx context.Context) (*core.ConfigMap, error) {
 	}
 	c = &core.ConfigMap{ObjectMeta: meta.ObjectMeta{Name: objectName, Namespace: namespace, Labels: map[string]string{"name": objectName}}}
 	created := &core.ConfigMap{}
-	return created, a.api.core.Post().Namespace(namespace).Resource("configmaps").Body(c).Do(ctx).Into(created)
+	err = a.api.core.Post().Namespace(namespace).Resource("configmaps").Body(c).Do(ctx).Into(created)
+	if failures.IsAlreadyExists(err) { // the nodes of a new cluster start together
+		err = a.api.core.Get().Namespace(namespace).Resource("configmaps").Name(objectName).Do(ctx).Into(created)
+	}
+	return created, err
 }
 
 func notFound(err error) bool {

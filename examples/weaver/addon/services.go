@@ -34,10 +34,8 @@ func (a *Addon) CheckRange(ctx context.Context, pods netip.Prefix) error {
 
 // hasMembers reports whether any node is known to have registered.
 func (a *Addon) hasMembers(ctx context.Context) bool {
-	var c core.ConfigMap
-	var r register
-	err := a.api.core.Get().Namespace(namespace).Resource("configmaps").Name(objectName).Do(ctx).Into(&c)
-	return err == nil && r.decode(c.Annotations) == nil && len(r.members) > 0
+	members, _ := a.members(ctx) // without an answer, no member is known
+	return len(members) > 0
 }
 
 func (a *Addon) serviceOverlap(ctx context.Context, pods netip.Prefix) error {

@@ -6,22 +6,16 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/overweave/overweave/examples/weaver/addon"
-	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
-	"github.com/overweave/overweave/internal/engine/backoff"
-	"github.com/overweave/overweave/ipam"
 )
 
 // newClusterCommand returns the commands for the add-on of a Kubernetes cluster.
@@ -143,76 +137,9 @@ func calledByWeaveNet(ctx context.Context) (done bool, err error) {
 	return false, nil
 }
 
-const (
-	// apiTimeout limits a request to the API server while a new node starts.
-	apiTimeout = 10 * time.Second
-	// memberTimeout does the same for a node that has run before, whose pods wait for the daemon.
-	memberTimeout = 500 * time.Millisecond
-	// policyMetricsPort is the port of Weave Net's policy controller.
-	policyMetricsPort = "6781"
-	// secretVariable holds the path of the mounted Secret. The manifest sets WEAVE_PASSWORD too, because
-	// an older image ignores this variable and would otherwise run unencrypted.
-	secretVariable = "WEAVER_SECRET_FILE"
-)
-
-// runInCluster runs the daemon with the add-on.
-func runInCluster(ctx context.Context, args []string) error {
-	env := addon.ReadEnvironment(os.Getenv)
-	c, bootstrapGiven, err := clusterConfig(env, args)
-	if err != nil {
-		return err
-	}
-	surviveHangups(ctx, c.Log)
-	c.Identity = env.Node
-	config := addon.Config{Node: env.Node, Control: env.Control, KeepPeers: len(env.Peers) > 0, Host: env.Host, NoHairpin: !env.Hairpin, Expose: env.Expose, Log: c.Log}
-	config.DialExternalIPs = len(c.Password) > 0 && c.Nickname == env.Node
-	if env.Init {
-		config.Host = "" // a container that has run before has installed the files
-	}
-	a, err := addon.New(config)
-	if err != nil {
-		return err
-	}
-	member, err := checkStoredRange(c)
-	if err != nil {
-		return err
-	}
-	c.Peers = env.Peers
-	if len(c.Peers) == 0 {
-		var all int
-		if c.Peers, all, err = findPeers(ctx, a, member, c.Log); err != nil {
-			return err
-		}
-		c.Resume = all == 0
-		if !c.Resume && !bootstrapGiven {
-			c.Bootstrap = ipam.Consensus(all)
-		}
-	}
-	_, noWeaveNet := os.Stat(env.WeaveNet)
-	if err := checkServiceRange(ctx, a, c, member || noWeaveNet == nil); err != nil {
-		return err
-	}
-	c.Kubernetes.Addon, c.Kubernetes.Backends, c.Kubernetes.IsNode = a.Status, a.Backends, a.IsNode
-	c.Flows.Services = a.ServiceNames
-	if env.Policies {
-		c.Kubernetes.Cluster = a.Policies
-		if host, port, err := net.SplitHostPort(c.Diagnostics.MetricsAddr); err == nil && port != policyMetricsPort {
-			c.Kubernetes.PolicyMetricsAddr = net.JoinHostPort(host, policyMetricsPort)
-		}
-	}
-	if err := linkSocket(api.DefaultSocket, env.Control); err != nil {
-		c.Log.Warn("commands in this container need the flag --http-addr", "addr", env.Control, "err", err)
-	}
-	parts, ctx := errgroup.WithContext(ctx)
-	parts.Go(func() error {
-		if err := launch.Run(ctx, c); err != nil || ctx.Err() != nil {
-			return err
-		}
-		return errors.New("the daemon stopped")
-	})
-	parts.Go(func() error { return a.Run(ctx) })
-	return parts.Wait()
-}
+// secretVariable holds the path of the mounted Secret. The manifest sets WEAVE_PASSWORD too, because
+// an older image ignores this variable and would otherwise run unencrypted.
+const secretVariable = "WEAVER_SECRET_FILE"
 
 // downgradeNode prepares a node for Weave Net. The init container runs again at each start of the pod, and also on nodes that have joined
 // later.
@@ -283,32 +210,4 @@ func checkServiceRange(ctx context.Context, a *addon.Addon, c launch.Config, mem
 		}
 	}()
 	return nil
-}
-
-// findPeers asks the API server for the other nodes until it answers. A member of the network asks
-// only once, and can do without an answer because it knows the nodes from its previous run.
-func findPeers(ctx context.Context, a *addon.Addon, member bool, log *slog.Logger) (peers []string, all int, err error) {
-	timeout := apiTimeout
-	if member {
-		timeout = memberTimeout
-	}
-	for reported := ""; ; {
-		limited, cancel := context.WithTimeout(ctx, timeout)
-		peers, all, err = a.Peers(limited)
-		cancel()
-		switch {
-		case err == nil:
-			return peers, all, nil
-		case ctx.Err() != nil:
-			return nil, 0, ctx.Err()
-		case member:
-			log.Warn("API server not responding; connecting to the nodes known from the previous run", "err", err)
-			return nil, 0, nil
-		}
-		if reported != err.Error() {
-			reported = err.Error()
-			log.Warn("waiting for the API server", "err", err)
-		}
-		_ = backoff.Sleep(ctx, time.Second) // the next request notices a cancellation
-	}
 }

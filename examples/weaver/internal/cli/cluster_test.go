@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"io"
 	"log/slog"
 	"net/http"
@@ -71,13 +72,17 @@ func (blackHole) RoundTrip(q *http.Request) (*http.Response, error) {
 }
 
 func TestRestartWithoutAPIServer(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		a, err := addon.New(addon.Config{Node: "n1", Control: "/none", API: &rest.Config{Host: "http://none", Transport: blackHole{}}})
-		require.NoError(t, err)
-		begin := time.Now()
-		_, all, err := findPeers(t.Context(), a, true, slog.New(slog.DiscardHandler))
-		require.NoError(t, err)
-		require.Zero(t, all)
-		require.Less(t, time.Since(begin), time.Second)
-	})
+	for _, patience := range []time.Duration{memberTimeout, movedTimeout} {
+		synctest.Test(t, func(t *testing.T) {
+			a, err := addon.New(addon.Config{Node: "n1", Control: "/none", API: &rest.Config{Host: "http://none", Transport: blackHole{}}})
+			require.NoError(t, err)
+
+			begin := time.Now()
+			require.NoError(t, awaitAnswer(t.Context(), patience, slog.New(slog.DiscardHandler), func(ctx context.Context) error {
+				_, err := a.Membership(ctx)
+				return err
+			}))
+			require.InEpsilon(t, patience, time.Since(begin), 0.1)
+		})
+	}
 }

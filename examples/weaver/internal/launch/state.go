@@ -12,8 +12,20 @@ import (
 // waitDir is the directory that the containers of the Docker proxy mount.
 const waitDir = "w"
 
+// ClusterFile names the Kubernetes cluster to which the other files belong.
+const ClusterFile = "cluster.json"
+
 // featureFiles are the names of the features' files below --db-prefix.
-var featureFiles = []string{"policies.json", waitDir + "/w", waitDir + "/no-multicast-route"}
+var featureFiles = []string{"policies.json", ClusterFile, waitDir + "/w", waitDir + "/no-multicast-route"}
+
+// StatePaths returns the paths of all files that a daemon may have. They depend on where the state file
+// is, so call StatePaths before that file is removed.
+func StatePaths(c Config) (paths []string) {
+	for _, name := range slices.Concat(core.FileNames, featureFiles) {
+		paths = append(paths, c.Files().Path(name))
+	}
+	return paths
+}
 
 // RemoveState removes the files of a stopped daemon. It removes only the files that it knows, because
 // the directory may also hold the files of the administrator or of another daemon.
@@ -22,11 +34,7 @@ func RemoveState(c Config) (err error) {
 		return nil
 	}
 
-	// The paths depend on where the state file is, so they are resolved before it is removed.
-	var paths []string
-	for _, name := range slices.Concat(core.FileNames, featureFiles) {
-		paths = append(paths, c.Files().Path(name))
-	}
+	paths := StatePaths(c)
 	dir := c.Files().Path(waitDir)
 
 	for _, path := range paths {

@@ -8,6 +8,7 @@ import (
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/ipam"
 )
 
 // Daemon is the part of core.Daemon that this feature uses.
@@ -19,6 +20,7 @@ type Daemon interface {
 	Attachments() core.AttachmentTable
 	Router() core.Router
 	Host() *hostnet.Host
+	IPAM() *ipam.Allocator
 	Pools() overlayip.Pools
 	Hook(node.Hooks)
 	Workloads() []node.Workload

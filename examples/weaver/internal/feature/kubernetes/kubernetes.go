@@ -19,6 +19,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/engine/group"
 	"github.com/overweave/overweave/internal/host/tchook"
+	"github.com/overweave/overweave/ipam"
 )
 
 // Config configures the feature.
@@ -31,6 +32,10 @@ type Config struct {
 	// ProbesStatus is set if the add-on runs with Weave Net's manifest, whose readiness probe requests
 	// /status. Our manifest uses that path for its liveness probe.
 	ProbesStatus bool
+	// Found provides the first address ring; see addon.Addon.Found. It may be nil.
+	Found func(context.Context, *ipam.Allocator)
+	// Refusal, if not nil, is the reason why the add-on takes no new pods during this run.
+	Refusal error
 	// IsNode reports whether an address belongs to a node of the cluster. It may be nil.
 	IsNode func(netip.Addr) bool
 	// Backends resolves the address of a Service; see addon.Addon.Backends. It may be nil.
@@ -133,10 +138,17 @@ func (f *Feature) addHooks() {
 
 // Run follows the cluster and enforces its policies.
 func (f *Feature) Run(ctx context.Context) error {
-	if f.enforcer == nil {
-		return nil
-	}
 	g := group.New(ctx)
+	if allocator := f.core.IPAM(); f.cfg.Found != nil && allocator != nil {
+		g.Task("address ring", func(ctx context.Context) error {
+			f.cfg.Found(ctx, allocator)
+			return nil
+		})
+	}
+	if f.enforcer == nil {
+		return g.Wait()
+	}
+
 	g.Service("network policies", f.enforcer.Run)
 	g.Service("state of the cluster", func(ctx context.Context) error { return f.cfg.Cluster(ctx, f.enforcer) })
 	if f.cfg.PolicyMetricsAddr != "" {

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"slices"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
@@ -28,6 +29,11 @@ func (f *Feature) addNodeHooks() {
 	}
 	hooks.Report = append(hooks.Report, func(r *api.Report) { r.Cluster = new(f.clusterStatus()) })
 	f.core.Hook(node.Hooks{Problems: f.clusterProblems})
+
+	if refusal := f.cfg.Refusal; refusal != nil {
+		hooks.Ready = slices.Insert(hooks.Ready, 0, func() error { return refusal })
+		f.core.Hook(node.Hooks{Admit: func(context.Context, node.Workload) error { return refusal }})
+	}
 }
 
 func (f *Feature) clusterProblems() []problem.Problem {
@@ -43,6 +49,9 @@ func (f *Feature) clusterProblems() []problem.Problem {
 
 func (f *Feature) clusterStatus() api.ClusterStatus {
 	st := f.cfg.Addon()
+	if f.cfg.Refusal != nil {
+		st.Problems = append(st.Problems, f.cfg.Refusal.Error())
+	}
 	if err := f.bridgeErr.Load(); err != nil && *err != nil {
 		st.Problems = append(st.Problems, (*err).Error())
 	}

@@ -1,0 +1,196 @@
+package addon
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	core "k8s.io/api/core/v1"
+
+	"github.com/overweave/overweave/examples/weaver/policy/kube"
+	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/mesh"
+)
+
+// The API server decides which node founds the address ring. A node claims the founding by entering
+// itself in the register while no other node holds a ring. The update is a compare-and-swap, so only
+// one node can succeed.
+//
+// A node counts as holding a ring from the moment that it is registered, until its Node object is
+// deleted or it reports that it has no ring. Release 0.8 and Weave Net know nothing of claims, but they
+// register too, so their rings are respected. Silence is not a report, so a claim never expires.
+
+// foundingDelay is how long a new node listens for an existing ring before it consults the register.
+// Most nodes receive a ring in that time, and the register may be incomplete after a reinstallation.
+const foundingDelay = 2 * time.Second
+
+// maxNamed is the number of nodes that a message names.
+const maxNamed = 3
+
+// Found waits until the allocator has an address ring, or until ctx is canceled. If no node of the
+// cluster holds a ring, one node that is not a leaf creates it. The allocator must belong to this
+// node's daemon, and its bootstrap must be [ipam.Manual]. [Addon.Run] must be running too.
+func (a *Addon) Found(ctx context.Context, allocator *ipam.Allocator) {
+	defer a.health.update(func(h *healthState) { h.noRing = nil })
+
+	// The role may not watch ConfigMaps, so the decision is repeated every few seconds.
+	retry := backoff.Delay{Min: firstRetry, Max: checkInterval}
+	for wait := foundingDelay; !awaitRing(ctx, allocator, wait) && ctx.Err() == nil; wait = retry.Next() {
+		if !a.health.get().belongs {
+			continue
+		}
+
+		limited, cancel := context.WithTimeout(ctx, lastRetry)
+		err := a.tryFounding(limited, allocator)
+		cancel()
+		if err != nil {
+			err = fmt.Errorf("this node has no address ring: %w", err)
+		}
+		a.health.update(func(h *healthState) { h.noRing = err })
+	}
+}
+
+// awaitRing reports whether the allocator has a ring, or gets a ring within the time limit.
+func awaitRing(ctx context.Context, allocator *ipam.Allocator, limit time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+
+	if allocator.Prime(ctx) != nil {
+		<-ctx.Done() // a busy allocator fails at once
+	}
+	return hasRing(allocator)
+}
+
+func hasRing(allocator *ipam.Allocator) bool { return len(allocator.Status().Entries) > 0 }
+
+// tryFounding creates the ring if this node wins the claim. Otherwise it returns what the node waits for.
+func (a *Addon) tryFounding(ctx context.Context, allocator *ipam.Allocator) error {
+	report, err := a.daemon.Report(ctx)
+	if err != nil {
+		return err
+	}
+	self := member{report.Router.Name.String(), a.Node}
+
+	var refusal error
+	err = a.register(ctx, func(r *register) {
+		refusal = nil
+		if !hasRing(allocator) { // it may have arrived during a conflict
+			refusal = a.claim(ctx, r, self)
+		}
+	})
+	if err != nil {
+		return fmt.Errorf("consult the ConfigMap %s: %w", objectName, err)
+	}
+	if holders, ok := errors.AsType[ringHolders](refusal); ok {
+		return a.explainWait(holders, report.Router)
+	}
+	if refusal != nil {
+		return refusal
+	}
+
+	return allocator.Found(ctx)
+}
+
+// claim enters self as the founder. If that is not allowed, it records that self has no ring, and returns the reason.
+func (a *Addon) claim(ctx context.Context, r *register, self member) error {
+	nodes := nodesIn(a.health.get().nodes)
+	err := mayFound(r, a.Node, nodes)
+	if err == nil && len(r.members) > 0 {
+		// The watched nodes may lag behind the register, and lack the node that has just won the claim.
+		if nodes, err = a.listNodes(ctx); err == nil {
+			err = mayFound(r, a.Node, nodes)
+		}
+	}
+	if err == nil {
+		r.enter(self)
+		return nil
+	}
+
+	// New nodes write nothing, because hundreds of them may be waiting.
+	if slices.ContainsFunc(r.holders(nodes), func(n *core.Node) bool { return n.Name == a.Node }) {
+		r.ringless[a.Node] = true
+	}
+	return err
+}
+
+// mayFound returns nil if the named node, which has no ring, may create the cluster's ring.
+func mayFound(r *register, name string, nodes []*core.Node) error {
+	isSelf := func(n *core.Node) bool { return n.Name == name }
+
+	if others := slices.DeleteFunc(r.holders(nodes), isSelf); len(others) > 0 {
+		return ringHolders(others)
+	}
+
+	// Other nodes would ignore the claim of a node that does not exist.
+	i := slices.IndexFunc(nodes, isSelf)
+	if i < 0 {
+		return fmt.Errorf("the cluster has no Node named %q; set the variable HOSTNAME to this node's name", name)
+	}
+	if isLeaf(nodes[i]) {
+		return fmt.Errorf("a leaf does not found the network; run the add-on on a node without the label %s", leafLabel)
+	}
+	return nil
+}
+
+// holders returns the nodes that count as holding a ring, sorted by name.
+func (r *register) holders(nodes []*core.Node) (holders []*core.Node) {
+	registered := map[string]bool{}
+	for _, m := range r.members {
+		registered[m.NodeName] = true
+	}
+
+	for _, n := range nodes {
+		// The annotation outlasts a deleted ConfigMap, which the nodes need some minutes to fill again.
+		hasAddress := n.Annotations[kube.OverlayAddressAnnotation] != ""
+		if (registered[n.Name] || hasAddress) && !r.ringless[n.Name] {
+			holders = append(holders, n)
+		}
+	}
+
+	slices.SortFunc(holders, func(x, y *core.Node) int { return strings.Compare(x.Name, y.Name) })
+	return holders
+}
+
+// ringHolders is the refusal to found a ring, because these nodes count as holding a ring.
+type ringHolders []*core.Node
+
+func (h ringHolders) Error() string {
+	return fmt.Sprintf("node %s and %d others hold a ring", h[0].Name, len(h)-1)
+}
+
+// explainWait returns the reason why none of the nodes has sent its ring, with a remedy.
+func (a *Addon) explainWait(holders []*core.Node, router mesh.Status) error {
+	connected := map[string]bool{}
+	for _, p := range router.Peers {
+		connected[p.Nickname] = true
+	}
+
+	unreachable := slices.DeleteFunc(slices.Clone(holders), func(n *core.Node) bool { return connected[n.Name] })
+	if len(unreachable) == 0 {
+		return fmt.Errorf("waiting for %s, which sent no ring; check that all nodes run this version with the same IPALLOC_RANGE", a.nameNodes(holders))
+	}
+
+	port := router.Listen.Port()
+	return fmt.Errorf("cannot reach %s; allow TCP port %d and UDP ports %[2]d and %d between the nodes, or delete the Nodes that are gone for good",
+		a.nameNodes(unreachable), port, port+1)
+}
+
+// nameNodes lists the first few nodes with their addresses.
+func (a *Addon) nameNodes(nodes []*core.Node) string {
+	var names []string
+	for _, n := range nodes[:min(len(nodes), maxNamed)] {
+		addrs := cmp.Or(strings.Join(a.dialledAddresses(n), " or "), "an unknown address")
+		names = append(names, fmt.Sprintf("node %s at %s", n.Name, addrs))
+	}
+
+	text := strings.Join(names, ", ")
+	if len(nodes) > maxNamed {
+		text += fmt.Sprintf(" and %d more", len(nodes)-maxNamed)
+	}
+	return text
+}

@@ -1,0 +1,107 @@
+//go:build kubernetes
+
+package addon_test
+
+import (
+	"path/filepath"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+)
+
+// TestNodesMoved moves machines from one cluster to another. The clusters have no passwords, and nobody
+// deletes the Nodes in the first cluster, which therefore goes on dialling the machines.
+func TestNodesMoved(t *testing.T) {
+	r := newRig(t)
+	first, second := r.cluster(), r.cluster()
+	stays := first.node("stays", 1).start()
+	home := second.node("home", 2).start()
+	r.await(stays, home)
+
+	rebooted := first.node("rebooted", 3)
+	wiped := first.node("wiped", 4)
+	busy := first.node("busy", 5)
+	released := first.node("released", 6)
+	released.weaver = r.released()
+	movers := []*machine{rebooted, wiped, busy, released}
+	for _, m := range movers {
+		r.await(m.start())
+	}
+
+	db := stays.pod("db")
+	web := busy.pod("web")
+	web.reaches(db.addr)
+
+	for _, m := range movers {
+		m.stop(syscall.SIGTERM)
+		m.weaver = r.weaver
+		second.join(m)
+	}
+
+	// This machine cannot reach the API server at first, and must not trust its state meanwhile.
+	rebooted.reboot()
+	second.Stop()
+	rebooted.start()
+	r.until("the moved node waits", func() error { return contains(rebooted.log(), "waiting for the API server") })
+	second.start()
+
+	// These machines keep their bridges and addresses, as after "kubeadm reset".
+	wiped.sh("rm -r /var/lib/weave/*")
+	wiped.start()
+	released.start()
+	r.requireOneNetwork(home, rebooted, wiped, released)
+
+	// A running pod keeps its network, and the node takes no new pods until that pod has ended.
+	busy.start().awaitOutput("status problems", "belongs to another cluster")
+	web.reaches(db.addr)
+	require.Error(t, busy.ready())
+	require.Error(t, busy.registered())
+	_, err := busy.schedule("early").add("eth0", `"name": "weave"`)
+	require.ErrorContains(t, err, "belongs to another cluster")
+
+	_, err = web.cni("DEL", "eth0", `"name": "weave"`)
+	require.NoError(t, err)
+	r.requireOneNetwork(home, busy)
+
+	stays.awaitOutput("status connections", "is in cluster")
+	require.Len(t, home.report().Router.Peers, 1+len(movers))
+	require.NotContains(t, stays.log(), "(home)")
+	for _, m := range []*machine{rebooted, busy, released} {
+		kept, err := filepath.Glob(m.path("lib/weave/weaver-other-cluster-*/weaver-ipam.db"))
+		require.NoError(t, err)
+		require.Len(t, kept, 1, m.name)
+	}
+}
+
+// TestNodesReinstalled removes the add-on's objects, but not the nodes' files, and installs a newer version.
+func TestNodesReinstalled(t *testing.T) {
+	r := newRig(t)
+	c := r.cluster()
+	nodes := []*machine{c.node("a", 1), c.node("b", 2)}
+	for _, m := range nodes {
+		m.weaver = r.released()
+		m.start()
+	}
+	r.await(nodes...)
+
+	var before []api.Report
+	for _, m := range nodes {
+		before = append(before, m.report())
+		m.stop(syscall.SIGTERM)
+		m.weaver = r.weaver
+	}
+	c.kubectl("", "delete", "configmap", "-n", "kube-system", "weave-net")
+
+	// A new node must not take the missing ConfigMap for a new cluster.
+	late := c.node("late", 3).start()
+	late.awaitOutput("status problems", "cannot reach node a")
+
+	for i, m := range nodes {
+		r.await(m.start())
+		require.Equal(t, before[i].Router.Name, m.report().Router.Name)
+	}
+	r.requireOneNetwork(nodes[0], nodes[1], late)
+}

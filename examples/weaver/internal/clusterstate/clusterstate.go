@@ -1,0 +1,134 @@
+// Package clusterstate ties the state of a Kubernetes node to one cluster.
+//
+// Machines move between clusters, and "kubeadm reset" leaves the daemon's files and devices behind. With
+// that state, the node would bring its old address ring and its old neighbours into the new cluster.
+package clusterstate
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/overweave/overweave/examples/weaver/file"
+	"github.com/overweave/overweave/examples/weaver/internal/launch"
+	"github.com/overweave/overweave/internal/format/textfile"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// maxRecord is the size limit of the record's file.
+const maxRecord = 4 << 10
+
+// A Record holds the facts that the API server gave at an earlier start, so that a node can start
+// without the server. It has its own file, which release 0.8 ignores.
+type Record struct {
+	// Cluster is the cluster's ID. It is empty if the state was written by release 0.8 or by Weave Net.
+	Cluster string `json:"cluster"`
+	// Authority is a hash of the API server's CA certificates.
+	Authority string `json:"authority,omitempty"`
+	Leaf      bool   `json:"leaf,omitempty"`
+}
+
+// Save stores the record with the daemon's files.
+func (r Record) Save(c launch.Config) error {
+	path, err := c.Files().File(launch.ClusterFile)
+	if err != nil {
+		return err
+	}
+
+	text, _ := json.Marshal(r) // strings can be encoded
+	return file.Write(path, append(text, '\n'), 0o600)
+}
+
+// loadRecord returns the zero Record if there is no file.
+func loadRecord(c launch.Config) (r Record, err error) {
+	path := c.Files().Path(launch.ClusterFile)
+	text, err := textfile.ReadRegular(path, maxRecord)
+	if errors.Is(err, fs.ErrNotExist) {
+		return r, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(text, &r)
+	}
+	if err != nil {
+		return Record{}, fmt.Errorf("read %s: %w", path, err)
+	}
+	return r, nil
+}
+
+// State is what earlier runs have left on a node.
+type State struct {
+	Record
+	// Peer is the name under which the daemon would start. It is zero on a new node.
+	Peer peer.Name
+	// Owners lists the peers that own ranges in the stored address ring.
+	Owners []peer.Name
+}
+
+// Load reads the state of a stopped daemon. weaveNet is the path of Weave Net's data file. A part that
+// cannot be read is left out, because the daemon reports damaged files with better advice.
+func Load(c launch.Config, weaveNet string) (s State) {
+	var err error
+	if s.Record, err = loadRecord(c); err != nil {
+		c.Log.Warn("record of the cluster ignored", "err", err)
+	}
+
+	s.Peer, s.Owners = storedRing(c, weaveNet)
+	if s.Peer == 0 {
+		s.Peer = bridgePeer(c.Bridge)
+	}
+	return s
+}
+
+// IsForeign reports whether there is evidence that the state belongs to another cluster. The arguments
+// are the ID of the node's current cluster, and the peers that have registered there.
+func (s State) IsForeign(cluster string, registered []peer.Name) bool {
+	// The register outranks the record. A cluster that is restored from a backup of its objects has a
+	// new ID, and a node may have moved while it was rolled back to a release that keeps no record.
+	if cluster == "" || slices.Contains(registered, s.Peer) {
+		return false
+	}
+	if s.Cluster != "" {
+		return s.Cluster != cluster
+	}
+
+	// Without a record, only the register can tell. After a reinstallation it lacks this node, but it is
+	// either empty or lists other nodes of the same ring.
+	if s.Peer == 0 || len(registered) == 0 {
+		return false
+	}
+	return !slices.ContainsFunc(s.Owners, func(p peer.Name) bool { return slices.Contains(registered, p) })
+}
+
+// SetAside makes the node a new node. It removes the daemon's devices and rules, moves its files into a
+// new directory, and returns that directory. The caller must ensure that no pods are running.
+func SetAside(c launch.Config, weaveNet string) (dir string, err error) {
+	if err := launch.Reset(c); err != nil {
+		return "", err
+	}
+
+	// The record comes last, so that the next start completes an interrupted move.
+	record := c.Files().Path(launch.ClusterFile)
+	paths := slices.DeleteFunc(launch.StatePaths(c), func(path string) bool { return path == record })
+	paths = append(paths, weaveNet, record)
+
+	return moveFiles(paths, c.Files().Path("other-cluster-"))
+}
+
+// moveFiles moves those of the files that exist into a new directory, whose path begins with prefix.
+func moveFiles(paths []string, prefix string) (dir string, err error) {
+	if dir, err = os.MkdirTemp(filepath.Dir(prefix), filepath.Base(prefix)); err != nil {
+		return "", err
+	}
+
+	for _, path := range paths {
+		err := os.Rename(path, filepath.Join(dir, filepath.Base(path)))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return "", err
+		}
+	}
+	return dir, nil
+}

@@ -1,0 +1,108 @@
+package clusterstate
+
+import (
+	"log/slog"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/examples/weaver/internal/launch"
+	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/internal/solo"
+	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+func TestIsForeign(t *testing.T) {
+	tied := State{Record: Record{Cluster: "old"}, Peer: 1, Owners: []peer.Name{1, 2}}
+	untied := State{Peer: 1, Owners: []peer.Name{1, 2}}
+
+	for name, tt := range map[string]struct {
+		state      State
+		cluster    string
+		registered []peer.Name
+		want       bool
+	}{
+		"new node":                   {State{}, "new", []peer.Name{7}, false},
+		"same cluster":               {tied, "old", []peer.Name{7}, false},
+		"moved":                      {tied, "new", []peer.Name{7}, true},
+		"first in a new cluster":     {tied, "new", nil, true},
+		"restored cluster":           {tied, "new", []peer.Name{1, 2}, false},
+		"role cannot read the ID":    {tied, "", []peer.Name{7}, false},
+		"upgraded":                   {untied, "new", []peer.Name{1}, false},
+		"first after reinstallation": {untied, "new", nil, false},
+		"later after reinstallation": {untied, "new", []peer.Name{2}, false},
+		"moved from an old release":  {untied, "new", []peer.Name{7}, true},
+		"only the bridge is left":    {State{Peer: 1}, "new", []peer.Name{7}, true},
+	} {
+		require.Equal(t, tt.want, tt.state.IsForeign(tt.cluster, tt.registered), name)
+	}
+}
+
+func newConfig(t *testing.T) (c launch.Config) {
+	c.DBPrefix = filepath.Join(t.TempDir(), "weaver-")
+	c.Bridge = "no-such-bridge"
+	c.Log = slog.New(slog.DiscardHandler)
+	return c
+}
+
+// storeRing writes the allocator's file of a peer, with a ring that the seeds share.
+func storeRing(t *testing.T, c launch.Config, self peer.Name, seeds ...peer.Name) {
+	store, err := ipam.OpenStore(c.Files().Path(nodeext.AllocationsFile))
+	require.NoError(t, err)
+	defer store.Close()
+
+	a, err := ipam.New(ipam.Config{Bus: solo.Bus(self), Universe: netip.MustParsePrefix("10.32.0.0/12"), Bootstrap: ipam.Seed(seeds...), Store: store})
+	require.NoError(t, err)
+	go func() { _ = a.Run(t.Context()) }()
+	defer a.Close()
+
+	_, err = a.Allocate(t.Context(), "pod", netip.Prefix{})
+	require.NoError(t, err)
+}
+
+func TestLoad(t *testing.T) {
+	c := newConfig(t)
+	weaveNet := filepath.Join(t.TempDir(), "weave-netdata.db")
+	require.Zero(t, Load(c, weaveNet))
+
+	storeRing(t, c, 1, 1, 2)
+	record := Record{Cluster: "id", Authority: "hash", Leaf: true}
+	require.NoError(t, record.Save(c))
+	want := State{Record: record, Peer: 1, Owners: []peer.Name{1, 2}}
+	require.Equal(t, want, Load(c, weaveNet))
+
+	// The same ring in the file of Weave Net, and a damaged record.
+	stored, err := c.Files().LoadAllocations()
+	require.NoError(t, err)
+	require.NoError(t, ipam.WriteWeaveNet(weaveNet, stored.Saved))
+	require.NoError(t, c.Files().RemoveAllocations())
+	require.NoError(t, os.WriteFile(c.Files().Path(launch.ClusterFile), []byte(`{"cluster": "i`), 0o600))
+
+	want.Record = Record{}
+	require.Equal(t, want, Load(c, weaveNet))
+}
+
+// TestMoveFilesOverwritesNothing moves a node twice.
+func TestMoveFilesOverwritesNothing(t *testing.T) {
+	root := t.TempDir()
+	path := filepath.Join(root, "state")
+
+	moved := map[string]string{}
+	for _, content := range []string{"first", "second"} {
+		require.NoError(t, os.WriteFile(path, []byte(content), 0o600))
+		dir, err := moveFiles([]string{filepath.Join(root, "missing"), path}, filepath.Join(root, "other-"))
+		require.NoError(t, err)
+		require.NoFileExists(t, path)
+		moved[content] = filepath.Join(dir, "state")
+	}
+
+	for content, path := range moved {
+		text, err := os.ReadFile(path)
+		require.NoError(t, err)
+		require.Equal(t, content, string(text))
+	}
+}
