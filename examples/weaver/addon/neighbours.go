@@ -56,13 +56,16 @@ func (a *Addon) Peers(ctx context.Context) (peers []string, all int, err error) 
 
 // targets returns the sorted targets of this node's daemon.
 func (a *Addon) targets(all []*core.Node) (list []string) {
+	// If this daemon is not named after a Node, the other daemons are not either, because they share its manifest.
+	namedAfterNodes := slices.ContainsFunc(all, func(n *core.Node) bool { return n.Name == a.Node })
+
 	for _, n := range a.neighbours(all) {
 		addrs := a.dialledAddresses(n)
 		target := hosttarget.Target{Address: addrs[0]}
-		if a.DialExternalIPs {
+		if a.DialExternalIPs && namedAfterNodes {
 			target.Nickname = n.Name
 		}
-		if len(addrs) > 1 {
+		if len(addrs) > 1 && namedAfterNodes {
 			target.Public = addrs[1]
 		}
 		list = append(list, target.String())

@@ -55,6 +55,7 @@ func TestTargetsOfANode(t *testing.T) {
 		require.Equal(t, tt.with, parsed)
 	}
 	require.Equal(t, []string{"10.0.0.1"}, targetsOf("unregistered", false, nodeAt("a", "10.0.0.1", "")))
+	require.Equal(t, []string{"10.0.0.1"}, targetsOf("b", true, nodeAt("a.example.com", "10.0.0.1", "192.0.2.1")), "HOSTNAME is not the Node's name")
 }
 
 // requireConnected checks that the targets connect all nodes, and that no node dials many. Only the nodes of one
