@@ -59,8 +59,8 @@ func (d *Datapath) useDevices(h netdev.Host) {
 
 // Run sets up the datapath and maintains its ports and flows until ctx is done. It fails only if
 // the initial setup fails; the error wraps [odp.ErrNotSupported] if the kernel lacks Open vSwitch.
-// Later failures are retried. The datapath, its ports and its flows stay in the kernel when Run
-// returns, and keep forwarding. Run may be called only once.
+// Timeouts, lost responses and later failures are retried. The datapath, its ports and its flows stay
+// in the kernel when Run returns, and keep forwarding. Run may be called only once.
 func (d *Datapath) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer d.keeper.Clear()

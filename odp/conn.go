@@ -31,6 +31,9 @@ type Config struct {
 	// Timeout limits each request, including the time it spends waiting for other requests, unless
 	// its context has an earlier deadline. Zero means 5 seconds. A dump counts as one request, and
 	// a batch gets one Timeout per 1024 requests.
+	//
+	// A request times out only while it has to wait. If the time passes because this process gets
+	// no CPU, the request is still sent, and the responses that the kernel has ready are still read.
 	Timeout time.Duration
 
 	// ReceiveBuffer is the size in bytes of each socket's receive queue. Zero means 4 MiB. Without
@@ -296,8 +299,12 @@ func refusal(op string, m message) error {
 }
 
 // receive calls f for each message until f returns last or an error.
+//
+// It continues after the deadline for as long as datagrams are queued. The kernel responds within
+// the system call that sends a request, and queues the next part of a listing within the call that
+// reads a part. A late response therefore means that this process has stalled, and nothing is lost.
 func (c *Conn) receive(ctx context.Context, f func(m message) (last bool, err error)) error {
-	for {
+	for late := 0; ; {
 		n, err := c.sock.Receive(c.bufs, c.lens)
 		if err != nil {
 			return c.cause(ctx, err)
@@ -308,7 +315,11 @@ func (c *Conn) receive(ctx context.Context, f func(m message) (last bool, err er
 				return err
 			}
 		}
-		if ctx.Err() != nil || !time.Now().Before(c.deadline) { // Receive returns queued datagrams even after the deadline
+
+		if !time.Now().Before(c.deadline) {
+			late++
+		}
+		if contextError(ctx) != nil || late > drainReceives {
 			return c.cause(ctx, os.ErrDeadlineExceeded)
 		}
 	}

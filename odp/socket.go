@@ -17,6 +17,7 @@ const (
 // Close.
 type Socket interface {
 	// Send sends one or more complete messages, each aligned to 4 bytes. It does not retain messages.
+	// It returns os.ErrDeadlineExceeded only if the deadline has passed and it would have to wait.
 	Send(messages []byte) error
 
 	// Receive waits for a datagram and then reads as many as are queued, one per buffer. It stores

@@ -135,11 +135,25 @@ func (s *kernelSocket) Close() error {
 func (s *kernelSocket) Send(messages []byte) error {
 	s.out = messages
 	err := s.raw.Write(s.write)
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		err = s.sendLate(err)
+	}
 	s.out = nil
 	if err != nil {
 		return closedError(err)
 	}
 	return s.sendErr
+}
+
+// sendLate sends after the deadline, when the poller returns an error without trying the socket.
+func (s *kernelSocket) sendLate(late error) error {
+	if err := s.raw.Control(func(fd uintptr) { s.writeTo(fd) }); err != nil {
+		return err
+	}
+	if s.sendErr == unix.EAGAIN {
+		return late
+	}
+	return nil
 }
 
 func (s *kernelSocket) writeTo(fd uintptr) bool {

@@ -130,3 +130,48 @@ func TestDrainEndless(t *testing.T) {
 	require.False(t, drain(s, make([][]byte, 8), make([]int, 8)))
 	require.Equal(t, drainReceives, s.calls)
 }
+
+// stalling is a socket of a process that gets no CPU time for a while before each system call.
+type stalling struct {
+	Socket
+	stall time.Duration
+}
+
+func (s stalling) Send(messages []byte) error {
+	time.Sleep(s.stall)
+	return s.Socket.Send(messages)
+}
+
+func (s stalling) Receive(bufs [][]byte, lengths []int) (int, error) {
+	time.Sleep(s.stall)
+	return s.Socket.Receive(bufs[:1], lengths[:1]) // so that even a short listing takes several calls
+}
+
+// The kernel has lost nothing if the timeout passes while this process stalls.
+func TestStallIsNoTimeout(t *testing.T) {
+	c, s := openControl(t, 1<<16)
+	c.cfg.Timeout = time.Millisecond
+	c.sock = stalling{s, 10 * time.Millisecond}
+
+	// The controller lists its families as the datapath lists its vports.
+	r := request{family: family{id: controllerID, version: controllerVersion}, cmd: getFamily, body: func(e *nla.Encoder) {
+		e.B = e.B[:len(e.B)-datapathIndexLen]
+		e.String(familyName, "nlctrl")
+	}}
+	list, err := c.dump(t.Context(), "list", r)
+	require.NoError(t, err)
+	require.NotEmpty(t, list)
+
+	require.NoError(t, c.do(t.Context(), "get", r, nil))
+}
+
+// Messages that never stop must not keep a request from ending.
+func TestReceiveEndless(t *testing.T) {
+	c := newConn(Config{Timeout: time.Nanosecond}.withDefaults(), &endless{}, 1)
+	end, err := c.begin(t.Context())
+	require.NoError(t, err)
+	defer end()
+
+	err = c.receive(t.Context(), func(message) (bool, error) { return false, nil })
+	require.ErrorIs(t, err, os.ErrDeadlineExceeded)
+}

@@ -8,8 +8,10 @@ package driver
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -79,21 +81,21 @@ func (d *Driver) Keeper() *keeper.Keeper { return d.keeper }
 func (d *Driver) Relays() bool { return true }
 
 // Run sets up the datapath and runs it until ctx is done. It returns an error only if the initial
-// setup fails; later failures are retried. The datapath stays in the kernel when Run returns. Run
-// may be called only once.
+// setup fails for a lasting reason; all other failures are retried. The datapath stays in the kernel
+// when Run returns. Run may be called only once.
 func (d *Driver) Run(ctx context.Context) error {
 	if d.started.Swap(true) {
 		return errRunTwice
 	}
 	defer d.cfg.Forwarder.Watch(d.Changed)()
 	retry := backoff.Delay{Min: minRestartDelay, Max: maxRestartDelay}
-	for first := true; ; first = false {
+	for worked := false; ; {
 		began := time.Now()
 		up, err := d.runInstance(ctx)
 		if ctx.Err() != nil {
 			return nil
 		}
-		if first && !up {
+		if worked = worked || up; !worked && !isTransient(err) {
 			return fmt.Errorf("fastdp: %w", err)
 		}
 		if up && time.Since(began) > maxRestartDelay {
@@ -107,4 +109,10 @@ func (d *Driver) Run(ctx context.Context) error {
 			return nil
 		}
 	}
+}
+
+// isTransient reports whether a request has failed without a refusal from the kernel, as it may on
+// an overloaded host.
+func isTransient(err error) bool {
+	return errors.Is(err, odp.ErrUnknownOutcome) || errors.Is(err, odp.ErrDumpInterrupted) || errors.Is(err, os.ErrDeadlineExceeded)
 }

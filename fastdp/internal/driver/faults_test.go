@@ -3,7 +3,9 @@ package driver
 import (
 	"net/netip"
 	"os"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -300,4 +302,48 @@ func TestPortNumberReused(t *testing.T) {
 		require.True(t, r.Status().Running)
 		require.NotContains(t, r.consistent(), k)
 	})
+}
+
+// TestSetUpIsRetried loses the responses to each request of the initial setup in turn.
+func TestSetUpIsRetried(t *testing.T) {
+	for lost := 0; ; lost++ {
+		var sent atomic.Int32
+		synctest.Test(t, func(t *testing.T) {
+			r := testbed.NewRig(t)
+			defer r.Conn.Close()
+
+			var d *Driver
+			c := testConfig()
+			c.ODP = r.ODP()
+			c.ODP.Dial = func(o odp.SocketOptions) (odp.Socket, error) {
+				s, err := r.Dial(o)
+				return sendHook{s, func() {
+					if d.running.Load() == nil && int(sent.Add(1)) == lost+1 {
+						r.Kernel.LoseReplies(1)
+					}
+				}}, err
+			}
+
+			d = New(c)
+			r.Forwarder = c.Forwarder
+			defer r.Start(keptDriver{d}, testbed.Tunnels{Owner: d})()
+
+			time.Sleep(5 * time.Second)
+			require.True(t, d.Status().Running, "request %d", lost)
+		})
+		if t.Failed() || int(sent.Load()) <= lost {
+			return
+		}
+	}
+}
+
+// sendHook is a socket that calls a function before it sends.
+type sendHook struct {
+	odp.Socket
+	before func()
+}
+
+func (s sendHook) Send(messages []byte) error {
+	s.before()
+	return s.Socket.Send(messages)
 }
