@@ -52,7 +52,11 @@ func newRig(t *testing.T) *rig {
 
 	// The lab is created last so that its processes have ended when the directory is removed.
 	r := &rig{t: t, dir: labtest.TempDir(t)}
-	r.weaver = buildWeaver(t, r.dir)
+	if lab.InGuest() {
+		r.weaver = *guestWeaver // see newKernelRig
+	} else {
+		r.weaver = buildWeaver(t, r.dir)
+	}
 	r.lab = labtest.New(t)
 	r.site = r.newSite(r.host("router"), netip.MustParsePrefix("192.0.2.0/24"))
 	return r
