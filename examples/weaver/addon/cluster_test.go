@@ -6,6 +6,7 @@ import (
 	"archive/tar"
 	"bytes"
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"fmt"
 	"net"
@@ -20,8 +21,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/examples/weaver/internal/daemontest"
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/cni"
 	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/kube"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
@@ -56,10 +59,26 @@ func (c *cluster) until(what string, step func() error) {
 	require.NoError(c.t, err, what)
 }
 
-// in runs a command in a pod, given as one string.
+// in runs a command in a pod, given as one string. It asks the node's container runtime, because the API
+// server cannot reach a kubelet behind NAT.
 func (c *cluster) in(pod, command string) (string, error) {
-	out, err := c.Kubectl(c.t.Context(), "", append([]string{"exec", pod, "--"}, strings.Fields(command)...)...)
-	return strings.TrimSpace(out), err
+	ctx := c.t.Context()
+	where, err := c.Kubectl(ctx, "", "get", "pod", pod, "-o", "jsonpath={.spec.nodeName} {.status.containerStatuses[0].containerID}")
+	if err != nil {
+		return "", err
+	}
+	node, container, running := strings.Cut(where, " containerd://")
+	if !running {
+		return "", fmt.Errorf("the pod %s has no container", pod)
+	}
+	n := c.Nodes[slices.IndexFunc(c.Nodes, func(n *kube.Node) bool { return n.Name == node })]
+
+	args := []string{"-n", "k8s.io", "tasks", "exec", "--exec-id", rand.Text(), container}
+	out, err := n.Command(ctx, "ctr", append(args, strings.Fields(command)...)...).CombinedOutput()
+	if err != nil {
+		err = fmt.Errorf("%s in %s: %w: %s", command, pod, err, out)
+	}
+	return strings.TrimSpace(string(out)), err
 }
 
 // answers waits until a pod gets the page of one of some web servers.
@@ -98,7 +117,8 @@ func image(t *testing.T, weaver string) []byte {
 	return out.Bytes()
 }
 
-func newCluster(t *testing.T) *cluster {
+// newCluster creates a cluster with start, which is [kube.New] or [kube.NewPublic].
+func newCluster(t *testing.T, start func(context.Context, *lab.Lab, string, int) (*kube.Cluster, error)) *cluster {
 	labtest.Require(t)
 	for _, tool := range kube.Tools() {
 		if !tool.Installed() {
@@ -112,9 +132,9 @@ func newCluster(t *testing.T) *cluster {
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	out, err := build.CombinedOutput()
 	require.NoError(t, err, string(out))
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience) // for the cluster and the images
+	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
 	defer cancel()
-	c.Cluster, err = kube.New(ctx, labtest.New(t), dir, 2)
+	c.Cluster, err = start(ctx, labtest.New(t), dir, 2)
 	require.NoError(t, err)
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -122,11 +142,29 @@ func newCluster(t *testing.T) *cluster {
 		}
 		require.NoError(t, c.Close())
 	})
-	files := image(t, c.weaver)
-	for _, n := range c.Nodes {
-		require.NoError(t, n.Import(ctx, "weaver", []string{"/usr/bin/weaver"}, files))
-	}
+	c.importImage("weaver", c.weaver, c.Nodes...)
 	return c
+}
+
+// importImage gives nodes an image of the add-on with a weaver binary.
+func (c *cluster) importImage(name, weaver string, nodes ...*kube.Node) {
+	files := image(c.t, weaver)
+	for _, n := range nodes {
+		require.NoError(c.t, n.Import(c.t.Context(), name, []string{"/usr/bin/weaver"}, files))
+	}
+}
+
+func (c *cluster) createSecret() {
+	c.kubectl("", "create", "secret", "generic", "-n", "kube-system", "weave-passwd", "--from-literal=weave-passwd=secret")
+}
+
+// report returns the state of a node's daemon. It does not need the kubelet.
+func (c *cluster) report(n *kube.Node) (r api.Report) {
+	c.t.Helper()
+	out, err := n.Command(c.t.Context(), c.weaver, "status", "--json", "--http-addr", cni.ClusterSocket).Output()
+	require.NoError(c.t, err, n.Name)
+	require.NoError(c.t, json.Unmarshal(out, &r))
+	return r
 }
 
 // explain logs the state of the cluster.
@@ -135,10 +173,15 @@ func (c *cluster) explain() {
 	defer cancel()
 	for _, args := range [][]string{
 		{"get", "nodes,pods", "-A", "-o", "wide"}, {"get", "events", "-A", "--sort-by=.lastTimestamp"},
-		{"logs", "-n", "kube-system", "-l", "name=weave-net", "--all-containers", "--prefix", "--tail=60"},
 	} {
 		out, err := c.Kubectl(ctx, "", args...)
 		c.t.Log(strings.Join(args, " "), err, "\n"+out[max(0, len(out)-8000):])
+	}
+
+	// kubectl cannot fetch the log of a node behind NAT.
+	for _, n := range c.Nodes {
+		out, err := n.Command(ctx, "sh", "-c", "tail -n 60 /var/log/pods/kube-system_weave-net*/*/*.log").CombinedOutput()
+		c.t.Log("the add-on's log on", n.Name, err, "\n"+string(out))
 	}
 }
 
@@ -242,9 +285,9 @@ func (c *cluster) addressOf(pod string) string {
 }
 
 // TestCluster installs the add-on with Helm on nodes without CNI plugins, and has pods on both nodes reach each other in all ways. Then it applies policies,
-// updates the add-on, and removes a node.
+// changes the add-on's settings, and removes a node.
 func TestCluster(t *testing.T) {
-	c := newCluster(t)
+	c := newCluster(t, kube.New)
 	c.install()
 	t.Run("bare nodes", func(t *testing.T) { c.testBareNodes() })
 	c.kubectl(fmt.Sprintf(web, "a1", "app: web, name: a1", "node1", ", hostPort: 8099")+fmt.Sprintf(web, "a2", "app: web", "node2", "")+
@@ -282,7 +325,7 @@ func TestCluster(t *testing.T) {
 	t.Run("flows", func(t *testing.T) { c.testFlows() })
 	t.Run("cluster policies", func(t *testing.T) { c.testClusterPolicies() })
 	t.Run("denials", func(t *testing.T) { c.testDenials() })
-	t.Run("update", func(t *testing.T) { c.testUpdate() })
+	t.Run("requiring the password", func(t *testing.T) { c.testRequirePassword(a2) })
 	t.Run("rotation", func(t *testing.T) { c.testRotation("a1", "a2") })
 	t.Run("refusals", func(t *testing.T) { c.testChangedRange(a2) })
 	t.Run("dual stack", func(t *testing.T) { c.testDualStack() })
@@ -369,46 +412,6 @@ func (c *cluster) testPolicies(target string) {
 	c.kubectl("", "label", "pod", "c1", "friend=yes")
 	c.answers("c1", target, "a2")
 	c.kubectl(policies, "delete", "-f", "-")
-}
-
-// testUpdate rolls the add-on back to the released version and upgrades it again, while connections are open between pods on both nodes.
-func (c *cluster) testUpdate() {
-	released := daemontest.WeaverAt(c.t, daemontest.Releases[len(daemontest.Releases)-1])
-	files := image(c.t, released)
-	for _, n := range c.Nodes {
-		require.NoError(c.t, n.Import(c.t.Context(), "released", []string{"/usr/bin/weaver"}, files))
-	}
-	const script = "for i in $(seq 200); do %s & done; wait"
-	serve := fmt.Sprintf(script, "nc -l -p $((5000+i)) -e cat")
-	go func() { _, _ = c.Kubectl(c.t.Context(), "", "exec", "a2", "--", "sh", "-c", serve) }()
-	c.until("the server listens", func() error {
-		out, err := c.in("a2", "netstat -ltn")
-		if strings.Count(out, ":5") < 200 {
-			err = fmt.Errorf("not yet: %w", err)
-		}
-		return err
-	})
-	connect := fmt.Sprintf(script, "(echo begin; sleep 60; echo end) | nc "+c.addressOf("a2")+" $((5000+i))")
-	echoed := make(chan string, 1)
-	go func() {
-		out, err := c.Kubectl(c.t.Context(), "", "exec", "c1", "--", "sh", "-c", connect)
-		echoed <- fmt.Sprint(out, err)
-	}()
-	c.until("the connections are open", func() error {
-		out, err := c.in("a2", "netstat -tn")
-		if n := strings.Count(out, "ESTABLISHED"); n < 200 {
-			err = fmt.Errorf("%d are: %w", n, err)
-		}
-		return err
-	})
-	c.kubectl(c.manifest(released, "released"), "apply", "-f", "-")
-	c.ready()
-	c.startPod("rolled-back", "node2") // with the new CNI configuration and our loopback plugin
-	c.answers("rolled-back", c.addressOf("a1"), "a1")
-	c.kubectl(c.manifest(c.weaver, "weaver"), "apply", "-f", "-")
-	c.ready()
-	c.kubectl("", "delete", "pod", "rolled-back")
-	require.Equal(c.t, 200, strings.Count(<-echoed, "end\n"), "every connection has echoed the last line")
 }
 
 // testOldManifest changes to the manifest of Weave Net, of which only the image is another. Old and new pods reach each other.

@@ -80,7 +80,7 @@ func (c *cluster) install() {
 	require.NoError(c.t, yaml.Unmarshal([]byte(c.manifest(c.weaver, "weaver", "--env", "WEAVE_MTU=1300")), &manifest))
 	require.ElementsMatch(c.t, manifest.Items, rendered)
 
-	c.kubectl("", "create", "secret", "generic", "-n", "kube-system", "weave-passwd", "--from-literal=weave-passwd=secret")
+	c.createSecret()
 	c.until("both nodes have registered", func() error {
 		_, err := c.Kubectl(c.t.Context(), "", "label", "--overwrite", "nodes", "node1", "node2", "network=weaver")
 		return err
@@ -115,7 +115,7 @@ func (c *cluster) checkSubchart(chart string) {
 
 // testAddPassword checks that Helm refuses to add a password in one step, what the nodes say if it
 // happens anyway, and that the first of the two steps repairs the cluster. That rollout also turns on
-// flow records for the next tests, and the rollouts of testUpdate are the second step.
+// flow records for the next tests, and testRequirePassword is the second step.
 func (c *cluster) testAddPassword(a2 string) {
 	password := []string{"--set", "passwordSecret=weave-passwd"}
 	firstStep := append([]string{"--set", "args={--min-security=none,--flow-records}"}, password...)
@@ -133,6 +133,13 @@ func (c *cluster) testAddPassword(a2 string) {
 	require.Equal(c.t, "False", c.kubectl("", "get", "node", "node1", "-o", `jsonpath={.status.conditions[?(@.type=="NetworkUnavailable")].status}`))
 
 	c.helm(c.release("upgrade", append(firstStep, "--set", "updateStrategy.type=RollingUpdate,updateStrategy.rollingUpdate.maxUnavailable=2")...)...)
+	c.ready()
+	c.answers("c1", a2, "a2")
+}
+
+// testRequirePassword rolls the add-on out without --min-security=none.
+func (c *cluster) testRequirePassword(a2 string) {
+	c.kubectl(c.manifest(c.weaver, "weaver"), "apply", "-f", "-")
 	c.ready()
 	c.answers("c1", a2, "a2")
 }

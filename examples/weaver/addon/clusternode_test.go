@@ -129,9 +129,9 @@ func (c *cluster) testConditions() {
 	require.Contains(c.t, c.onNode(status), "exit 0")
 }
 
-// testChangedRange checks that the add-on refuses another pod range, and that the pods keep working.
+// testChangedRange checks that the add-on refuses even a larger pod range, and that the pods keep working.
 func (c *cluster) testChangedRange(a2 string) {
-	c.kubectl(c.manifest(c.weaver, "weaver", "--env", "IPALLOC_RANGE=10.64.0.0/16"), "apply", "-f", "-")
+	c.kubectl(c.manifest(c.weaver, "weaver", "--env", "IPALLOC_RANGE=10.0.0.0/10"), "apply", "-f", "-")
 	c.eventually("pod range changed from 10.32.0.0/12", func() string {
 		out, _ := c.Kubectl(c.t.Context(), "", "logs", "-n", "kube-system", "-l", "name=weave-net", "--ignore-errors")
 		return out

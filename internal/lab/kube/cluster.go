@@ -20,43 +20,56 @@ import (
 // fd00:32::/64 for pods. IPv6 is the primary family of the nodes with even numbers.
 type Cluster struct {
 	Nodes []*Node
-	dir   string
+
+	lab      *lab.Lab
+	dir      string
+	internet *lab.Switch // nil unless the nodes have ExternalIPs
 }
 
 const startPoll = 200 * time.Millisecond
 
 // New starts a cluster with the given number of nodes. It stores its files in dir, which must not
 // be on a tmpfs. [Fetch] must have succeeded first.
-func New(ctx context.Context, l *lab.Lab, dir string, nodes int) (_ *Cluster, err error) {
-	c := &Cluster{dir: dir}
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, c.Close())
-		}
-	}()
-	if err := writeCredentials(dir, Address(1)); err != nil {
-		return nil, err
-	}
-	underlay, err := l.Switch("underlay")
-	if err != nil {
-		return nil, err
-	}
-	for i := range nodes {
-		n, err := c.addNode(ctx, l, underlay, i+1)
-		if err != nil {
-			return nil, err
-		}
-		c.Nodes = append(c.Nodes, n)
-	}
-	if err := c.startControlPlane(ctx); err != nil {
-		return nil, err
-	}
-	for _, n := range c.Nodes {
-		if err := n.start(ctx); err != nil {
-			return nil, err
-		}
+func New(ctx context.Context, l *lab.Lab, dir string, nodes int) (*Cluster, error) {
+	c := &Cluster{lab: l, dir: dir}
+	if err := c.start(ctx, nodes); err != nil {
+		return nil, errors.Join(err, c.Close())
 	}
 	return c, nil
+}
+
+func (c *Cluster) start(ctx context.Context, nodes int) error {
+	if err := writeCredentials(c.dir, Address(1)); err != nil {
+		return err
+	}
+	underlay, err := c.lab.Switch("underlay")
+	if err != nil {
+		return err
+	}
+
+	const gateway = 254 // it does not exist, but programs expect a default route
+	for number := 1; number <= nodes; number++ {
+		if _, err := c.addNode(ctx, number, underlay, Address(number), Address(gateway)); err != nil {
+			return err
+		}
+	}
+	if err := c.startControlPlane(ctx); err != nil {
+		return err
+	}
+
+	for _, n := range c.Nodes {
+		flags := []string{"--node-ip", n.byFamily(Address(n.number).String(), address6(n.number))}
+		if c.internet != nil {
+			if _, err := c.internet.Join(n.Host.Host, netip.PrefixFrom(ExternalAddress(n.number), 24)); err != nil {
+				return err
+			}
+			flags = append(flags, "--cloud-provider", "external") // see publishAddresses
+		}
+		if err := n.start(ctx, flags...); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Close stops all processes of the cluster.

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/overweave/overweave/internal/lab"
@@ -27,7 +26,7 @@ type Node struct {
 }
 
 // arrange is a script that sets up a node's mounts, addresses and routes. Its arguments are the
-// directory that backs the mounts, and the node's IPv6 address.
+// directory that backs the mounts, the node's IPv6 address, and its IPv4 gateway.
 const arrange = `set -e
 cd "$1"
 mkdir -p lib log opt etc work
@@ -38,19 +37,20 @@ mount -t overlay overlay -o lowerdir=/etc,upperdir=etc,workdir=work /etc
 mkdir -p /etc/cni/net.d /opt/cni/bin /var/lib/kubelet /var/lib/containerd /var/lib/cni /var/log/pods /run/netns
 mount --make-rshared /
 echo 1 > /proc/sys/net/ipv4/ip_forward
-ip route add default via 10.97.0.254
+ip route add default via "$3"
 echo 1 > /proc/sys/net/ipv6/conf/all/forwarding
 ip address add "$2/64" dev eth0 nodad
 ip route add default via fd00:97::254
 `
 
-func (c *Cluster) addNode(ctx context.Context, l *lab.Lab, underlay *lab.Switch, number int) (*Node, error) {
+// addNode adds a node to c.Nodes, but does not start it.
+func (c *Cluster) addNode(ctx context.Context, number int, network *lab.Switch, addr, gateway netip.Addr) (*Node, error) {
 	name := fmt.Sprint("node", number)
-	host, err := l.Host(name)
+	host, err := c.lab.Host(name)
 	if err != nil {
 		return nil, err
 	}
-	if _, err := underlay.Join(host, netip.PrefixFrom(Address(number), 24)); err != nil {
+	if _, err := network.Join(host, netip.PrefixFrom(addr, 24)); err != nil {
 		return nil, err
 	}
 	dir := c.path(name)
@@ -62,10 +62,11 @@ func (c *Cluster) addNode(ctx context.Context, l *lab.Lab, underlay *lab.Switch,
 		return nil, err
 	}
 	n := &Node{Host: h, Name: name, cluster: c, number: number}
-	out, err := n.Command(ctx, "sh", "-c", arrange, "sh", dir, address6(number)).CombinedOutput()
+	out, err := n.Command(ctx, "sh", "-c", arrange, "sh", dir, address6(number), gateway.String()).CombinedOutput()
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("%s: %w: %s", name, err, out), n.close())
 	}
+	c.Nodes = append(c.Nodes, n)
 	return n, nil
 }
 
@@ -121,8 +122,8 @@ resolvConf: ""
 registerWithTaints: []
 `
 
-// start starts the components that every node has.
-func (n *Node) start(ctx context.Context) error {
+// start starts the components that every node has, with further flags for the kubelet.
+func (n *Node) start(ctx context.Context, kubeletFlags ...string) error {
 	files := map[string]string{"containerd.toml": containerd, "kubelet.yaml": kubelet}
 	for name, text := range files {
 		if err := os.WriteFile(filepath.Join(n.Dir, name), []byte(text), 0o644); err != nil {
@@ -147,15 +148,21 @@ func (n *Node) start(ctx context.Context) error {
 			return err
 		}
 	}
-	config := n.cluster.path("kubeconfig")
-	addrs, pods := []string{Address(n.number).String(), address6(n.number)}, []string{"10.32.0.0/12", "fd00:32::/64"}
-	if n.number%2 == 0 {
-		slices.Reverse(addrs)
-		slices.Reverse(pods)
-	}
+
+	common := []string{"--kubeconfig", n.cluster.path("kubeconfig"), "--hostname-override", n.Name}
+	pods := n.byFamily("10.32.0.0/12", "fd00:32::/64")
 	return errors.Join(
-		n.run("kubelet", "--config", filepath.Join(n.Dir, "kubelet.yaml"), "--kubeconfig", config, "--hostname-override", n.Name, "--node-ip", strings.Join(addrs, ",")),
-		n.run("kube-proxy", "--kubeconfig", config, "--hostname-override", n.Name, "--proxy-mode", "iptables", "--cluster-cidr", strings.Join(pods, ","), "--conntrack-max-per-core", "0"))
+		n.run("kubelet", slices.Concat(common, []string{"--config", filepath.Join(n.Dir, "kubelet.yaml")}, kubeletFlags)...),
+		n.run("kube-proxy", append(common, "--proxy-mode", "iptables", "--cluster-cidr", pods, "--conntrack-max-per-core", "0")...))
+}
+
+// byFamily joins the values for both IP families, with the node's primary family first. That is IPv6 on the
+// nodes with even numbers, except in a cluster of [NewPublic], whose Node objects have only IPv4 addresses.
+func (n *Node) byFamily(v4, v6 string) string {
+	if n.number%2 == 0 && n.cluster.internet == nil {
+		return v6 + "," + v4
+	}
+	return v4 + "," + v6
 }
 
 func (n *Node) close() error {
