@@ -239,11 +239,11 @@ func (c *connector) mayBeStranger(n *neighbour, policy *auth.Policy) bool {
 	if n.target.Publisher != 0 || n.public || n.backup { // a backup uplink leads to another network
 		return true
 	}
-	if n.target.Direct || policy.Min == auth.None { // the peer may not have a password yet
+	if policy.Min == auth.None { // the peer may not have a password yet
 		return false
 	}
-	if n.target.OnlyPAKE {
-		return true
+	if n.target.OnlyPAKE || n.target.Direct {
+		return n.target.OnlyPAKE
 	}
 
 	// Two peers that have connected on their LAN observe each other's private addresses, and all other

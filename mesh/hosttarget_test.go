@@ -313,6 +313,38 @@ func TestHostThatOnlyDialsOut(t *testing.T) {
 	})
 }
 
+// While a host in another network is down, its private address is dialled again and again.
+func TestStrangerDuringOutage(t *testing.T) {
+	for _, password := range []string{"same", "other"} {
+		t.Run(password, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCloud(t)
+				a, b := c.add(1, 1, 1), c.add(2, 2, 7)
+				rb := b.start()
+				ra := a.start(b)
+				time.Sleep(time.Minute)
+				require.Equal(t, b.public(), connected(ra)[name(2)])
+
+				// With the same password and nickname, a legacy handshake would succeed.
+				stranger := c.add(3, 1, 7).config()
+				stranger.Nickname = b.nickname()
+				if password == "other" {
+					stranger.Password = []byte(password)
+				} else {
+					stranger.NoDeltas = true
+				}
+				rb.stop()
+				start(t, stranger)
+
+				time.Sleep(20 * time.Minute)
+				require.Len(t, ra.Peers(), 1)
+				require.Error(t, ra.Status().Targets[0].Err)
+				require.NotErrorIs(t, ra.Status().Targets[0].Err, ErrPassword)
+			})
+		})
+	}
+}
+
 func TestWrongPasswordAtThePublicAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCloud(t)

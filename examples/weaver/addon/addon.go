@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/cache"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/policy/kube"
@@ -45,10 +46,10 @@ type Config struct {
 	// Expose is the host's overlay address, with a prefix length. If it is empty, the daemon
 	// allocates the address.
 	Expose string
-	// Belongs reports whether the daemon's state belongs to the cluster. [Addon.Run] calls it when the API
-	// server first answers. Unless it returns true, the daemon is not connected to the cluster's nodes, and
-	// is not registered. Later calls announce that Membership.Leaf has changed, and their result is
-	// ignored. If Belongs is nil, the state belongs to any cluster.
+	// Belongs reports whether the daemon's state belongs to the cluster. [Addon.Run] calls it when the API server
+	// first answers, and every few seconds until it returns true. Until then, the daemon is neither connected to
+	// the cluster's nodes nor registered, and gets no policies. Later calls announce possible changes, and their
+	// result is ignored. If Belongs is nil, the state belongs to any cluster.
 	Belongs func(Membership) bool
 	// Log receives log messages. If it is nil, they are discarded.
 	Log *slog.Logger
@@ -61,6 +62,7 @@ type Addon struct {
 	daemon    *api.Client
 	health    *health
 	installer *installer
+	admitted  chan struct{} // closed when Belongs has returned true
 }
 
 // New returns an Addon. It does not connect yet.
@@ -77,7 +79,7 @@ func New(c Config) (*Addon, error) {
 			return nil, fmt.Errorf("addon: %w", err)
 		}
 	}
-	a := &Addon{Config: c, daemon: api.NewClient(c.Control), health: &health{}}
+	a := &Addon{Config: c, daemon: api.NewClient(c.Control), health: &health{}, admitted: make(chan struct{})}
 	a.installer = &installer{host: c.Host, hairpin: !c.NoHairpin, negotiate: true, probed: map[string][]string{}}
 	observed := rest.CopyConfig(c.API)
 	observed.Wrap(func(next http.RoundTripper) http.RoundTripper { return observer{next, a} })
@@ -122,17 +124,19 @@ func (a *Addon) Run(ctx context.Context) error {
 
 // join keeps the daemon connected to the cluster's nodes and registered, until ctx is canceled.
 func (n *nodes) join(ctx context.Context) {
-	membership, belongs := n.awaitMembership(ctx)
-	if !belongs {
+	if !cache.WaitForCacheSync(ctx.Done(), n.informer.HasSynced) {
 		return
 	}
-	n.health.update(func(h *healthState) { h.belongs = true })
 
 	var parts sync.WaitGroup
-	parts.Go(func() { n.follow(ctx) })
-	parts.Go(func() { n.followLeafLabel(ctx, membership) })
-	parts.Go(func() { n.reclaim(ctx) })
-	parts.Wait()
+	defer parts.Wait()
+	if n.Belongs != nil {
+		parts.Go(func() { n.followMembership(ctx) })
+	}
+	if n.awaitAdmission(ctx) {
+		parts.Go(func() { n.follow(ctx) })
+		n.reclaim(ctx)
+	}
 }
 
 // persist repeats a task until it succeeds.

@@ -38,13 +38,13 @@ const maxNamed = 3
 func (a *Addon) Found(ctx context.Context, allocator *ipam.Allocator) {
 	defer a.health.update(func(h *healthState) { h.noRing = nil })
 
+	if !a.awaitAdmission(ctx) {
+		return
+	}
+
 	// The role may not watch ConfigMaps, so the decision is repeated every few seconds.
 	retry := backoff.Delay{Min: firstRetry, Max: checkInterval}
 	for wait := foundingDelay; !awaitRing(ctx, allocator, wait) && ctx.Err() == nil; wait = retry.Next() {
-		if !a.health.get().belongs {
-			continue
-		}
-
 		limited, cancel := context.WithTimeout(ctx, lastRetry)
 		err := a.tryFounding(limited, allocator)
 		cancel()
@@ -98,7 +98,11 @@ func (a *Addon) tryFounding(ctx context.Context, allocator *ipam.Allocator) erro
 
 // claim enters self as the founder. If that is not allowed, it records that self has no ring, and returns the reason.
 func (a *Addon) claim(ctx context.Context, r *register, self member) error {
-	nodes := nodesIn(a.health.get().nodes)
+	var nodes []*core.Node
+	if watched := a.health.get().nodes; watched != nil {
+		nodes = nodesIn(watched)
+	}
+
 	err := mayFound(r, a.Node, nodes)
 	if err == nil && len(r.members) > 0 {
 		// The watched nodes may lag behind the register, and lack the node that has just won the claim.

@@ -27,7 +27,6 @@ type health struct {
 type healthState struct {
 	notReady     error             // why the node takes no pods
 	prepared     bool              // the node has been ready, and has its CNI files
-	belongs      bool              // the daemon's state is known to belong to this cluster
 	noRing       error             // why the daemon has no address ring yet
 	overlayAddrs map[string]string // by annotation
 	installErr   error

@@ -6,7 +6,7 @@ import (
 
 	core "k8s.io/api/core/v1"
 	failures "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/client-go/tools/cache"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/mesh/peer"
@@ -21,6 +21,8 @@ type Membership struct {
 	Leaf bool
 	// Peers lists the peers that have registered in the ConfigMap.
 	Peers []peer.Name
+	// Nodes lists the names of the cluster's nodes, but only while no peer has registered.
+	Nodes []string
 }
 
 // Membership asks the API server about the cluster. It fails if the server does not answer in time.
@@ -33,7 +35,7 @@ func (a *Addon) Membership(ctx context.Context) (Membership, error) {
 
 	var self core.Node
 	err = a.api.core.Get().Resource("nodes").Name(a.Node).Do(ctx).Into(&self)
-	if err != nil && !failures.IsNotFound(err) {
+	if err != nil && !failures.IsNotFound(err) && !failures.IsForbidden(err) {
 		return Membership{}, fmt.Errorf("get node %s: %w", a.Node, err)
 	}
 
@@ -48,34 +50,61 @@ func (a *Addon) Membership(ctx context.Context) (Membership, error) {
 			m.Peers = append(m.Peers, name)
 		}
 	}
+	if len(m.Peers) > 0 {
+		return m, nil
+	}
+
+	nodes, err := a.listNodes(ctx)
+	if err != nil && !failures.IsForbidden(err) {
+		return Membership{}, err
+	}
+	for _, n := range nodes {
+		m.Nodes = append(m.Nodes, n.Name)
+	}
 	return m, nil
 }
 
-// awaitMembership waits for the API server, and reports whether the daemon belongs to its cluster.
-func (n *nodes) awaitMembership(ctx context.Context) (m Membership, belongs bool) {
-	if !cache.WaitForCacheSync(ctx.Done(), n.informer.HasSynced) {
-		return m, false
-	}
-	if n.Belongs == nil {
-		return m, true
-	}
-
-	n.persist(ctx, "cluster not identified", func(ctx context.Context) (err error) {
-		m, err = n.Membership(ctx)
-		return err
-	})
-	return m, ctx.Err() == nil && n.Belongs(m)
-}
-
-// followLeafLabel passes changes of this node's leaf label to Config.Belongs, until ctx is canceled.
-func (n *nodes) followLeafLabel(ctx context.Context, m Membership) {
-	for n.Belongs != nil && backoff.Sleep(ctx, checkInterval) == nil {
-		self := nodeIn(n.list, n.Node)
-		if self == nil || isLeaf(self) == m.Leaf {
+// followMembership passes the cluster to Config.Belongs until ctx is canceled, and closes Addon.admitted
+// when the daemon belongs to it. The caller must wait until the list of nodes is synced.
+func (n *nodes) followMembership(ctx context.Context) {
+	var last nodeFacts
+	for admitted := false; ctx.Err() == nil; _ = backoff.Sleep(ctx, checkInterval) {
+		facts := last
+		if self := nodeIn(n.list, n.Node); self != nil {
+			facts = nodeFacts{self.UID, isLeaf(self)}
+		}
+		if admitted && facts == last {
 			continue
 		}
+		last = facts
 
-		m.Leaf = !m.Leaf
-		n.Belongs(m)
+		n.persist(ctx, "cluster not identified", func(ctx context.Context) error {
+			m, err := n.Membership(ctx)
+			if err == nil && n.Belongs(m) && !admitted {
+				admitted = true
+				close(n.admitted)
+			}
+			return err
+		})
+	}
+}
+
+// nodeFacts are the parts of this node's object whose change makes the add-on ask for its Membership again.
+type nodeFacts struct {
+	uid  types.UID // changes when the cluster is restored from a backup of its objects
+	leaf bool
+}
+
+// awaitAdmission reports whether the daemon belongs to the cluster. It blocks until it does, or until ctx is canceled.
+func (a *Addon) awaitAdmission(ctx context.Context) bool {
+	if a.Belongs == nil {
+		return true
+	}
+
+	select {
+	case <-a.admitted:
+		return true
+	case <-ctx.Done():
+		return false
 	}
 }

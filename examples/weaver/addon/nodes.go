@@ -51,6 +51,7 @@ func (a *Addon) stripNode(o any) (any, error) {
 		small.Annotations[key] = n.Annotations[key]
 	}
 	if small.Status.Addresses = n.Status.Addresses; n.Name == a.Node {
+		small.UID = n.UID
 		small.Status.Conditions = n.Status.Conditions
 		small.Spec.PodCIDRs = n.Spec.PodCIDRs
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 // TestNodesMoved moves machines from one cluster to another. The clusters have no passwords, and nobody
@@ -74,6 +75,85 @@ func TestNodesMoved(t *testing.T) {
 		require.NoError(t, err)
 		require.Len(t, kept, 1, m.name)
 	}
+}
+
+// TestNodesMovedWithoutRecord moves machines whose state comes from the last release, which records no cluster.
+func TestNodesMovedWithoutRecord(t *testing.T) {
+	r := newRig(t)
+	first, second := r.cluster(), r.cluster()
+	stays := first.node("stays", 1).start()
+	r.await(stays)
+
+	founder := first.node("founder", 2)
+	late := first.node("late", 3)
+	busy := first.node("busy", 4)
+	for _, m := range []*machine{founder, late, busy} {
+		m.weaver = r.released()
+		r.await(m.start())
+	}
+	db := stays.pod("db")
+	web := busy.pod("web")
+
+	move := func(m *machine) {
+		m.stop(syscall.SIGTERM)
+		m.weaver = r.weaver
+		second.join(m)
+	}
+	move(founder)
+	r.await(founder.start())
+
+	// The daemon starts before the API server answers, and the new cluster dials it.
+	move(late)
+	late.sh(`nft 'add table inet site
+		add chain inet site out { type filter hook output priority 0; }
+		add rule inet site out tcp dport 6443 drop'`)
+	late.start().awaitOutput("status peers", "(stays)")
+	founder.awaitOutput("status connections", "not admitted")
+	late.sh("nft delete table inet site")
+	r.until("the node has changed over", late.registered)
+	r.requireOneNetwork(founder, late)
+
+	move(busy)
+	busy.start().awaitOutput("status problems", "belongs to another cluster")
+	web.reaches(db.addr)
+
+	require.Equal(t, []peer.Name{founder.report().Router.Name}, founder.report().IPAM.Seeds)
+	require.Len(t, founder.report().Router.Peers, 2)
+}
+
+// TestNodesRestoredCluster lets the nodes find their peers in the ConfigMap of a cluster with another ID.
+func TestNodesRestoredCluster(t *testing.T) {
+	r := newRig(t)
+	c := r.cluster()
+	a, b := c.node("a", 1).start(), c.node("b", 2).start()
+	r.await(a, b)
+	web, db := a.pod("web"), b.pod("db")
+
+	// The API server does not let go of kube-system, so the nodes get an outdated record instead.
+	for _, m := range []*machine{a, b} {
+		m.stop(syscall.SIGTERM)
+		m.write("lib/weave/weaver-cluster.json", `{"cluster": "before the restoration"}`)
+	}
+	c.Stop()
+	b.start().awaitOutput("status", "Version")
+	c.start()
+	a.start()
+
+	r.requireOneNetwork(a, b)
+	web.reaches(db.addr)
+	require.NotContains(t, a.log()+b.log(), "set aside")
+}
+
+// TestNodesWithOwnPeers checks that a new node with KUBE_PEERS needs no API server.
+func TestNodesWithOwnPeers(t *testing.T) {
+	r := newRig(t)
+	c := r.cluster()
+	a, b := c.node("a", 1).start(), c.node("b", 2)
+	r.await(a)
+
+	c.Stop()
+	b.start("KUBE_PEERS=192.0.2.1", "EXPECT_NPC=0")
+	r.until("the node is ready", b.ready)
 }
 
 // TestNodesReinstalled removes the add-on's objects, but not the nodes' files, and installs a newer version.

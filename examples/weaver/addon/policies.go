@@ -88,6 +88,10 @@ func stripPod(o any) (any, error) {
 // Config.Cluster. While the API server is unavailable, the last known objects stay in effect.
 func (a *Addon) Policies(ctx context.Context, e *enforce.Enforcer) error {
 	a.health.update(func(h *healthState) { h.enforcer = e })
+	if !a.awaitAdmission(ctx) { // pods of another cluster keep that cluster's policies
+		return nil
+	}
+
 	var mu sync.Mutex // held while the lists are passed on, so that no later event is lost or overtaken
 	live := false
 	event := func(f func()) {

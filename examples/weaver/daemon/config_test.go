@@ -37,9 +37,7 @@ func TestSplit(t *testing.T) {
 		reflect.ValueOf(&all).Elem().FieldByIndex(field.Index).Set(reflect.ValueOf(samples[i]))
 		got := reflect.ValueOf(c.split())
 		require.False(t, got.IsZero(), field.Name)
-
-		// Config.Cluster goes to the Kubernetes feature. The core's field of that name is the cluster's ID.
-		if same := got.FieldByName(field.Name); same.IsValid() && field.Name != "Cluster" {
+		if same := got.FieldByName(field.Name); same.IsValid() {
 			require.False(t, same.IsZero(), field.Name)
 		}
 	}
@@ -49,9 +47,10 @@ func TestSplit(t *testing.T) {
 		"Systemd", "Config.Supervised", // the embedding program talks to the service manager
 		"WeaveNet.Replace",                                // only the command kills another program
 		"Config.DockerBridge", "Config.AllowDockerBridge", // package launch copies them from Docker
-		"Kubernetes.File",                  // only --network-policies follows a file
-		"Kubernetes.ExemptSecondary",       // only the command has this setting
-		"Config.Cluster",                   // only the Kubernetes add-on knows the ID
+		"Kubernetes.File",                                                                // only --network-policies follows a file
+		"Kubernetes.ExemptSecondary",                                                     // only the command has this setting
+		"Config.ClusterID", "Config.OnlyPeers", "Kubernetes.Found", "Kubernetes.Refusal", // only the Kubernetes add-on knows its cluster
+		"Kubernetes.ProbesStatus",          // depends on the add-on's manifest
 		"Config.Gaps", "Security.Contents", // set by load
 		"Kubernetes.Addon", "Kubernetes.IsNode", "Kubernetes.Backends", "Flows.Services", // callbacks of the Kubernetes add-on
 	}

@@ -69,6 +69,27 @@ func (t *Target) identifyHost(members directory) {
 	}
 }
 
+// A distantHost was last connected at another address than the first address of its host target. It is
+// probably in another network, so a stranger may answer at that first address.
+type distantHost struct{ supportsPAKE bool }
+
+// noteConnection records whether a new neighbour is a distant host. The record outlasts the connection,
+// because a refusal is easily misread just while the host is unreachable.
+func (d *targetSet) noteConnection(c Conn) {
+	distant := map[string]distantHost{}
+	for _, e := range d.direct {
+		host, isDistant := d.distant[e.nickname]
+		if e.nickname != "" && e.nickname == c.Nickname {
+			host.supportsPAKE = c.Details.SupportsPAKE()
+			isDistant = c.Addr.Addr() != e.addr
+		}
+		if isDistant {
+			distant[e.nickname] = host
+		}
+	}
+	d.distant = distant
+}
+
 // dialPublic starts the attempts to the public addresses of the given targets, and adds their keys to keep.
 func (d *targetSet) dialPublic(targets []*Target, keep map[string]bool, now time.Time) (dial []*Target) {
 	for _, t := range targets {
@@ -160,6 +181,9 @@ func (d *targetSet) hasHost(nickname string) bool {
 // summarizeHost returns a target that stands for both addresses of a host target.
 func (p *Planner) summarizeHost(t *Target) *Target {
 	sum := *t
+	if _, distant := p.targets.distant[t.Nickname()]; distant {
+		sum.err = fromStranger(t.err)
+	}
 	public := p.targets.targets[p.targets.publicKey(t)]
 
 	// Until the public address has a result, a refusal at the first address may come from a stranger.
@@ -174,18 +198,24 @@ func (p *Planner) summarizeHost(t *Target) *Target {
 		undecided = true
 		sum.tried = false
 	case t.err != nil && public.err != nil:
-		sum.err = fmt.Errorf("%w; at %s: %w", t.err, public.endpoint.addrPort(p.cfg.Port), public.err)
+		sum.err = fmt.Errorf("%w; at %s: %w", sum.err, public.endpoint.addrPort(p.cfg.Port), public.err)
 	case public.err != nil && reason.Refused(public.err):
 		sum.err = fmt.Errorf("at %s: %w", public.endpoint.addrPort(p.cfg.Port), public.err)
 	}
 
 	// The host is in our mesh, so whoever has another password or cluster ID is not the host.
-	isMember := p.directory().host(t) != 0
-	foreign := errors.Is(sum.err, reason.ErrPassword) || errors.Is(sum.err, reason.ErrOtherCluster)
-	if foreign && (isMember || undecided) {
-		sum.err = errors.New(sum.err.Error()) // keeps the text, but is no refusal
+	if p.directory().host(t) != 0 || undecided {
+		sum.err = fromStranger(sum.err)
 	}
 	return &sum
+}
+
+// fromStranger keeps the text of an error, but does not let it count as a refusal by the host.
+func fromStranger(err error) error {
+	if errors.Is(err, reason.ErrPassword) || errors.Is(err, reason.ErrOtherCluster) {
+		return errors.New(err.Error())
+	}
+	return err
 }
 
 // host returns the member that a host target stands for. The result is 0 for other targets, and unless exactly one

@@ -150,6 +150,7 @@ func (p *Planner) knows(c Conn) bool {
 func (p *Planner) Connected(c Conn) {
 	c.proxied = !c.Outbound && c.mayBeBalanced()
 	p.conns[c.Name] = c
+	p.targets.noteConnection(c)
 	maps.DeleteFunc(p.forgotten, func(name peer.Name, f forgottenPeer) bool { return name == c.Name || f.addr == c.Addr.Addr() })
 	if c.Outbound {
 		p.targets.connected(c.Target)

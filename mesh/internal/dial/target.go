@@ -25,7 +25,7 @@ type Target struct {
 	Publisher peer.Name
 	// Sought is the peer for which a discovered address is dialled. Any member may be accepted there.
 	Sought peer.Name
-	// OnlyPAKE is set for the address of a lost neighbour that supports the PAKE. A stranger may have the
+	// OnlyPAKE is set for the address of a lost neighbour or a distant host that supports the PAKE. A stranger may have the
 	// address by now.
 	OnlyPAKE bool
 	// CutOff tells the other end that this peer has lost most of the mesh.

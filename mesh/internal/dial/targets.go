@@ -32,12 +32,13 @@ type targetSet struct {
 
 	expected map[peer.Name]*expectation   // see restart.go
 	hosts    map[netip.AddrPort][]*Target // the host targets that needed a connection in the last pass
+	distant  map[string]distantHost       // by nickname; see noteConnection
 }
 
 func newTargetSet(port uint16, random func(n int64) int64) *targetSet {
 	return &targetSet{
 		port: port, random: random, direct: map[string]endpoint{}, targets: map[string]*Target{},
-		expected: map[peer.Name]*expectation{}, hosts: map[netip.AddrPort][]*Target{},
+		expected: map[peer.Name]*expectation{}, hosts: map[netip.AddrPort][]*Target{}, distant: map[string]distantHost{},
 	}
 }
 
@@ -192,7 +193,7 @@ func (d *targetSet) pass(s situation, now time.Time) (dial []*Target) {
 				d.targets[t.Key] = t
 			}
 			t.Direct = true
-			t.OnlyPAKE = false
+			t.OnlyPAKE = d.distant[t.Nickname()].supportsPAKE
 			t.quiet = false
 			valid = append(valid, t)
 		default:

@@ -8,8 +8,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -20,7 +22,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/clusterstate"
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
-	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/ipam"
 )
@@ -33,8 +34,6 @@ const (
 	// movedTimeout is how long such a node waits if it has probably moved to another cluster. It
 	// allows for the start of kube-proxy, without which the API server's Service does not answer.
 	movedTimeout = time.Minute
-	// podCheckInterval is how often a node with foreign state looks for the end of its last pod.
-	podCheckInterval = 2 * time.Second
 
 	// policyMetricsPort is the port of Weave Net's policy controller.
 	policyMetricsPort = "6781"
@@ -100,9 +99,6 @@ func (r *clusterRun) run(ctx context.Context) error {
 		return errors.New("the daemon stopped")
 	})
 	parts.Go(func() error { return r.addon.Run(ctx) })
-	if r.foreign {
-		parts.Go(func() error { return r.restartWithoutPods(ctx) })
-	}
 	return parts.Wait()
 }
 
@@ -155,23 +151,31 @@ func (r *clusterRun) addonConfig() addon.Config {
 	return config
 }
 
+// patience returns how long the node waits for the API server, or 0 if it cannot start without an answer.
+func (r *clusterRun) patience() time.Duration {
+	stored, _ := r.config.Files().LoadAllocations() // the daemon reports a damaged file
+	isMember := len(stored.Saved.Holdings) > 0
+
+	switch {
+	case !isMember && len(r.env.Peers) == 0:
+		return 0
+	case clusterstate.HasPods(r.config.Bridge), !isMember:
+		return memberTimeout
+
+	// If the node has moved and pods started now, they would get addresses of the previous cluster.
+	case r.state.Authority == "":
+		return apiTimeout
+	case r.state.Authority != authority():
+		return movedTimeout
+	}
+	return memberTimeout
+}
+
 // askAPIServer asks for the cluster and for the nodes to dial. A member of the network can do without
 // an answer, because it knows both from its previous run.
 func (r *clusterRun) askAPIServer(ctx context.Context) error {
 	c := &r.config
-
-	var patience time.Duration
-	if stored, _ := c.Files().LoadAllocations(); len(stored.Saved.Holdings) > 0 {
-		patience = memberTimeout
-
-		// If pods started now, they would get addresses of the previous cluster.
-		otherAuthority := r.state.Authority != "" && r.state.Authority != authority()
-		if otherAuthority && !clusterstate.HasPods(c.Bridge) {
-			patience = movedTimeout
-		}
-	}
-
-	return awaitAnswer(ctx, patience, c.Log, func(ctx context.Context) error {
+	return awaitAnswer(ctx, r.patience(), c.Log, func(ctx context.Context) error {
 		m, err := r.addon.Membership(ctx)
 		if err != nil {
 			return err
@@ -219,13 +223,8 @@ func authority() string {
 	return fmt.Sprintf("%.16x", sha256.Sum256(text))
 }
 
-// isForeign reports whether the node's state belongs to another cluster. Without a record the evidence
-// is weak, and running pods outweigh it.
 func (r *clusterRun) isForeign(m addon.Membership) bool {
-	if !r.state.IsForeign(m.Cluster, m.Peers) {
-		return false
-	}
-	return r.state.Cluster != "" || !clusterstate.HasPods(r.config.Bridge)
+	return r.state.IsForeign(m, clusterstate.HasPods(r.config.Bridge))
 }
 
 // leaveOtherCluster sets foreign state aside. If pods depend on that state, the daemon keeps it and
@@ -249,17 +248,6 @@ func (r *clusterRun) leaveOtherCluster() error {
 	}
 	c.Log.Warn("state of another cluster set aside", "peer", r.state.Peer, "cluster", r.state.Cluster, "dir", dir)
 	r.state = clusterstate.State{}
-	return nil
-}
-
-// restartWithoutPods ends the run when the last pod is gone.
-func (r *clusterRun) restartWithoutPods(ctx context.Context) error {
-	for backoff.Sleep(ctx, podCheckInterval) == nil {
-		if !clusterstate.HasPods(r.config.Bridge) {
-			r.config.Log.Info("last pod of the other cluster has ended; restarting")
-			r.restart()
-		}
-	}
 	return nil
 }
 
@@ -292,14 +280,15 @@ func (r *clusterRun) record(m addon.Membership) {
 
 // belongs implements addon.Config.Belongs. It restarts the daemon if that was started with outdated facts.
 func (r *clusterRun) belongs(m addon.Membership) bool {
-	if r.foreign {
+	foreign := r.isForeign(m)
+	if foreign && r.foreign && clusterstate.HasPods(r.config.Bridge) {
 		return false
 	}
 
-	// A node without a record gets its ID at its next start, because a restart would gain little.
-	otherID := r.state.Cluster != "" && m.Cluster != "" && m.Cluster != r.state.Cluster
-	if otherID || r.isForeign(m) || m.Leaf != r.state.Leaf {
-		r.config.Log.Info("node's cluster or leaf label has changed; restarting", "cluster", m.Cluster, "leaf", m.Leaf)
+	otherID := m.Cluster != "" && m.Cluster != r.state.Cluster
+	restricted := r.foreign || r.config.OnlyPeers != nil
+	if otherID || foreign || restricted || m.Leaf != r.state.Leaf {
+		r.config.Log.Info("restarting with the API server's facts about this node", "cluster", m.Cluster, "leaf", m.Leaf)
 		r.membership = &m
 		r.restart()
 		return false
@@ -327,7 +316,13 @@ func (r *clusterRun) configureNetwork() {
 		return
 	}
 
-	c.Cluster = r.state.Cluster
+	// A node that may have moved must not connect its old network to its new cluster. Its ID does not
+	// prevent that if it has no ID yet, or if the other node has no ID.
+	c.ClusterID = r.state.Cluster
+	if r.foreign || (r.membership == nil && c.ClusterID == "") {
+		c.OnlyPeers = slices.Collect(maps.Keys(r.state.Owners))
+	}
+
 	if !r.bootstrapGiven {
 		c.Bootstrap = ipam.Manual()
 		c.Kubernetes.Found = r.addon.Found
@@ -349,12 +344,6 @@ func (r *clusterRun) configureFeatures() {
 	}
 
 	c.Kubernetes.Cluster = r.addon.Policies
-	if r.foreign { // the pods keep the stored policies of their own cluster
-		c.Kubernetes.Cluster = func(ctx context.Context, _ *enforce.Enforcer) error {
-			<-ctx.Done()
-			return nil
-		}
-	}
 	if host, port, err := net.SplitHostPort(c.Diagnostics.MetricsAddr); err == nil && port != policyMetricsPort {
 		c.Kubernetes.PolicyMetricsAddr = net.JoinHostPort(host, policyMetricsPort)
 	}

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/overweave/overweave/examples/weaver/addon"
 	"github.com/overweave/overweave/examples/weaver/file"
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
 	"github.com/overweave/overweave/internal/format/textfile"
@@ -64,8 +65,8 @@ type State struct {
 	Record
 	// Peer is the name under which the daemon would start. It is zero on a new node.
 	Peer peer.Name
-	// Owners lists the peers that own ranges in the stored address ring.
-	Owners []peer.Name
+	// Owners maps the peers that own ranges in the stored address ring to their nicknames.
+	Owners map[peer.Name]string
 }
 
 // Load reads the state of a stopped daemon. weaveNet is the path of Weave Net's data file. A part that
@@ -83,24 +84,34 @@ func Load(c launch.Config, weaveNet string) (s State) {
 	return s
 }
 
-// IsForeign reports whether there is evidence that the state belongs to another cluster. The arguments
-// are the ID of the node's current cluster, and the peers that have registered there.
-func (s State) IsForeign(cluster string, registered []peer.Name) bool {
+// IsForeign reports whether there is evidence that the state belongs to another cluster than m.
+func (s State) IsForeign(m addon.Membership, hasPods bool) bool {
 	// The register outranks the record. A cluster that is restored from a backup of its objects has a
 	// new ID, and a node may have moved while it was rolled back to a release that keeps no record.
-	if cluster == "" || slices.Contains(registered, s.Peer) {
+	if m.Cluster == "" || slices.Contains(m.Peers, s.Peer) {
 		return false
 	}
 	if s.Cluster != "" {
-		return s.Cluster != cluster
+		return s.Cluster != m.Cluster
 	}
 
-	// Without a record, only the register can tell. After a reinstallation it lacks this node, but it is
-	// either empty or lists other nodes of the same ring.
-	if s.Peer == 0 || len(registered) == 0 {
-		return false
+	// A bridge without a ring is weak evidence, and running pods outweigh it.
+	if len(s.Owners) == 0 {
+		return s.Peer != 0 && len(m.Peers) > 0 && !hasPods
 	}
-	return !slices.ContainsFunc(s.Owners, func(p peer.Name) bool { return slices.Contains(registered, p) })
+
+	// After a reinstallation, the register lacks this node too, but the cluster has other peers of the ring.
+	others := 0
+	for name, nickname := range s.Owners {
+		if name == s.Peer {
+			continue
+		}
+		if slices.Contains(m.Peers, name) || slices.Contains(m.Nodes, nickname) {
+			return false
+		}
+		others++
+	}
+	return others > 0 || len(m.Peers) > 0
 }
 
 // SetAside makes the node a new node. It removes the daemon's devices and rules, moves its files into a

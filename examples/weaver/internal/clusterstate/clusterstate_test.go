@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/examples/weaver/addon"
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/solo"
@@ -17,29 +18,40 @@ import (
 )
 
 func TestIsForeign(t *testing.T) {
-	tied := State{Record: Record{Cluster: "old"}, Peer: 1, Owners: []peer.Name{1, 2}}
-	untied := State{Peer: 1, Owners: []peer.Name{1, 2}}
+	ring := map[peer.Name]string{1: "self", 2: "neighbour"}
+	tied := State{Record: Record{Cluster: "old"}, Peer: 1, Owners: ring}
+	untied := State{Peer: 1, Owners: ring}
+	alone := State{Peer: 1, Owners: map[peer.Name]string{1: "self"}}
+	bridge := State{Peer: 1}
+
+	registered := func(peers ...peer.Name) addon.Membership { return addon.Membership{Cluster: "new", Peers: peers} }
+	empty := func(nodes ...string) addon.Membership { return addon.Membership{Cluster: "new", Nodes: nodes} }
 
 	for name, tt := range map[string]struct {
 		state      State
-		cluster    string
-		registered []peer.Name
+		membership addon.Membership
 		want       bool
 	}{
-		"new node":                   {State{}, "new", []peer.Name{7}, false},
-		"same cluster":               {tied, "old", []peer.Name{7}, false},
-		"moved":                      {tied, "new", []peer.Name{7}, true},
-		"first in a new cluster":     {tied, "new", nil, true},
-		"restored cluster":           {tied, "new", []peer.Name{1, 2}, false},
-		"role cannot read the ID":    {tied, "", []peer.Name{7}, false},
-		"upgraded":                   {untied, "new", []peer.Name{1}, false},
-		"first after reinstallation": {untied, "new", nil, false},
-		"later after reinstallation": {untied, "new", []peer.Name{2}, false},
-		"moved from an old release":  {untied, "new", []peer.Name{7}, true},
-		"only the bridge is left":    {State{Peer: 1}, "new", []peer.Name{7}, true},
+		"new node":                           {State{}, registered(7), false},
+		"same cluster":                       {tied, addon.Membership{Cluster: "old", Peers: []peer.Name{7}}, false},
+		"moved":                              {tied, registered(7), true},
+		"first in a new cluster":             {tied, empty("self", "neighbour"), true},
+		"restored cluster":                   {tied, registered(1, 2), false},
+		"role cannot read the ID":            {tied, addon.Membership{Peers: []peer.Name{7}}, false},
+		"upgraded":                           {untied, registered(1), false},
+		"first after reinstallation":         {untied, empty("self", "neighbour"), false},
+		"later after reinstallation":         {untied, registered(2), false},
+		"only node after reinstallation":     {alone, empty("self"), false},
+		"moved from an old release":          {untied, registered(7), true},
+		"only node of an old release, moved": {alone, registered(7), true},
+		"old release, first in new cluster":  {untied, empty("self", "stranger"), true},
 	} {
-		require.Equal(t, tt.want, tt.state.IsForeign(tt.cluster, tt.registered), name)
+		require.Equal(t, tt.want, tt.state.IsForeign(tt.membership, false), name)
+		require.Equal(t, tt.want, tt.state.IsForeign(tt.membership, true), name)
 	}
+
+	require.True(t, bridge.IsForeign(registered(7), false))
+	require.False(t, bridge.IsForeign(registered(7), true))
 }
 
 func newConfig(t *testing.T) (c launch.Config) {
@@ -72,7 +84,7 @@ func TestLoad(t *testing.T) {
 	storeRing(t, c, 1, 1, 2)
 	record := Record{Cluster: "id", Authority: "hash", Leaf: true}
 	require.NoError(t, record.Save(c))
-	want := State{Record: record, Peer: 1, Owners: []peer.Name{1, 2}}
+	want := State{Record: record, Peer: 1, Owners: map[peer.Name]string{1: "", 2: ""}}
 	require.Equal(t, want, Load(c, weaveNet))
 
 	// The same ring in the file of Weave Net, and a damaged record.

@@ -11,7 +11,7 @@ import (
 
 // storedRing returns the peer that has stored an address ring, and the owners of that ring's ranges. As
 // in the daemon, Weave Net's file counts only if the allocator has no file of its own.
-func storedRing(c launch.Config, weaveNet string) (self peer.Name, owners []peer.Name) {
+func storedRing(c launch.Config, weaveNet string) (self peer.Name, owners map[peer.Name]string) {
 	stored, _ := c.Files().LoadAllocations()
 	saved := stored.Saved
 	if own, _ := c.Files().HasAllocations(); !own {
@@ -34,8 +34,9 @@ func storedRing(c launch.Config, weaveNet string) (self peer.Name, owners []peer
 	}
 	defer allocator.Close()
 
+	owners = map[peer.Name]string{}
 	for _, p := range allocator.Status().Peers {
-		owners = append(owners, p.Peer)
+		owners[p.Peer] = p.Nickname
 	}
 	return self, owners
 }

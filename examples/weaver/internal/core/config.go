@@ -30,13 +30,14 @@ type Config struct {
 	Name     peer.Name
 	Identity string
 	Nickname string
-	Cluster  string // as in mesh.Config; only the Kubernetes add-on sets it
 
 	Host           netip.Addr
 	Port           uint16
 	Advertise      netip.AddrPort
 	Peers          []string
 	Resume         bool
+	ClusterID      string      // as mesh.Config.Cluster
+	OnlyPeers      []peer.Name // if not nil, no other peers are admitted
 	LaunchID       string
 	Password       []byte
 	MorePasswords  [][]byte
