@@ -46,11 +46,12 @@ type Config struct {
 	// Expose is the host's overlay address, with a prefix length. If it is empty, the daemon
 	// allocates the address.
 	Expose string
-	// Belongs reports whether the daemon's state belongs to the cluster. [Addon.Run] calls it when the API server
-	// first answers, and every few seconds until it returns true. Until then, the daemon is neither connected to
-	// the cluster's nodes nor registered, and gets no policies. Later calls announce possible changes, and their
-	// result is ignored. If Belongs is nil, the state belongs to any cluster.
-	Belongs func(Membership) bool
+	// State tells whether the daemon's stored state belongs to the cluster. If it is nil, that is assumed.
+	//
+	// [Addon.Run] calls Belongs when the API server first answers, and every few seconds until it returns true.
+	// Until then, the daemon is neither connected to the cluster's nodes nor registered, and gets no policies.
+	// Later calls announce possible changes, and their result is ignored.
+	State interface{ Belongs(Membership) bool }
 	// Log receives log messages. If it is nil, they are discarded.
 	Log *slog.Logger
 }
@@ -62,7 +63,7 @@ type Addon struct {
 	daemon    *api.Client
 	health    *health
 	installer *installer
-	admitted  chan struct{} // closed when Belongs has returned true
+	admitted  chan struct{} // closed when State.Belongs has returned true
 }
 
 // New returns an Addon. It does not connect yet.
@@ -130,7 +131,7 @@ func (n *nodes) join(ctx context.Context) {
 
 	var parts sync.WaitGroup
 	defer parts.Wait()
-	if n.Belongs != nil {
+	if n.State != nil {
 		parts.Go(func() { n.followMembership(ctx) })
 	}
 	if n.awaitAdmission(ctx) {

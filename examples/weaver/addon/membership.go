@@ -64,7 +64,7 @@ func (a *Addon) Membership(ctx context.Context) (Membership, error) {
 	return m, nil
 }
 
-// followMembership passes the cluster to Config.Belongs until ctx is canceled, and closes Addon.admitted
+// followMembership passes the cluster to Config.State until ctx is canceled, and closes Addon.admitted
 // when the daemon belongs to it. The caller must wait until the list of nodes is synced.
 func (n *nodes) followMembership(ctx context.Context) {
 	var last nodeFacts
@@ -80,7 +80,7 @@ func (n *nodes) followMembership(ctx context.Context) {
 
 		n.persist(ctx, "cluster not identified", func(ctx context.Context) error {
 			m, err := n.Membership(ctx)
-			if err == nil && n.Belongs(m) && !admitted {
+			if err == nil && n.State.Belongs(m) && !admitted {
 				admitted = true
 				close(n.admitted)
 			}
@@ -97,7 +97,7 @@ type nodeFacts struct {
 
 // awaitAdmission reports whether the daemon belongs to the cluster. It blocks until it does, or until ctx is canceled.
 func (a *Addon) awaitAdmission(ctx context.Context) bool {
-	if a.Belongs == nil {
+	if a.State == nil {
 		return true
 	}
 

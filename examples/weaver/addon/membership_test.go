@@ -30,18 +30,20 @@ func (n *namespaceOnly) RoundTrip(q *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusOK, Header: header, Body: io.NopCloser(strings.NewReader(body)), Request: q}, nil
 }
 
+// askedState receives the ID of each cluster that it is asked about. It belongs to all clusters but "0".
+type askedState chan string
+
+func (s askedState) Belongs(m Membership) bool {
+	s <- m.Cluster
+	return m.Cluster != "0"
+}
+
 // TestFollowMembership checks that the add-on asks until the daemon belongs, and then only after a change of its Node.
 func TestFollowMembership(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := new(namespaceOnly)
-		asked := make(chan string, 100)
-		a, err := New(Config{
-			Node: "n1", Control: "/none", API: &rest.Config{Host: "http://none", Transport: server},
-			Belongs: func(m Membership) bool {
-				asked <- m.Cluster
-				return m.Cluster != "0"
-			},
-		})
+		asked := make(askedState, 100)
+		a, err := New(Config{Node: "n1", Control: "/none", API: &rest.Config{Host: "http://none", Transport: server}, State: asked})
 		require.NoError(t, err)
 
 		n := newNodes(a)

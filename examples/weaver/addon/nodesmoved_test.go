@@ -77,7 +77,8 @@ func TestNodesMoved(t *testing.T) {
 	}
 }
 
-// TestNodesMovedWithoutRecord moves machines whose state comes from the last release, which records no cluster.
+// TestNodesMovedWithoutRecord moves machines that have run the last release, which records no cluster and sends
+// no ID. Those that have not moved yet go on dialling those that have.
 func TestNodesMovedWithoutRecord(t *testing.T) {
 	r := newRig(t)
 	first, second := r.cluster(), r.cluster()
@@ -108,7 +109,7 @@ func TestNodesMovedWithoutRecord(t *testing.T) {
 		add chain inet site out { type filter hook output priority 0; }
 		add rule inet site out tcp dport 6443 drop'`)
 	late.start().awaitOutput("status peers", "(stays)")
-	founder.awaitOutput("status connections", "not admitted")
+	r.until("the new cluster is refused", func() error { return contains(late.log(), "may have moved") })
 	late.sh("nft delete table inet site")
 	r.until("the node has changed over", late.registered)
 	r.requireOneNetwork(founder, late)

@@ -47,9 +47,9 @@ func TestSplit(t *testing.T) {
 		"Systemd", "Config.Supervised", // the embedding program talks to the service manager
 		"WeaveNet.Replace",                                // only the command kills another program
 		"Config.DockerBridge", "Config.AllowDockerBridge", // package launch copies them from Docker
-		"Kubernetes.File",                                                                // only --network-policies follows a file
-		"Kubernetes.ExemptSecondary",                                                     // only the command has this setting
-		"Config.ClusterID", "Config.OnlyPeers", "Kubernetes.Found", "Kubernetes.Refusal", // only the Kubernetes add-on knows its cluster
+		"Kubernetes.File",                                                            // only --network-policies follows a file
+		"Kubernetes.ExemptSecondary",                                                 // only the command has this setting
+		"Config.ClusterID", "Config.Admit", "Kubernetes.Found", "Kubernetes.Refusal", // only the Kubernetes add-on knows its cluster
 		"Kubernetes.ProbesStatus",          // depends on the add-on's manifest
 		"Config.Gaps", "Security.Contents", // set by load
 		"Kubernetes.Addon", "Kubernetes.IsNode", "Kubernetes.Backends", "Flows.Services", // callbacks of the Kubernetes add-on

@@ -8,10 +8,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"net"
 	"os"
-	"slices"
+	"reflect"
 	"strings"
 	"time"
 
@@ -139,7 +138,7 @@ func (r *clusterRun) addonConfig() addon.Config {
 		Host:      r.env.Host,
 		NoHairpin: !r.env.Hairpin,
 		Expose:    r.env.Expose,
-		Belongs:   r.belongs,
+		State:     r,
 		Log:       r.config.Log,
 	}
 
@@ -242,12 +241,12 @@ func (r *clusterRun) leaveOtherCluster() error {
 		return nil
 	}
 
-	dir, err := clusterstate.SetAside(*c, r.env.WeaveNet)
+	old := r.state
+	dir, err := r.state.SetAside(*c, r.env.WeaveNet)
 	if err != nil {
 		return fmt.Errorf("set aside the state of another cluster: %w", err)
 	}
-	c.Log.Warn("state of another cluster set aside", "peer", r.state.Peer, "cluster", r.state.Cluster, "dir", dir)
-	r.state = clusterstate.State{}
+	c.Log.Warn("state of another cluster set aside", "peer", old.Peer, "cluster", old.Cluster, "dir", dir)
 	return nil
 }
 
@@ -267,27 +266,34 @@ func (r *clusterRun) checkRanges(ctx context.Context) error {
 
 // record ties the node's state to a cluster. A failure does not stop the node, whose pods need the daemon.
 func (r *clusterRun) record(m addon.Membership) {
-	next := clusterstate.Record{Cluster: cmp.Or(m.Cluster, r.state.Cluster), Authority: authority(), Leaf: m.Leaf}
-	if next == r.state.Record {
+	last := r.state.Record
+	next := &r.state.Record
+	next.Cluster = cmp.Or(m.Cluster, last.Cluster)
+	next.Authority = authority()
+	next.Leaf = m.Leaf
+	if reflect.DeepEqual(last, *next) {
 		return
 	}
 
-	r.state.Record = next
 	if err := next.Save(r.config); err != nil {
 		r.config.Log.Warn("node's cluster not recorded", "err", err)
 	}
 }
 
-// belongs implements addon.Config.Belongs. It restarts the daemon if that was started with outdated facts.
-func (r *clusterRun) belongs(m addon.Membership) bool {
+// inDoubt reports whether the daemon was started with state that is not known to belong to this cluster.
+func (r *clusterRun) inDoubt() bool {
+	return r.foreign || (r.membership == nil && r.state.Cluster == "")
+}
+
+// Belongs implements addon.Config.State. It restarts the daemon if that was started with outdated facts.
+func (r *clusterRun) Belongs(m addon.Membership) bool {
 	foreign := r.isForeign(m)
 	if foreign && r.foreign && clusterstate.HasPods(r.config.Bridge) {
 		return false
 	}
 
 	otherID := m.Cluster != "" && m.Cluster != r.state.Cluster
-	restricted := r.foreign || r.config.OnlyPeers != nil
-	if otherID || foreign || restricted || m.Leaf != r.state.Leaf {
+	if otherID || foreign || r.inDoubt() || m.Leaf != r.state.Leaf {
 		r.config.Log.Info("restarting with the API server's facts about this node", "cluster", m.Cluster, "leaf", m.Leaf)
 		r.membership = &m
 		r.restart()
@@ -316,11 +322,10 @@ func (r *clusterRun) configureNetwork() {
 		return
 	}
 
-	// A node that may have moved must not connect its old network to its new cluster. Its ID does not
-	// prevent that if it has no ID yet, or if the other node has no ID.
 	c.ClusterID = r.state.Cluster
-	if r.foreign || (r.membership == nil && c.ClusterID == "") {
-		c.OnlyPeers = slices.Collect(maps.Keys(r.state.Owners))
+	c.Admit = r.state.RefuseFormer(r.addon.IsNode)
+	if r.inDoubt() {
+		c.Admit = r.state.AdmitOwnRing
 	}
 
 	if !r.bootstrapGiven {

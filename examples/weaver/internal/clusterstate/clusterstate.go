@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -20,8 +21,8 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// maxRecord is the size limit of the record's file.
-const maxRecord = 4 << 10
+// maxRecord is the size limit of the record's file. It allows for ten times the nodes that Kubernetes supports.
+const maxRecord = 1 << 20
 
 // A Record holds the facts that the API server gave at an earlier start, so that a node can start
 // without the server. It has its own file, which release 0.8 ignores.
@@ -31,6 +32,8 @@ type Record struct {
 	// Authority is a hash of the API server's CA certificates.
 	Authority string `json:"authority,omitempty"`
 	Leaf      bool   `json:"leaf,omitempty"`
+	// Former lists the peers of the ring that was last set aside.
+	Former []peer.Name `json:"former,omitempty"`
 }
 
 // Save stores the record with the daemon's files.
@@ -40,7 +43,7 @@ func (r Record) Save(c launch.Config) error {
 		return err
 	}
 
-	text, _ := json.Marshal(r) // strings can be encoded
+	text, _ := json.Marshal(r) // it holds only strings and names
 	return file.Write(path, append(text, '\n'), 0o600)
 }
 
@@ -116,7 +119,7 @@ func (s State) IsForeign(m addon.Membership, hasPods bool) bool {
 
 // SetAside makes the node a new node. It removes the daemon's devices and rules, moves its files into a
 // new directory, and returns that directory. The caller must ensure that no pods are running.
-func SetAside(c launch.Config, weaveNet string) (dir string, err error) {
+func (s *State) SetAside(c launch.Config, weaveNet string) (dir string, err error) {
 	if err := launch.Reset(c); err != nil {
 		return "", err
 	}
@@ -126,7 +129,12 @@ func SetAside(c launch.Config, weaveNet string) (dir string, err error) {
 	paths := slices.DeleteFunc(launch.StatePaths(c), func(path string) bool { return path == record })
 	paths = append(paths, weaveNet, record)
 
-	return moveFiles(paths, c.Files().Path("other-cluster-"))
+	if dir, err = moveFiles(paths, c.Files().Path("other-cluster-")); err != nil {
+		return "", err
+	}
+
+	*s = State{Record: Record{Former: slices.Sorted(maps.Keys(s.Owners))}}
+	return dir, nil
 }
 
 // moveFiles moves those of the files that exist into a new directory, whose path begins with prefix.

@@ -82,7 +82,7 @@ func TestLoad(t *testing.T) {
 	require.Zero(t, Load(c, weaveNet))
 
 	storeRing(t, c, 1, 1, 2)
-	record := Record{Cluster: "id", Authority: "hash", Leaf: true}
+	record := Record{Cluster: "id", Authority: "hash", Leaf: true, Former: []peer.Name{7}}
 	require.NoError(t, record.Save(c))
 	want := State{Record: record, Peer: 1, Owners: map[peer.Name]string{1: "", 2: ""}}
 	require.Equal(t, want, Load(c, weaveNet))

@@ -36,8 +36,8 @@ type Config struct {
 	Advertise      netip.AddrPort
 	Peers          []string
 	Resume         bool
-	ClusterID      string      // as mesh.Config.Cluster
-	OnlyPeers      []peer.Name // if not nil, no other peers are admitted
+	ClusterID      string                                // as mesh.Config.Cluster
+	Admit          func(mesh.Peer, netip.AddrPort) error // as in mesh.Config
 	LaunchID       string
 	Password       []byte
 	MorePasswords  [][]byte

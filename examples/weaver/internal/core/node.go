@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"slices"
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
@@ -15,7 +14,6 @@ import (
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
-	"github.com/overweave/overweave/mesh/peer"
 )
 
 // nodeConfig returns the configuration of the daemon's node. As a method, it would make every package
@@ -26,7 +24,7 @@ func nodeConfig(c Config, hostExists func(netip.Addr) bool) node.Config {
 			Name: c.Name, Nickname: c.Nickname, Listen: netip.AddrPortFrom(c.Host, c.Port),
 			Passwords: c.MorePasswords, MinSecurity: c.MinSecurity, TrustedSubnets: c.TrustedSubnets, MinProtocol: c.MinProtocol,
 			ConnLimit: c.ConnLimit, FullMesh: c.FullMesh, NoDiscovery: c.NoDiscovery, Advertise: c.Advertise, Leaf: c.Leaf,
-			Cluster: c.ClusterID, Admit: admitOnly(c.OnlyPeers),
+			Cluster: c.ClusterID, Admit: c.Admit,
 		}
 		s.Host = hostnet.Config{
 			Bridge: c.Bridge, Mode: hostnet.Mode(c.Mode), MTU: c.MTU, NoTAP: c.NoTAP,
@@ -55,19 +53,6 @@ func nodeConfig(c Config, hostExists func(netip.Addr) bool) node.Config {
 	return node.Config{
 		Peers: c.Peers, Password: string(c.Password), Plaintext: len(c.Password) == 0, IPv6: c.IPv6,
 		Handover: c.Handover, Tune: tune, Log: c.Log,
-	}
-}
-
-// admitOnly returns the mesh.Config.Admit for Config.OnlyPeers.
-func admitOnly(peers []peer.Name) func(mesh.Peer, netip.AddrPort) error {
-	if peers == nil {
-		return nil
-	}
-	return func(p mesh.Peer, _ netip.AddrPort) error {
-		if !slices.Contains(peers, p.Name) {
-			return errors.New("this node may have moved to another cluster, and accepts only the peers of its own address ring")
-		}
-		return nil
 	}
 }
 
