@@ -179,9 +179,19 @@ func (a *Addon) explainWait(holders []*core.Node, router mesh.Status) error {
 		return fmt.Errorf("waiting for %s, which sent no ring; check that all nodes run this version with the same IPALLOC_RANGE", a.nameNodes(holders))
 	}
 
+	dialled := slices.DeleteFunc(slices.Clone(unreachable), isLeaf)
+	if len(dialled) == 0 {
+		return fmt.Errorf("waiting for the leaf %s to connect; start its add-on, or delete its Node if it is gone for good", unreachable[0].Name)
+	}
+
+	if slices.ContainsFunc(router.Targets, func(t mesh.TargetStatus) bool { return t.Self }) {
+		return fmt.Errorf("cannot reach %s, and another Node has this node's address; give each kubelet its own --node-ip, or set a password so that ExternalIPs are dialled",
+			a.nameNodes(dialled))
+	}
+
 	port := router.Listen.Port()
 	return fmt.Errorf("cannot reach %s; allow TCP port %d and UDP ports %[2]d and %d between the nodes, or delete the Nodes that are gone for good",
-		a.nameNodes(unreachable), port, port+1)
+		a.nameNodes(dialled), port, port+1)
 }
 
 // nameNodes lists the first few nodes with their addresses.

@@ -149,4 +149,8 @@ func TestExplainWait(t *testing.T) {
 	require.ErrorContains(t, a.explainWait(holders[:1], router), "node a at 192.0.2.1, which sent no ring")
 	require.ErrorContains(t, a.explainWait(holders[:2], router), "cannot reach node b at 192.0.2.2; allow TCP port 7000 and UDP ports 7000 and 7001")
 	require.ErrorContains(t, a.explainWait(holders, router), "node d at 192.0.2.4 and 1 more;")
+	require.ErrorContains(t, a.explainWait(namedNodes("a shop:leaf"), router), "waiting for the leaf shop to connect")
+
+	router.Targets = []mesh.TargetStatus{{Self: true}}
+	require.ErrorContains(t, a.explainWait(holders, router), "--node-ip")
 }

@@ -1,6 +1,7 @@
 package diagnose
 
 import (
+	"errors"
 	"net/netip"
 	"slices"
 
@@ -17,12 +18,7 @@ func (s *Snapshot) peers() []problem.Problem {
 	}
 	for _, t := range s.Mesh.Targets {
 		if isMissing(s.Mesh, t) {
-			// Hosts in different networks may have the same address.
-			subject := t.Address
-			if sharesAddress(s.Mesh, t) {
-				subject = t.Nickname + "@" + t.Address
-			}
-			list = append(list, problem.PeerUnreachable.New(subject, "cannot connect to peer %s: %s", subject, t.Reason))
+			list = append(list, unreachable(s.Mesh, t))
 		}
 	}
 	list = append(list, ReplacedPeers(s.Mesh, s.IPAM)...)
@@ -30,6 +26,21 @@ func (s *Snapshot) peers() []problem.Problem {
 		list = append(list, problem.PortNotMapped.New("", "the port is not mapped: %s", m.Reason))
 	}
 	return list
+}
+
+// unreachable returns the problem of a target whose host is missing.
+func unreachable(m mesh.Status, t mesh.TargetStatus) problem.Problem {
+	// Hosts in different networks may have the same address.
+	subject := t.Address
+	if sharesAddress(m, t) {
+		subject = t.Nickname + "@" + t.Address
+	}
+
+	p := problem.PeerUnreachable.New(subject, "cannot connect to peer %s: %s", subject, t.Reason)
+	if errors.Is(t.Err, mesh.ErrOtherCluster) {
+		p.Remedy = "if the host has left this cluster, remove it from the peers, in Kubernetes by deleting its Node; if it is joining, read its status"
+	}
+	return p
 }
 
 // isMissing reports whether a target stands for a host that the operator asked for and that is not
