@@ -119,7 +119,8 @@ func (n *nodes) reclaimOnce(ctx context.Context) error {
 	}
 	kept := map[member]bool{}
 	for _, m := range mine {
-		if kept[m] = !n.takeOver(ctx, m); !kept[m] {
+		kept[m] = !n.takeOver(ctx, m)
+		if !kept[m] {
 			chans.Wake(n.deleted) // to see whether others are left
 		}
 	}

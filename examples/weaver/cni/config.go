@@ -121,8 +121,9 @@ type config struct {
 		IPs []string `json:"ips"`
 		MAC string   `json:"mac"`
 	} `json:"runtimeConfig"`
-	Args     json.RawMessage `json:"args"`
-	Previous json.RawMessage `json:"prevResult"`
+	Capabilities json.RawMessage `json:"capabilities"`
+	Args         json.RawMessage `json:"args"`
+	Previous     json.RawMessage `json:"prevResult"`
 }
 
 func parseConfig(data []byte) (c config, err error) {

@@ -16,6 +16,10 @@ const macArg = "MAC"
 // The runtime's capability argument takes precedence, because it describes this container, whereas
 // args.cni may be part of the network's configuration. CNI_ARGS is the oldest and weakest source.
 func (c *config) requestedMAC(args string) (string, error) {
+	if c.ignoresMAC() {
+		return "", nil
+	}
+
 	// The key args belongs to all plugins of a chain, so its other contents may have any form.
 	var conventional struct {
 		CNI struct{ MAC json.RawMessage }
@@ -47,6 +51,16 @@ func (c *config) requestedMAC(args string) (string, error) {
 		return mac.String(), nil
 	}
 	return "", nil
+}
+
+// ignoresMAC reports whether the daemon chooses the address, whatever the runtime asks for. An isolated network
+// derives it from the IP address. Multus passes a requested address even to a plugin that lacks the capability,
+// so only an explicit false turns requests off.
+func (c *config) ignoresMAC() bool {
+	var capabilities struct{ MAC *bool }
+	_ = json.Unmarshal(c.Capabilities, &capabilities) // the runtime checks this key
+
+	return c.NamedNetwork != "" || (capabilities.MAC != nil && !*capabilities.MAC)
 }
 
 // isUnicast reports whether an Ethernet interface can have an address.

@@ -9,6 +9,9 @@ import (
 
 var macRequests = []struct{ config, args, want, refusal string }{
 	{config: `{}`},
+	{config: `{"network":"shop"}`, args: "MAC=02:00:00:00:00:01"},
+	{config: `{"capabilities":{"mac":false}}`, args: "MAC=02:00:00:00:00:01"},
+	{config: `{"capabilities":{"ips":true}}`, args: "MAC=02:00:00:00:00:01", want: "02:00:00:00:00:01"},
 	{config: `{"args":5}`, args: "MAC="},
 	{config: `{"args":{"cni":[]}}`, args: "IgnoreUnknown=1;MAC=02-AB-00-00-00-01", want: "02:ab:00:00:00:01"},
 	{config: `{"args":{"cni":{"mac":"02:00:00:00:00:02"}}}`, args: "MAC=02:00:00:00:00:01", want: "02:00:00:00:00:02"},

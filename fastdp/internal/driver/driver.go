@@ -27,6 +27,8 @@ import (
 const (
 	minRestartDelay = time.Second
 	maxRestartDelay = 30 * time.Second
+	// maxSetUps limits the attempts at the initial setup, because an error that looks transient may last.
+	maxSetUps = 5
 )
 
 // Config configures a Driver. Everything is required unless it says otherwise.
@@ -89,13 +91,16 @@ func (d *Driver) Run(ctx context.Context) error {
 	}
 	defer d.cfg.Forwarder.Watch(d.Changed)()
 	retry := backoff.Delay{Min: minRestartDelay, Max: maxRestartDelay}
-	for worked := false; ; {
+	worked := false
+	for attempt := 1; ; attempt++ {
 		began := time.Now()
 		up, err := d.runInstance(ctx)
 		if ctx.Err() != nil {
 			return nil
 		}
-		if worked = worked || up; !worked && !isTransient(err) {
+
+		worked = worked || up
+		if !worked && (!isTransient(err) || attempt == maxSetUps) {
 			return fmt.Errorf("fastdp: %w", err)
 		}
 		if up && time.Since(began) > maxRestartDelay {

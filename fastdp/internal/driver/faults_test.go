@@ -1,6 +1,7 @@
 package driver
 
 import (
+	"context"
 	"net/netip"
 	"os"
 	"sync/atomic"
@@ -335,6 +336,24 @@ func TestSetUpIsRetried(t *testing.T) {
 			return
 		}
 	}
+}
+
+func TestSetUpGivesUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := testbed.NewRig(t)
+		defer r.Conn.Close()
+
+		c := testConfig()
+		c.ODP = r.ODP()
+		c.ODP.Dial = func(o odp.SocketOptions) (odp.Socket, error) {
+			s, err := r.Dial(o)
+			return sendHook{s, func() { r.Kernel.LoseReplies(1) }}, err
+		}
+
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+		defer cancel()
+		require.Error(t, New(c).Run(ctx))
+	})
 }
 
 // sendHook is a socket that calls a function before it sends.

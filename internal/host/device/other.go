@@ -125,6 +125,7 @@ func LinkPrefixes() ([]netip.Prefix, error)         { return nil, errors.ErrUnsu
 func AllAddresses() (map[int][]netip.Prefix, error) { return nil, errors.ErrUnsupported }
 
 func PeerMAC(string) (net.HardwareAddr, error) { return nil, errors.ErrUnsupported }
+func PeerIsBridged(string) bool                { return false }
 
 func ReadHostRouting(...string) (HostRouting, error) { return HostRouting{}, errors.ErrUnsupported }
 func WatchSubnets(context.Context, func()) error     { return errors.ErrUnsupported }

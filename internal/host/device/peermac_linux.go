@@ -22,17 +22,29 @@ func PeerMAC(name string) (net.HardwareAddr, error) {
 	if guest := port.Guest(); guest != nil {
 		return guest, nil
 	}
-	mac, err := peerMAC(port)
+	mac, _, err := readPeer(port)
 	if err != nil {
 		return nil, failed(err, "reading the MAC address of the container behind %s", name)
 	}
 	return mac, nil
 }
 
-func peerMAC(port Link) (net.HardwareAddr, error) {
+// PeerIsBridged reports whether a container has made its interface a port of another device, such as a bridge
+// to a virtual machine. name is the host's end of the veth pair.
+func PeerIsBridged(name string) bool {
+	port, err := Lookup(name)
+	if err != nil {
+		return false
+	}
+	_, bridged, _ := readPeer(port) // the container may have exited
+	return bridged
+}
+
+// readPeer returns the MAC address of the other end of a veth pair, and whether that end has a master.
+func readPeer(port Link) (mac net.HardwareAddr, bridged bool, err error) {
 	conn, err := netlink.Dial(unix.NETLINK_ROUTE, nil)
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	defer conn.Close()
 	var target []byte
@@ -41,9 +53,10 @@ func peerMAC(port Link) (net.HardwareAddr, error) {
 	}
 	replies, err := nlmsg.Request(conn, unix.RTM_GETLINK, 0, nlmsg.Header(unix.SizeofIfInfomsg, unix.AF_UNSPEC, port.Peer), target)
 	for _, m := range replies {
-		if mac := nlmsg.After(unix.SizeofIfInfomsg, m.Data).Get(unix.IFLA_ADDRESS); mac != nil {
-			return net.HardwareAddr(mac), nil
+		attrs := nlmsg.After(unix.SizeofIfInfomsg, m.Data)
+		if mac := attrs.Get(unix.IFLA_ADDRESS); mac != nil {
+			return net.HardwareAddr(mac), attrs.Get(unix.IFLA_MASTER) != nil, nil
 		}
 	}
-	return nil, cmp.Or(err, errors.New("the reply has no address"))
+	return nil, false, cmp.Or(err, errors.New("the reply has no address"))
 }

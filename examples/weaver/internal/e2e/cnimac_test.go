@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"errors"
 	"net"
 	"net/netip"
 	"slices"
@@ -157,6 +158,19 @@ func TestPodChangesMAC(t *testing.T) {
 	h.launch()
 	waitFor(t, reported)
 	h.requireBlocked(web, db)
+
+	// The address of a bridge port does not matter, because a virtual machine behind it has the pod's address.
+	bridge := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "k6t"}}
+	require.NoError(t, web.Namespace.Do(func() error {
+		eth0, err := netlink.LinkByName("eth0")
+		if err != nil {
+			return err
+		}
+		return errors.Join(netlink.LinkAdd(bridge), netlink.LinkSetMaster(eth0, bridge))
+	}))
+	require.False(t, reported())
+	require.NoError(t, web.Namespace.Do(func() error { return netlink.LinkDel(bridge) }))
+	waitFor(t, reported)
 
 	setMAC(t, web.Namespace, chosenMAC)
 	require.False(t, reported())

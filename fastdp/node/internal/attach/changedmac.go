@@ -24,7 +24,12 @@ func (m *Manager) refusedMAC(att workload.Record) (current, pinned net.HardwareA
 	}
 
 	current, err := device.PeerMAC(att.Port)
-	return current, pinned, err == nil && !slices.Equal(current, pinned)
+	if err != nil || slices.Equal(current, pinned) {
+		return nil, nil, false
+	}
+
+	// KubeVirt hands the pinned address to a virtual machine, and turns the interface into a bridge port.
+	return current, pinned, !device.PeerIsBridged(att.Port)
 }
 
 // noteChangedMAC remembers whether a container has changed its MAC address. The kernel does not tell the host
