@@ -18,7 +18,6 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/internal/engine/backoff"
-	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/internal/engine/lifecycle"
 )
 
@@ -61,7 +60,7 @@ type Config struct {
 	// Prepare, if not nil, is called periodically to apply the host settings that the filter needs.
 	Prepare func() error
 	// Active, if not nil, is called once the rules are in effect, and is retried until it succeeds.
-	// It can remove the rules of another policy controller.
+	// It can remove the rules of another policy controller. Attach does not wait for it.
 	Active func() error
 	// Bypassed, if not empty, explains why packets between pods bypass the filter. Attach then
 	// fails for a pod that a policy selects, and [Status.Faults] reports such pods that already run.
@@ -182,6 +181,7 @@ func (e *Enforcer) Run(ctx context.Context) error {
 		pause, err := e.update()
 		if err == nil {
 			retry.Reset()
+			e.activate()
 		} else {
 			again = time.After(retry.Next())
 		}
@@ -259,12 +259,26 @@ func (e *Enforcer) apply() error {
 	}
 	if e.cfg.Bypassed != "" {
 		e.reportBypass()
-	} else if !e.active && e.cfg.Active != nil {
-		err := e.cfg.Active()
-		e.fault("rules of another controller", err)
-		e.active = err == nil
 	}
 	return e.updateGuard(u)
+}
+
+// activate calls Config.Active if that is due. It does not hold mu meanwhile, so that pods can be
+// attached.
+func (e *Enforcer) activate() {
+	e.mu.Lock()
+	due := e.ready && !e.stale && !e.active
+	e.mu.Unlock()
+	if !due || e.cfg.Active == nil || e.cfg.Bypassed != "" {
+		return
+	}
+
+	err := e.cfg.Active()
+
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.fault("rules of another controller", err)
+	e.active = err == nil
 }
 
 // reportBypass records that policies have no effect. The caller holds mu.
@@ -317,9 +331,6 @@ func (e *Enforcer) check() {
 		e.log.Warn("restoring network policy rules that another program changed", "err", err)
 		e.repairs++
 		e.stale, e.unguarded, e.lapsed = true, true, true
-	}
-	if !e.active && e.cfg.Active != nil {
-		chans.Wake(e.wake)
 	}
 }
 

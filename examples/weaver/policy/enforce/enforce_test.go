@@ -104,6 +104,27 @@ func TestPodIsIsolatedWhenAttachReturns(t *testing.T) {
 	})
 }
 
+func TestAttachDoesNotWaitForActive(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		results := make(chan error)
+		e, stop := start(t, enforce.Config{Filter: &filter{}, Active: func() error { return <-results }})
+		defer stop()
+		e.Sync(policy.Objects{Policies: []policy.Policy{denyAll}}, nil)
+		synctest.Wait()
+		require.NoError(t, e.Attach(t.Context(), endpointA))
+
+		results <- errors.New("locked")
+		synctest.Wait()
+		require.Equal(t, []string{"locked"}, e.Status().Faults)
+
+		// Active is retried without any event, but only until it succeeds.
+		results <- errors.New("locked")
+		results <- nil
+		time.Sleep(time.Minute)
+		require.Empty(t, e.Status().Faults)
+	})
+}
+
 func TestFailedUpdateIsRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &filter{err: errors.New("no memory")}
