@@ -89,6 +89,7 @@ func TestNodesMigrateWithForwardDropped(t *testing.T) {
 			}
 
 			a.becomeWeaveNet(tt.variant, tt.rules)
+			a.iptables(tt.variant + " iptables -A FORWARD -d 10.0.0.0/8 -p tcp -m conntrack --ctstate NEW -j REJECT") // not between pods
 			stream := labtest.NewStream(t, web.Namespace, db.Namespace, db.addr)
 			a.weaveNetManifest = true
 			start()
@@ -116,8 +117,9 @@ func TestNodesMigrateWithForwardDropped(t *testing.T) {
 // TestNodesStopRolloutWhenBlocked migrates a node with a denial that Weave Net's rules override and
 // ours do not.
 func TestNodesStopRolloutWhenBlocked(t *testing.T) {
-	const denial = "FORWARD -m conntrack --ctstate NEW -j REJECT"
-	const reason = "the host's firewall blocks the pods: iptables-legacy drops traffic between containers"
+	const denial = "legacy iptables -N DOCKER-USER; legacy iptables -A FORWARD -j DOCKER-USER; " +
+		"legacy iptables -A DOCKER-USER -s 10.0.0.0/8 -p tcp -j REJECT"
+	const reason = "the host's firewall blocks the pods: rule 1 of the iptables-legacy chain DOCKER-USER drops traffic between containers"
 
 	r := newRig(t)
 	a := r.cluster().node("a", 1).start()
@@ -135,7 +137,7 @@ func TestNodesStopRolloutWhenBlocked(t *testing.T) {
 	}
 
 	a.becomeWeaveNet("legacy", weaveNetWithPolicies)
-	a.iptables("legacy iptables -A " + denial)
+	a.iptables(denial)
 	a.weaveNetManifest = true
 	a.start()
 	refuses("/status")
@@ -146,7 +148,7 @@ func TestNodesStopRolloutWhenBlocked(t *testing.T) {
 	a.stop(syscall.SIGTERM)
 	a.weaveNetManifest = false
 	a.start()
-	a.awaitOutput("status problems", "iptables-legacy drops")
+	a.awaitOutput("status problems", "chain DOCKER-USER drops")
 	r.until("the node is not ready", func() error {
 		if err := a.ready(); err == nil || !strings.Contains(err.Error(), reason) {
 			return fmt.Errorf("readiness: %v", err)
@@ -155,7 +157,8 @@ func TestNodesStopRolloutWhenBlocked(t *testing.T) {
 	})
 	require.NoError(t, a.probe("/status"))
 
-	a.iptables("legacy iptables -D " + denial)
+	remedy := strings.Split(a.ready().Error(), "`")[1]
+	a.iptables(strings.ReplaceAll(remedy, "iptables-legacy", "legacy iptables"))
 	r.await(a)
 	a.awaitTakeover("legacy")
 	web.reaches(db.addr)

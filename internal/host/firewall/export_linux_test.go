@@ -103,3 +103,9 @@ func PrivateLock(t *testing.T) string {
 	xtLockFile = filepath.Join(t.TempDir(), "xtables.lock")
 	return xtLockFile
 }
+
+// Inspect is like Check, but reads the rules of other programs even if that is not due.
+func (k *Keeper) Inspect() error {
+	k.foreignChange.Store(true)
+	return k.Check()
+}

@@ -136,8 +136,9 @@ type WeaveNetRules struct {
 	Removed []string // removed chains, each with its table
 	Policy  bool     // chains of the policy controller exist, and were not removed
 
-	controller bool // remove these, too
-	replaced   bool // our rules take over, so the containers must not lose their traffic
+	controller bool           // remove these, too
+	replaced   bool           // our rules take over, so the containers must not lose their traffic
+	subnets    []netip.Prefix // of those containers, as far as they are known
 }
 
 var (
@@ -153,6 +154,14 @@ func (f Rules) subnets() (list []netip.Prefix) {
 	}
 	slices.SortFunc(list, netip.Prefix.Compare)
 	return slices.Compact(list)
+}
+
+// allSubnets returns the exposed subnets and the subnets of this host's containers.
+func (f Rules) allSubnets() []netip.Prefix {
+	if f.Subnets == nil {
+		return f.Exposed
+	}
+	return slices.Concat(f.Exposed, f.Subnets())
 }
 
 // forwarding returns the rules for the FORWARD chain of iptables. The first rule is for traffic within the
@@ -210,6 +219,7 @@ func (f Rules) translation(local *addrSet) (rules []rule) {
 // Status describes the state of the rules.
 type Status struct {
 	Exposed    []netip.Prefix // subnets for which the rules were last applied
+	Subnets    []netip.Prefix // those subnets, and the subnets of this host's containers
 	Restricted bool           // those rules include the filter of a gateway
 	Repairs    int            // how often missing rules were restored
 	Trouble    []Trouble      // rules and settings that may block the overlay's traffic

@@ -13,36 +13,15 @@ import (
 	"github.com/overweave/overweave/internal/host/nft"
 )
 
-// A table cannot override a drop in another table, so forwarded traffic must be accepted in the chain that
-// would drop it. Our rules there have a comment. They override the chain's default, but not its explicit denials.
-//
-// Our rules have two places in the FORWARD chain of iptables-nft:
-//
-//	jumps to DOCKER-USER and KUBE-*
-//	ours, for traffic within the bridge
-//	rules that may deny some traffic, such as the jump to ufw's user rules
-//	ours, for routed traffic
-//	the default: a rule that denies all traffic, or the chain's policy
-//
-// Traffic within the bridge comes first because it passes the chain only if br_netfilter happens to be
-// enabled, and rules that were written for routed traffic should not cut off the containers then.
-//
-// Our rules only ever move down. A DROP that was inserted above them is probably intended, and two
-// programs that both move their rules up would never finish.
-
 // forwardChain is the present state of the FORWARD chain of one IP version.
 type forwardChain struct {
-	bridge   string
-	chain    *nftables.Chain  // FORWARD of iptables-nft, or nil
-	rules    []*nftables.Rule // of that chain
-	fallback int              // the index of the rule with which its default begins, or len(rules)
+	bridge string
+	chain  *nftables.Chain  // FORWARD of iptables-nft, or nil
+	rules  []*nftables.Rule // of that chain
 }
 
 // forwardAttempts is the number of attempts if another program changes the same rules concurrently.
 const forwardAttempts = 5
-
-// forwardChains open the FORWARD chains of both variants of iptables. A packet must pass both.
-var forwardChains = []func(bridge string, v6 bool, wanted []rule) (Result, error){openForward, openLegacyForward}
 
 // openForward makes wanted our only rules in the FORWARD chain of one IP version, if the host has that chain.
 // Rules that are still needed stay in effect, and the rules of other programs are neither changed nor moved.
@@ -82,9 +61,6 @@ func readRules(conn *nftables.Conn, bridge string, family nftables.TableFamily) 
 	}
 	r.chain = chains[i]
 	r.rules, err = conn.GetRules(r.chain.Table, r.chain)
-	for r.fallback < len(r.rules) && !r.beginsDefault(conn, actionOf(r.rules[r.fallback])) {
-		r.fallback++
-	}
 	return r, err
 }
 
@@ -106,13 +82,7 @@ func (r *forwardChain) change(conn *nftables.Conn, wanted []rule) (done Result) 
 	if r.chain == nil {
 		return done
 	}
-	top, bottom := r.places()
-	place := func(i int) int { // of wanted[i]
-		if i == 0 {
-			return top
-		}
-		return bottom
-	}
+
 	compiled, ids := make([][]expr.Any, len(wanted)), make([]string, len(wanted))
 	iptables := usesIptables(r.chain, r.rules)
 	for i, rule := range wanted {
@@ -121,53 +91,35 @@ func (r *forwardChain) change(conn *nftables.Conn, wanted []rule) (done Result) 
 		}
 		ids[i] = identity(compiled[i])
 	}
-	seen, kept := make([]bool, len(wanted)), make([]bool, len(wanted))
-	for at, rule := range slices.Backward(r.rules) {
-		if !marked(rule, r.bridge) {
-			continue
+
+	rules := make([]forwardRule, len(r.rules))
+	for i, rule := range r.rules {
+		rules[i] = forwardRule{action: actionOf(rule), ours: marked(rule, r.bridge)}
+		if rules[i].ours {
+			rules[i].wanted = slices.Index(ids, identity(rule.Exprs))
 		}
-		switch i := slices.Index(ids, identity(rule.Exprs)); {
-		case i < 0 || seen[i]:
-			done.Removed++
-		case at >= place(i):
-			seen[i], kept[i] = true, true
-			continue
-		default:
-			seen[i] = true
-			done.Moved++
+		if markedForAny(rule) {
+			rules[i].role = roleMarked
+		} else if r.beginsDefault(conn, rules[i].action) {
+			rules[i].role = roleDefault
 		}
-		_ = conn.DelRule(&nftables.Rule{Table: r.chain.Table, Chain: r.chain, Handle: rule.Handle}) // it fails only for rules without a handle
+	}
+	plan := planForward(rules, wanted)
+
+	for _, at := range plan.remove {
+		_ = conn.DelRule(&nftables.Rule{Table: r.chain.Table, Chain: r.chain, Handle: r.rules[at].Handle}) // it fails only for rules without a handle
 	}
 	_, comment := mark(r.bridge)
-	for i, rule := range slices.Backward(wanted) { // each rule goes above the previous one
-		next := &nftables.Rule{Table: r.chain.Table, Chain: r.chain, Exprs: compiled[i], UserData: comment}
-		switch at := place(i); {
-		case kept[i]:
-		case at == 0:
+	for _, in := range plan.insert {
+		next := &nftables.Rule{Table: r.chain.Table, Chain: r.chain, Exprs: compiled[in.wanted], UserData: comment}
+		if in.at == 0 {
 			conn.InsertRule(next)
-		default:
-			next.Position = r.rules[at-1].Handle
+		} else {
+			next.Position = r.rules[in.at-1].Handle
 			conn.AddRule(next)
 		}
-		if !seen[i] {
-			done.Added = slices.Insert(done.Added, 0, rule.String())
-		}
 	}
-	return done
-}
-
-// places returns the lowest indexes at which our rules for bridged and for routed traffic may be.
-func (r *forwardChain) places() (top, bottom int) {
-	leading := true
-	for i, rule := range r.rules[:r.fallback] {
-		if leading = leading && (leadingJump(rule) || markedForAny(rule)); leading && leadingJump(rule) {
-			top = i + 1
-		}
-		if actionOf(rule).mayDeny() && !markedForAny(rule) {
-			bottom = i + 1
-		}
-	}
-	return top, bottom
+	return plan.Result
 }
 
 func has[E expr.Any](r *nftables.Rule) bool {

@@ -55,6 +55,10 @@ func TestExplicitDenialsHold(t *testing.T) {
 	nfttest.Run(t, h.Namespace, "insert rule ip filter FORWARD drop")
 	within(t, h, func() { ensure(t, f) })
 	requireUnreachable(t, c, server.Namespace, "192.0.2.2") // our rules never move up
+
+	f.Exposed = append(f.Exposed, netip.MustParsePrefix("10.50.0.1/16"))
+	within(t, h, func() { ensure(t, f) })
+	require.Regexp(t, `hook forward.*\s+drop\n`, nfttest.Run(t, h.Namespace, "list chain ip filter FORWARD"), "new rules go below it too")
 }
 
 // TestSavedFirewall saves and loads the rules for every option.

@@ -2,9 +2,12 @@ package firewall
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -66,6 +69,9 @@ type Keeper struct {
 	reviewDue bool
 	former    []Rules // replaced since the last review of the open connections
 	bridged   bridgedGuard
+	legacy    [2]legacyForward // for IPv4 and IPv6
+	locked    error            // why the last inspection could not change iptables-legacy; wraps errLocked
+	retry     *time.Timer      // starts another inspection after that, or is nil
 
 	statusMu sync.Mutex
 	status   Status
@@ -75,6 +81,7 @@ type Keeper struct {
 // Bridge and Tunnels. The rules of a previous run stay untouched until [Keeper.Check] or the next pass.
 func Keep(loop *repair.Loop, bridge string, wanted func() Rules, log *slog.Logger) *Keeper {
 	k := &Keeper{log: log, probe: sync.OnceValues(tunnelguard.Probe), wake: loop.Poke}
+	k.legacy[1].v6 = true
 	k.wanted = func() Rules { return wanted().forHost(bridge) }
 	k.ended = conntrack.NewEnded(0, conntrack.FirewallMark, tableKinds[filterKind].name(bridge), tableKinds[networksKind].name(bridge))
 	for i, kind := range tableKinds {
@@ -97,13 +104,18 @@ func Keep(loop *repair.Loop, bridge string, wanted func() Rules, log *slog.Logge
 		k.lapsed = time.Now()
 	}
 	k.watch(loop, changesForward, func() time.Duration { return forwardPause })
-	k.watch(loop, changesOthers, func() time.Duration { return max(otherPause, otherPauseFactor*time.Duration(k.readingTime.Load())) })
+	k.watch(loop, changesOthers, k.pause)
 	loop.Add("firewall", func(context.Context) ([]string, error) {
 		_ = k.Check() // the tables' tasks report their errors, and Status has the other results
 		return nil, nil
 	})
 	loop.Add("open connections", k.reviewConnections)
 	return k
+}
+
+// pause returns the time between inspections that other programs cause.
+func (k *Keeper) pause() time.Duration {
+	return max(otherPause, otherPauseFactor*time.Duration(k.readingTime.Load()))
 }
 
 // forHost completes the rules for this host. The rules about Docker's bridge turn on connection tracking,
@@ -189,10 +201,11 @@ func (k *Keeper) apply(want Rules) (done Result, err error) {
 	}
 	err = k.explainer.Explain(err, prereq.Firewall, prereq.Routes)
 	done, k.done, k.inspected = k.done, Result{}, time.Now()
+	k.locked = nil
 	if err == nil {
 		err = k.openForward(want, &done)
 	}
-	k.opened = k.opened || err == nil
+	k.opened = k.opened || (err == nil && k.locked == nil)
 	done.Obstacles, done.Blocked = hostObstacles(want)
 	k.readingTime.Store(int64(time.Since(k.inspected)))
 	return done, privilege.Wrap(err, "the packet filter")
@@ -201,18 +214,40 @@ func (k *Keeper) apply(want Rules) (done Result, err error) {
 // openForward accepts the overlay's traffic in all FORWARD chains, and adds the changes to done. The
 // caller holds mu.
 func (k *Keeper) openForward(want Rules, done *Result) (err error) {
-	for _, open := range forwardChains {
-		for _, v6 := range []bool{false, true} {
-			forward, failure := open(want.Bridge, v6, want.family(v6).forwarding())
-			err = errors.Join(err, failure)
+	note := func(forward Result, failure error) {
+		err = errors.Join(err, k.unlessLocked(failure))
 
-			k.restored = k.restored || (k.opened && len(forward.Added)+forward.Removed > 0)
-			done.Added = append(done.Added, forward.Added...)
-			done.Removed += forward.Removed
-			done.Moved += forward.Moved
-		}
+		k.restored = k.restored || (k.opened && len(forward.Added)+forward.Removed > 0)
+		done.Added = append(done.Added, forward.Added...)
+		done.Removed += forward.Removed
+		done.Moved += forward.Moved
+	}
+
+	// A packet must pass the chains of both variants of iptables.
+	for i, v6 := range []bool{false, true} {
+		wanted := want.family(v6).forwarding()
+		note(openForward(want.Bridge, v6, wanted))
+		note(k.legacy[i].open(want.Bridge, wanted))
 	}
 	return err
+}
+
+// unlessLocked returns err, unless another program holds the lock of iptables-legacy. That is
+// routine, and only causes another inspection soon. The caller holds mu.
+func (k *Keeper) unlessLocked(err error) error {
+	if !errors.Is(err, errLocked) {
+		return err
+	}
+
+	if k.retry != nil {
+		k.retry.Stop()
+	}
+	k.retry = time.AfterFunc(k.pause(), func() {
+		k.foreignChange.Store(true)
+		k.wake()
+	})
+	k.locked = cmp.Or(k.locked, err)
+	return nil
 }
 
 func (f Rules) check() error {
@@ -227,12 +262,16 @@ func (f Rules) check() error {
 func (k *Keeper) report(done Result, err error) {
 	repaired := k.restored
 	k.restored = false
-	trouble := done.Obstacles
+	trouble, subnets := done.Obstacles, k.rules.allSubnets()
 	if err != nil {
 		trouble = append(trouble, Trouble{SubjectOther, err.Error()})
 	} else if k.rules.Bridge == weaveNetBridge {
-		trouble = append(trouble, k.replaceWeaveNet()...)
+		trouble = append(trouble, k.replaceWeaveNet(subnets)...)
 	}
+	if k.locked != nil {
+		trouble = append(trouble, Trouble{SubjectUndecided, fmt.Sprintf("%s%s: %v", Undecided, Bridged, k.locked)})
+	}
+
 	k.statusMu.Lock()
 	defer k.statusMu.Unlock()
 	for _, t := range trouble {
@@ -241,6 +280,7 @@ func (k *Keeper) report(done Result, err error) {
 		}
 	}
 	k.status.Trouble = trouble
+	k.status.Subnets = subnets
 	k.status.Blocked = done.Blocked
 	k.status.Inspected = true
 	if err != nil {
@@ -261,8 +301,9 @@ func (k *Keeper) report(done Result, err error) {
 }
 
 // replaceWeaveNet removes the rules of Weave Net, which ours replace. It describes problems with rules that stay.
-func (k *Keeper) replaceWeaveNet() (trouble []Trouble) {
-	found, err := replaceWeaveNetRules(weaveNetBridge)
+func (k *Keeper) replaceWeaveNet(subnets []netip.Prefix) (trouble []Trouble) {
+	found, err := replaceWeaveNetRules(weaveNetBridge, subnets)
+	err = k.unlessLocked(err)
 	if err != nil {
 		trouble = append(trouble, Trouble{SubjectOther, err.Error()})
 	}

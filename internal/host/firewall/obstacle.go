@@ -125,12 +125,15 @@ func (t Traffic) ufwFix() string {
 // iptablesFix returns commands for one of the iptables programs. Their tables must not be changed with
 // nft, because iptables refuses to list rules that it cannot parse.
 func (t Traffic) iptablesFix(program string) string {
+	// Without the comment, these rules would be taken for Weave Net's, and removed with them.
+	forward := program + " -I FORWARD %s -m comment --comment allow-" + t.Bridge + " -j ACCEPT"
+
 	in := "-i " + t.Bridge
 	switch t.Kind {
 	case Bridged:
-		return commands(program+" -I FORWARD %s -j ACCEPT", in+" -o "+t.Bridge)
+		return commands(forward, in+" -o "+t.Bridge)
 	case Routed:
-		return commands(program+" -I FORWARD %s -j ACCEPT", in, "-o "+t.Bridge+" -m conntrack --ctstate RELATED,ESTABLISHED")
+		return commands(forward, in, "-o "+t.Bridge+" -m conntrack --ctstate RELATED,ESTABLISHED")
 	case ToDNS:
 		matches := t.forDNS(in + " -p %s --dport %d")
 		if t.IPv6 {

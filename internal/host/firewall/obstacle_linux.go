@@ -68,11 +68,7 @@ func (f Rules) traffic() (list []Traffic) {
 			list = append(list, t)
 		}
 	}
-	subnets := f.Exposed
-	if f.Subnets != nil {
-		subnets = slices.Concat(subnets, f.Subnets())
-	}
-	for _, subnet := range subnets {
+	for _, subnet := range f.allSubnets() {
 		add(Bridged, subnet, 0)
 	}
 	for _, v6 := range []bool{false, f.IPv6} {

@@ -379,11 +379,12 @@ func TestLegacyObstacles(t *testing.T) {
 		"empty table":       {policy: "ACCEPT"},
 		"policy drops":      {policy: "DROP"}, // the daemon's rules override the default
 		"final rule drops":  {policy: "ACCEPT", rules: [][3]string{drop}},
-		"bridge is denied":  {policy: "ACCEPT", rules: [][3]string{denied}, blocked: true},
+		"bridge is denied":  {policy: "ACCEPT", rules: [][3]string{denied}}, // below the rule for bridged traffic
+		"all is denied":     {policy: "ACCEPT", rules: [][3]string{drop, denied}, blocked: true},
 		"other is denied":   {policy: "DROP", rules: [][3]string{{"eth7", "", "DROP"}}},
-		"remedy applied":    {policy: "DROP", rules: [][3]string{out, in, denied}},
+		"remedy applied":    {policy: "DROP", rules: [][3]string{out, in, drop, denied}},
 		"bridged only":      {policy: "DROP", rules: [][3]string{{"weave", "weave", "ACCEPT"}, denied}},
-		"accepted too late": {policy: "DROP", rules: [][3]string{denied, in, out}, blocked: true},
+		"accepted too late": {policy: "DROP", rules: [][3]string{drop, in, out}, blocked: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			h, err := labtest.New(t).Host("a")

@@ -70,19 +70,27 @@ func (c chain) declare(b *nft.Batch) {
 	}
 }
 
-// Remove removes the rules for a bridge. It is no error if there are none.
+// Remove removes the rules for a bridge. It is no error if there are none. It waits up to a minute
+// for the lock of iptables-legacy, if it has to change rules there.
 func Remove(bridge string) error {
 	if err := device.CheckNames(bridge); err != nil {
 		return err
 	}
 	var errs []error
-	for _, open := range forwardChains {
-		for _, v6 := range []bool{false, true} {
-			if _, err := open(bridge, v6, nil); !errors.Is(err, errors.ErrUnsupported) {
-				errs = append(errs, err)
-			}
+	for _, v6 := range []bool{false, true} {
+		_, err := openForward(bridge, v6, nil)
+		if !errors.Is(err, errors.ErrUnsupported) {
+			errs = append(errs, err)
 		}
 	}
+	for _, v6 := range []bool{false, true} {
+		_, err := (&legacyForward{v6: v6, wait: xtLockTimeout}).open(bridge, nil)
+		errs = append(errs, err)
+		if errors.Is(err, errLocked) {
+			break
+		}
+	}
+
 	for _, kind := range tableKinds {
 		_, err := nft.NewTable(kind.family, kind.name(bridge), 0).Remove()
 		errs = append(errs, err)

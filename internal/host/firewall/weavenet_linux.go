@@ -2,6 +2,7 @@ package firewall
 
 import (
 	"errors"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -43,8 +44,8 @@ func RemoveWeaveNetRules(bridge string) (found WeaveNetRules, err error) {
 }
 
 // replaceWeaveNetRules is like [RemoveWeaveNetRules] for a host whose containers keep running.
-func replaceWeaveNetRules(bridge string) (WeaveNetRules, error) {
-	found := WeaveNetRules{replaced: true}
+func replaceWeaveNetRules(bridge string, subnets []netip.Prefix) (WeaveNetRules, error) {
+	found := WeaveNetRules{replaced: true, subnets: subnets}
 	err := found.remove(bridge)
 	return found, privilege.Wrap(err, "removing the firewall rules of Weave Net")
 }
@@ -57,6 +58,9 @@ func (w *WeaveNetRules) remove(bridge string) error {
 	}
 	for _, table := range iptables {
 		err = errors.Join(err, w.removeLegacy(table, bridge))
+		if errors.Is(err, errLocked) {
+			break
+		}
 	}
 	return err
 }

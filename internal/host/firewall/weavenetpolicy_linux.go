@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -25,12 +26,13 @@ const (
 
 // RemoveWeaveNetPolicy removes the rules of Weave Net 2.8 and of its policy controller for a bridge, with the address sets of the
 // controller. They drop what these sets do not know. Call it when other rules enforce the network policies. It is no error if there
-// are none.
-func RemoveWeaveNetPolicy(bridge string) (removed []string, err error) {
+// are none. The rules stay while the containers, which are in the given subnets, depend on them. It does not wait
+// for the lock of iptables-legacy.
+func RemoveWeaveNetPolicy(bridge string, subnets ...netip.Prefix) (removed []string, err error) {
 	if err := device.CheckNames(bridge); err != nil {
 		return nil, err
 	}
-	found := WeaveNetRules{controller: true, replaced: true}
+	found := WeaveNetRules{controller: true, replaced: true, subnets: subnets}
 	if err := found.remove(bridge); err != nil {
 		return found.Removed, privilege.Wrap(err, "removing the policy rules of Weave Net")
 	}

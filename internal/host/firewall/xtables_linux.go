@@ -25,9 +25,11 @@ const (
 // replaced it.
 var xtLockFile = "/run/xtables.lock"
 
-// xtLockTimeout is short because attaching a container may wait for the firewall. The next
-// inspection tries again.
-const xtLockTimeout = 2 * time.Second
+// xtLockTimeout is how long the removal of rules waits for the lock, which kube-proxy can hold for
+// many seconds. A running daemon never waits, because attaching a container may wait for the daemon.
+const xtLockTimeout = time.Minute
+
+var errLocked = errors.New("another program holds the lock")
 
 // xtInfo is struct ipt_getinfo.
 type xtInfo struct {
@@ -47,14 +49,15 @@ type xtReplacement struct {
 }
 
 // editLegacy lets edit change a table of iptables-legacy, and atomically replaces the table if edit
-// returns true. It may call edit several times. A table that is not in use is left alone.
-func editLegacy(v *xtVersion, name string, edit func(*xtTable) (changed bool, err error)) error {
+// returns true. It may call edit several times. A table that is not in use is left alone. The
+// error wraps errLocked if the lock was not free within the time to wait.
+func editLegacy(v *xtVersion, name string, wait time.Duration, edit func(*xtTable) (changed bool, err error)) error {
 	// Nearly all calls change nothing, and need not wait for the lock.
 	if t, err := editedCopy(v, name, edit); t == nil {
 		return err
 	}
 
-	unlock, err := lockLegacy()
+	unlock, err := lockLegacy(wait)
 	if err != nil {
 		return fmt.Errorf("%s: %w", v.program, err)
 	}
@@ -64,10 +67,12 @@ func editLegacy(v *xtVersion, name string, edit func(*xtTable) (changed bool, er
 	// entries since we read them.
 	for range forwardAttempts {
 		var t *xtTable
-		if t, err = editedCopy(v, name, edit); t == nil {
+		t, err = editedCopy(v, name, edit)
+		if t == nil {
 			return err
 		}
-		if err = t.write(); !errors.Is(err, unix.EAGAIN) {
+		err = t.write()
+		if !errors.Is(err, unix.EAGAIN) {
 			break
 		}
 	}
@@ -90,19 +95,28 @@ func editedCopy(v *xtVersion, name string, edit func(*xtTable) (bool, error)) (*
 }
 
 // lockLegacy takes the lock of the iptables programs.
-func lockLegacy() (unlock func(), err error) {
+func lockLegacy(wait time.Duration) (unlock func(), err error) {
 	file, err := os.OpenFile(xtLockFile, os.O_RDONLY|os.O_CREATE, 0o600)
-	if err != nil {
-		// A user namespace or a read-only /run has no lock that other programs could take.
+	if errors.Is(err, os.ErrPermission) || errors.Is(err, unix.EROFS) || errors.Is(err, os.ErrNotExist) {
+		// In a user namespace, or with a read-only or missing /run, there is no lock that other
+		// programs could take.
 		return func() {}, nil
 	}
+	if err != nil {
+		return nil, err
+	}
 
-	for end := time.Now().Add(xtLockTimeout); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
-		if unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil {
+	for end := time.Now().Add(wait); ; time.Sleep(10 * time.Millisecond) {
+		err := unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+		switch {
+		case err == nil:
 			return func() { _ = file.Close() }, nil
+		case !errors.Is(err, unix.EWOULDBLOCK):
+			return nil, errors.Join(fmt.Errorf("lock %s: %w", xtLockFile, err), file.Close())
+		case !time.Now().Before(end):
+			return nil, errors.Join(fmt.Errorf("%w %s", errLocked, xtLockFile), file.Close())
 		}
 	}
-	return nil, errors.Join(fmt.Errorf("another program holds the lock %s", xtLockFile), file.Close())
 }
 
 // readLegacy reads a table of iptables-legacy. It returns nil if the table is not in use.
@@ -117,7 +131,8 @@ func readLegacy(v *xtVersion, name string) (*xtTable, error) {
 	var t *xtTable
 	var err error
 	for range forwardAttempts {
-		if t, err = v.read(name); !errors.Is(err, unix.EAGAIN) {
+		t, err = v.read(name)
+		if !errors.Is(err, unix.EAGAIN) {
 			break
 		}
 	}

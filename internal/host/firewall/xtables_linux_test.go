@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/host/nft/nfttest"
@@ -85,7 +84,7 @@ func TestLegacyDefaultsAreOverridden(t *testing.T) {
 	}
 
 	h.restore("--noflush", "-I FORWARD -j DROP")
-	require.Contains(t, h.ensure(exposedRules).Blocked, "iptables-legacy drops traffic between containers")
+	require.Contains(t, h.ensure(exposedRules).Blocked, "rule 1 of the iptables-legacy chain FORWARD drops traffic between containers")
 	requireUnreachable(t, c, server.Namespace, "192.0.2.2") // our rules never move up
 }
 
@@ -103,18 +102,18 @@ func TestLegacyRulesAreOrdinary(t *testing.T) {
 	const both = "for i in iptables ip6tables; do "
 	const list = both + "legacy $i -S -v; done"
 	h.sh(both + `legacy $i -N mine; legacy $i -A mine -p tcp --dport 80 -j ACCEPT -c 3 300
-		legacy $i -A FORWARD -i eth+ -j mine -c 7 700; legacy $i -A OUTPUT -o none -j mine; done`)
+		legacy $i -A OUTPUT -o none -j mine; done`)
 	h.ensure(f)
-	require.NotContains(t, h.sh(list), "weave", "a chain that accepts by default needs no rules")
+	require.NotContains(t, h.sh(list), "weave", "an idle chain stays empty")
 
-	h.sh(both + "legacy $i -P FORWARD DROP; done")
+	h.sh(both + "legacy $i -P FORWARD DROP; legacy $i -A FORWARD -i eth+ -j mine -c 7 700; done")
 	others := func() string { return h.sh(list + " | grep -v '^-P [IO]'") } // without the counters of INPUT and OUTPUT
 	before := others()
 	h.ensure(f)
 	for program, subnet := range map[string]string{"iptables": "10.32.0.0/12", "ip6tables": "fd00:32::/64"} {
 		require.Equal(t, `-P FORWARD DROP
--A FORWARD -i eth+ -j mine
 -A FORWARD -i weave -o weave -m comment --comment "overweave weave" -j ACCEPT
+-A FORWARD -i eth+ -j mine
 -A FORWARD -d `+subnet+` -o weave -m comment --comment "overweave weave" -j ACCEPT
 -A FORWARD -i weave ! -o weave -m comment --comment "overweave weave" -j ACCEPT
 -A FORWARD -o weave -m comment --comment "overweave weave" -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT
@@ -144,31 +143,27 @@ func TestLegacyHandover(t *testing.T) {
 	h.restore("", ":FORWARD DROP; "+weaveNetRules)
 	handOver := func() error {
 		return h.Do(func() error {
-			_, err := firewall.RemoveWeaveNetPolicy("weave")
+			_, err := firewall.RemoveWeaveNetPolicy("weave", prefix(9))
 			return err
 		})
 	}
 
-	lock, err := os.Open(h.lock)
-	require.NoError(t, err)
-	require.NoError(t, unix.Flock(int(lock.Fd()), unix.LOCK_EX))
-	within(t, h, func() {
-		_, err := firewall.Ensure(exposedRules)
-		require.ErrorContains(t, err, "another program holds the lock")
-	})
-	require.NoError(t, lock.Close())
 	require.ErrorContains(t, handOver(), "the rules of Weave Net stay", "ours are missing")
 
-	h.restore("--noflush", "-A FORWARD -m state --state NEW -j REJECT")
-	require.NotEmpty(t, h.ensure(exposedRules).Blocked)
+	h.restore("--noflush", ":KUBE-X -; -A KUBE-X -s 10.0.0.0/8 -p tcp -j REJECT; -A FORWARD -j KUBE-X")
+	require.Contains(t, h.ensure(exposedRules).Blocked, "rule 1 of the iptables-legacy chain KUBE-X drops traffic between containers (TCP)")
 	require.ErrorContains(t, handOver(), "the rules of Weave Net stay", "they override a denial")
 	requireCaller(t, "10.32.0.1", c, server.Namespace, "192.0.2.2")
 
-	h.restore("--noflush", "-D FORWARD -m state --state NEW -j REJECT")
-	require.Empty(t, h.ensure(exposedRules).Blocked)
+	for _, trouble := range h.ensure(exposedRules).Obstacles {
+		if words := strings.Split(trouble.Text, "`"); strings.Contains(words[0], "iptables-legacy") {
+			h.sh(strings.ReplaceAll(words[1], "iptables-legacy", "legacy iptables"))
+		}
+	}
+	require.Empty(t, h.ensure(exposedRules).Blocked, "after the printed commands")
 	require.NoError(t, handOver())
-	require.Empty(t, h.sh("legacy iptables -S | sed '/^-P/d; /overweave/d'"))
 	requireCaller(t, "10.32.0.1", c, server.Namespace, "192.0.2.2")
+	require.Empty(t, h.sh("legacy iptables -S | sed '/^-P/d; /overweave/d; /allow-weave/d; /KUBE-X/d'"))
 }
 
 // TestBlocked compares the verdict on which a node's readiness depends with real connections.
@@ -178,32 +173,37 @@ func TestBlocked(t *testing.T) {
 	attach(t, host, attachment(behind[1], 2))
 	h := newLegacyHost(t, host)
 
-	const legacy, nftForward = "legacy iptables -A FORWARD ", "nft_based iptables -A FORWARD "
+	// Denials in DOCKER-USER are above our rule for bridged traffic.
+	const legacy, nftForward = "legacy iptables -A DOCKER-USER ", "nft_based iptables -A FORWARD "
 	for script, blocked := range map[string]bool{
-		"legacy iptables -P FORWARD DROP":                                                                        false,
-		legacy + "-i we+ -j DROP":                                                                                true,
-		legacy + "! -i docker0 -j REJECT":                                                                        true,
-		legacy + "! -i weave -j DROP":                                                                            false,
-		legacy + "-i weave ! -o weave -j DROP":                                                                   false,
-		legacy + "-s 10.0.0.0/8 -j DROP":                                                                         true,
-		legacy + "! -s 10.0.0.0/8 -j DROP":                                                                       false,
-		legacy + "-s 10.32.0.7 -j DROP":                                                                          false,
-		legacy + "-p udp -j DROP":                                                                                false,
-		legacy + "-m conntrack --ctstate INVALID -j DROP":                                                        false,
-		legacy + "-m conntrack ! --ctstate NEW,ESTABLISHED -j DROP":                                              false,
-		legacy + "-m conntrack --ctstate NEW -j DROP":                                                            true,
-		legacy + "-p tcp -j ACCEPT; " + legacy + "-i weave -j DROP":                                              false,
-		legacy + "-j RETURN; " + legacy + "-i weave -j DROP":                                                     false,
-		"legacy ip6tables -A FORWARD -i weave -j DROP":                                                           false,
-		"legacy iptables -N DOCKER-USER; " + legacy + "-j DOCKER-USER":                                           false,
-		"legacy iptables -N x; legacy iptables -A x -j DROP; " + legacy + "-o weave -j x":                        true,
-		"nft_based iptables -P FORWARD DROP":                                                                     false,
+		"legacy iptables -P FORWARD DROP":                                                 false,
+		legacy + "-i we+ -j DROP":                                                         true,
+		legacy + "! -i docker0 -j REJECT":                                                 true,
+		legacy + "! -i weave -j DROP":                                                     false,
+		legacy + "-i weave ! -o weave -j DROP":                                            false,
+		legacy + "-s 10.0.0.0/8 -j DROP":                                                  true,
+		legacy + "! -s 10.0.0.0/8 -j DROP":                                                false,
+		legacy + "-s 10.32.0.7 -j DROP":                                                   false,
+		legacy + "-p tcp -j REJECT":                                                       true,
+		legacy + "! -p tcp -j DROP":                                                       false,
+		legacy + "! -p udp -j DROP":                                                       true,
+		"legacy iptables -A FORWARD -p tcp -j REJECT":                                     false,
+		"legacy iptables -A FORWARD -s 10.0.0.0/8 -j DROP":                                false,
+		legacy + "-p udp -j DROP":                                                         false,
+		legacy + "-m conntrack --ctstate INVALID -j DROP":                                 false,
+		legacy + "-m conntrack ! --ctstate NEW,ESTABLISHED -j DROP":                       false,
+		legacy + "-m conntrack --ctstate NEW -j DROP":                                     true,
+		legacy + "-p tcp -j ACCEPT; " + legacy + "-i weave -j DROP":                       false,
+		legacy + "-j RETURN; " + legacy + "-i weave -j DROP":                              false,
+		"legacy ip6tables -A FORWARD -i weave -j DROP":                                    false,
+		"legacy iptables -N x; legacy iptables -A x -j DROP; " + legacy + "-o weave -j x": true,
+		"nft_based iptables -P FORWARD DROP":                                              false,
 		"nft_based iptables -N KUBE-X; nft_based iptables -A KUBE-X -j DROP; " + nftForward + "-j KUBE-X":        true,
 		"nft_based iptables -N KUBE-X; nft_based iptables -A KUBE-X -p udp -j DROP; " + nftForward + "-j KUBE-X": false,
 	} {
 		t.Log(script)
 		nfttest.Run(t, h.Namespace, "flush ruleset")
-		h.restore("", ":FORWARD ACCEPT")
+		h.restore("", ":FORWARD ACCEPT; :DOCKER-USER -; -A FORWARD -j DOCKER-USER")
 		h.sh("legacy ip6tables -F; " + script)
 
 		require.Equal(t, blocked, h.ensure(exposedRules).Blocked != "")

@@ -21,10 +21,11 @@ type xtVersion struct {
 
 	// An entry begins with struct ipt_ip or ip6t_ip6: the source and the destination, their masks,
 	// the input and the output interface, their masks, the protocol, and two bytes of flags.
-	addrSize int
-	ipSize   int
-	flagsAt  int
-	gotoFlag byte
+	addrSize  int
+	ipSize    int
+	flagsAt   int
+	gotoFlag  byte
+	protoFlag byte // says that the protocol is set; IPv4 has no such flag
 }
 
 var (
@@ -34,7 +35,7 @@ var (
 	}
 	xtIPv6 = &xtVersion{
 		program: "ip6tables-legacy", namesFile: "ip6_tables_names", domain: unix.AF_INET6, level: unix.IPPROTO_IPV6,
-		addrSize: 16, ipSize: 136, flagsAt: 131, gotoFlag: 4,
+		addrSize: 16, ipSize: 136, flagsAt: 131, gotoFlag: 4, protoFlag: 1,
 	}
 )
 

@@ -34,9 +34,10 @@ func FuzzLegacyTable(f *testing.F) {
 		_, encoded, _ := table.encode()
 		require.Equal(t, data, encoded)
 
-		table.forwardExtent(Traffic{Kind: Bridged, Bridge: "weave", Subnet: netip.MustParsePrefix("10.32.0.0/12")})
+		table.forwardObstacle(Traffic{Kind: Bridged, Bridge: "weave", Subnet: netip.MustParsePrefix("10.32.0.0/12")})
 		(&WeaveNetRules{controller: true}).removeFrom(table, "filter", "weave")
-		table.openForward("weave", Rules{Bridge: "weave"}.forwarding())
-		require.True(t, table.isOpen("weave"))
+		wanted := Rules{Bridge: "weave"}.forwarding()
+		table.openForward("weave", wanted, false)
+		require.Zero(t, table.openForward("weave", wanted, false), "the rules have settled")
 	})
 }

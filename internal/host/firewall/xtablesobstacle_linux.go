@@ -2,11 +2,13 @@ package firewall
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
@@ -26,7 +28,7 @@ func readFilter(bridge string, v6 bool) *xtTable {
 func readFilterAsEnsured(traffic Traffic) *xtTable {
 	t := readFilter(traffic.Bridge, traffic.IPv6)
 	if t != nil && len(traffic.Bridge) < unix.IFNAMSIZ {
-		t.openForward(traffic.Bridge, Rules{Bridge: traffic.Bridge}.forwarding())
+		t.openForward(traffic.Bridge, Rules{Bridge: traffic.Bridge}.forwarding(), false)
 	}
 	return t
 }
@@ -38,20 +40,18 @@ func legacyObstacles(t Traffic, table *xtTable) []Obstacle {
 		return nil
 	}
 
-	judge := table.forwardExtent
+	judge := table.forwardObstacle
 	if t.Kind == ToDNS || t.Kind == FromPeers {
-		judge = table.inputExtent
+		judge = table.inputObstacle
 	}
-	extent, drops := judge(t)
+	o, drops := judge(t)
 	if !drops {
 		return nil
 	}
 
 	program := table.version.program
-	o := Obstacle{Cause: fmt.Sprintf("%s has rules that may drop %s", program, t.Kind), Extent: extent}
-	if extent == All {
-		o.Cause = fmt.Sprintf("%s drops %s", program, t.Kind)
-		o.cutsOff = t.Kind == Bridged
+	if o.Extent != All {
+		o.Cause = fmt.Sprintf("%s has rules that may drop %s", program, t.Kind)
 	}
 	if plainName.MatchString(t.Bridge) {
 		o.Fix = t.iptablesFix(program)
@@ -59,18 +59,12 @@ func legacyObstacles(t Traffic, table *xtTable) []Obstacle {
 	return []Obstacle{o}
 }
 
-// cutsOff reports whether the table drops all connections between the containers of a bridge.
-func (t *xtTable) cutsOff(bridge string) bool {
-	found := legacyObstacles(Traffic{Kind: Bridged, Bridge: bridge}, t)
-	return len(found) > 0 && found[0].cutsOff
-}
-
-// inputExtent judges traffic to the host. It does not follow jumps, and takes any rule that mentions
+// inputObstacle judges traffic to the host. It does not follow jumps, and takes any rule that mentions
 // the port for an exception.
-func (t *xtTable) inputExtent(traffic Traffic) (extent Extent, drops bool) {
+func (t *xtTable) inputObstacle(traffic Traffic) (o Obstacle, drops bool) {
 	dropsAll := func(r xtRule) bool { return r.drops() && r.unconditional() }
 	if !slices.ContainsFunc(t.builtIn(unix.NF_INET_LOCAL_IN).all(), dropsAll) {
-		return Some, false
+		return o, false
 	}
 
 	port := binary.NativeEndian.AppendUint16(nil, traffic.Port) // as the matches tcp, udp and multiport store it
@@ -78,36 +72,63 @@ func (t *xtTable) inputExtent(traffic Traffic) (extent Extent, drops bool) {
 		for _, r := range c.rules {
 			matches, _ := r.matches()
 			if slices.ContainsFunc(matches, func(m xtExtension) bool { return bytes.Contains(m.options(), port) }) {
-				return Some, true
+				return Obstacle{Extent: Some}, true
 			}
 		}
 	}
-	return Likely, true
+	return Obstacle{Extent: Likely}, true
 }
 
-// forwardExtent judges the first packets of forwarded connections.
-func (t *xtTable) forwardExtent(traffic Traffic) (extent Extent, drops bool) {
-	w := xtWalk{Traffic: traffic, chains: map[*xtChain]xtFate{}}
-	switch f := w.through(t.forward()); {
-	case !f.accepted:
-		return All, f.dropped
-	case f.droppedByDefault:
-		return Likely, true
-	default:
-		return Some, f.dropped
+// forwardObstacle judges the first packets of forwarded TCP and UDP connections.
+func (t *xtTable) forwardObstacle(traffic Traffic) (o Obstacle, drops bool) {
+	ofTCP, ofUDP := t.fate(traffic, tcp), t.fate(traffic, udp)
+	all := func(f xtFate, qualifier string) Obstacle {
+		return Obstacle{
+			Cause:   fmt.Sprintf("%s drops %s%s", f.culprit, traffic.Kind, qualifier),
+			Extent:  All,
+			cutsOff: traffic.Kind == Bridged && !ofTCP.accepted,
+		}
 	}
+
+	switch {
+	case !ofTCP.accepted && !ofUDP.accepted:
+		return all(ofTCP, ""), ofTCP.dropped
+	case !ofTCP.accepted:
+		return all(ofTCP, " (TCP)"), ofTCP.dropped
+	case !ofUDP.accepted:
+		return all(ofUDP, " (UDP)"), ofUDP.dropped
+	case ofTCP.droppedByDefault || ofUDP.droppedByDefault:
+		return Obstacle{Extent: Likely}, true
+	}
+	return Obstacle{Extent: Some}, ofTCP.dropped || ofUDP.dropped
+}
+
+// fate follows the first packets of forwarded connections through FORWARD.
+func (t *xtTable) fate(traffic Traffic, p protocol) xtFate {
+	return xtWalk{Traffic: traffic, protocol: p, chains: map[*xtChain]xtFate{}}.through(t.forward())
+}
+
+// describe names a rule of FORWARD or of a user-defined chain.
+func (c *xtChain) describe(r xtRule) string {
+	name := strings.ReplaceAll(cmp.Or(c.name, "FORWARD"), "`", "'") // backquotes mark commands
+	if r.number == 0 {
+		return fmt.Sprintf("the policy of the %s chain %s", r.program, name)
+	}
+	return fmt.Sprintf("rule %d of the %s chain %s", r.number, r.program, name)
 }
 
 // An xtFate says what may happen to some of the packets that enter a chain.
 type xtFate struct {
 	accepted, dropped, returned bool
-	droppedByDefault            bool // a rule drops all packets that earlier rules have left
+	droppedByDefault            bool   // a rule drops all packets that earlier rules have left
+	culprit                     string // the last rule that drops some
 }
 
 // An xtWalk follows the packets of some traffic through the chains of a table.
 type xtWalk struct {
 	Traffic
-	chains map[*xtChain]xtFate // each chain is evaluated once
+	protocol protocol
+	chains   map[*xtChain]xtFate // each chain is evaluated once
 }
 
 func (w xtWalk) through(c *xtChain) (f xtFate) {
@@ -124,6 +145,9 @@ func (w xtWalk) through(c *xtChain) (f xtFate) {
 		}
 
 		result, continues := w.apply(r)
+		if result.dropped {
+			f.culprit = cmp.Or(result.culprit, c.describe(r))
+		}
 		f.accepted = f.accepted || result.accepted
 		f.dropped = f.dropped || result.dropped
 		f.returned = f.returned || result.returned
@@ -138,7 +162,9 @@ func (w xtWalk) through(c *xtChain) (f xtFate) {
 	// A RETURN in a built-in chain applies the policy.
 	if c.name == "" && f.returned {
 		f.accepted = f.accepted || c.last.verdict() == xtAccept
-		f.dropped = f.dropped || c.last.drops()
+		if c.last.drops() {
+			f.dropped, f.culprit = true, c.describe(c.last)
+		}
 	}
 	return f
 }
@@ -197,9 +223,7 @@ func (w xtWalk) applies(e xtEntry) coverage {
 		result = min(result, possibly)
 	}
 
-	if !e.anyProtocol() {
-		result = min(result, possibly)
-	}
+	result = min(result, e.coversProtocol(w.protocol))
 
 	matches, _ := e.matches()
 	for _, m := range matches {
@@ -208,6 +232,20 @@ func (w xtWalk) applies(e xtEntry) coverage {
 		} else {
 			result = min(result, possibly)
 		}
+	}
+	return result
+}
+
+// coversProtocol evaluates the conditions on the protocol and on fragments.
+func (e xtEntry) coversProtocol(p protocol) coverage {
+	const notProtocol = 0x40 // XT_INV_PROTO
+
+	result := always
+	if number := e.uint16(e.protocolAt()); number != 0 {
+		result = coverageOf((number == int(p)) != (e.negated()&notProtocol != 0))
+	}
+	if e.data[e.flagsAt]&^(e.gotoFlag|e.protoFlag) != 0 {
+		result = min(result, possibly)
 	}
 	return result
 }

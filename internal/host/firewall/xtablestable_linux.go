@@ -34,6 +34,7 @@ type xtRule struct {
 	xtEntry
 	jump   *xtChain // nil unless the rule jumps or goes to a chain
 	origin int      // its index in the kernel's table, or xtAdded
+	number int      // in its chain, as iptables lists it; 0 for a policy and for an added rule
 }
 
 const xtAdded = -1
@@ -105,7 +106,8 @@ func (c *xtChain) resolve(targets map[uint32]*xtChain, offsets []uint32) error {
 		if to < 0 || uint32(to) == offsets[r.origin+1] {
 			continue
 		}
-		if c.rules[i].jump = targets[uint32(to)]; c.rules[i].jump == nil {
+		c.rules[i].jump = targets[uint32(to)]
+		if c.rules[i].jump == nil {
 			return fmt.Errorf("entry %d jumps to no chain", r.origin)
 		}
 	}
@@ -113,6 +115,9 @@ func (c *xtChain) resolve(targets map[uint32]*xtChain, offsets []uint32) error {
 	last := len(c.rules) - 1
 	c.last = c.rules[last]
 	c.rules = c.rules[:last]
+	for i := range c.rules {
+		c.rules[i].number = i + 1
+	}
 	return nil
 }
 
@@ -181,14 +186,4 @@ func (r xtRule) action() action {
 		a.chain = r.jump.name
 	}
 	return a
-}
-
-// actions returns the actions of a user-defined chain.
-func (t *xtTable) actions(chain string) (list []action) {
-	if i := slices.IndexFunc(t.chains, func(c *xtChain) bool { return c.name == chain }); i >= 0 {
-		for _, r := range t.chains[i].rules {
-			list = append(list, r.action())
-		}
-	}
-	return list
 }

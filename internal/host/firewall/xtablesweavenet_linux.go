@@ -3,7 +3,9 @@ package firewall
 import (
 	"encoding/binary"
 	"errors"
+	"net/netip"
 	"slices"
+	"strings"
 )
 
 var errStillNeeded = errors.New("the rules of Weave Net stay in iptables-legacy, because its chain FORWARD would drop the containers' traffic without them")
@@ -11,14 +13,19 @@ var errStillNeeded = errors.New("the rules of Weave Net stay in iptables-legacy,
 // removeLegacy removes chains and rules of a table of iptables-legacy in one step.
 func (w *WeaveNetRules) removeLegacy(table, bridge string) error {
 	found := *w
-	err := editLegacy(xtIPv4, table, func(t *xtTable) (bool, error) {
+	wait := xtLockTimeout
+	if w.replaced {
+		wait = 0 // the daemon retries
+	}
+
+	err := editLegacy(xtIPv4, table, wait, func(t *xtTable) (bool, error) {
 		found = *w
 		if !found.removeFrom(t, table, bridge) {
 			return false, nil
 		}
 
 		// Containers that work only thanks to Weave Net's rules must keep those rules.
-		if w.replaced && table == "filter" && (!t.isOpen(bridge) || t.cutsOff(bridge)) {
+		if w.replaced && table == "filter" && t.endangers(bridge, w.subnets) {
 			return false, errStillNeeded
 		}
 		return true, nil
@@ -30,6 +37,28 @@ func (w *WeaveNetRules) removeLegacy(table, bridge string) error {
 	}
 	return err
 }
+
+// endangers reports whether the table drops all connections between containers, or may drop the
+// containers' traffic because our rules are still missing.
+func (t *xtTable) endangers(bridge string, subnets []netip.Prefix) bool {
+	if !t.hasRulesFor(bridge) {
+		return t.deniesByDefault() || t.fate(Traffic{Kind: Bridged, Bridge: bridge}, tcp).dropped
+	}
+
+	for _, traffic := range (Rules{Bridge: bridge, Exposed: subnets}).traffic() {
+		if !traffic.IPv6 && slices.ContainsFunc(legacyObstacles(traffic, t), func(o Obstacle) bool { return o.cutsOff }) {
+			return true
+		}
+	}
+	return false
+}
+
+// ofWeaveNet reports whether a chain, which may be nil, belongs to Weave Net or its policy controller.
+func (c *xtChain) ofWeaveNet() bool {
+	return c != nil && (slices.Contains(weaveChains, c.name) || c.ofPolicyController())
+}
+
+func (c *xtChain) ofPolicyController() bool { return strings.HasPrefix(c.name, policyChain) }
 
 // removeFrom removes Weave Net's chains and rules from a table in memory. It reports whether the
 // table had any.

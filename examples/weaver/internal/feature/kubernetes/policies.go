@@ -104,7 +104,9 @@ func policyFilter(s Daemon, running []policy.Endpoint) (enforce.Filter, enforce.
 // replacePolicyController removes the rules of Weave Net's policy controller, which drop connections to pods that it does not know.
 func (f *Feature) replacePolicyController() error {
 	f.core.Host().Wake() // to isolate the pods that it has isolated
-	removed, err := firewall.RemoveWeaveNetPolicy(f.core.Config().Bridge)
+
+	subnets := (*engine.Host)(f.core.Host()).Firewall().Status().Subnets
+	removed, err := firewall.RemoveWeaveNetPolicy(f.core.Config().Bridge, subnets...)
 	if len(removed) > 0 {
 		f.core.Log().Info("rules of Weave Net's policy controller removed", "removed", removed)
 	}
