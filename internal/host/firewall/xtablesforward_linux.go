@@ -1,6 +1,7 @@
 package firewall
 
 import (
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -128,8 +129,38 @@ func (t *xtTable) forwardRules(bridge string, wasAccepting bool) (rules []forwar
 		if unknown && r.leads() {
 			rules[i].role = roleBarrier
 		}
+
+		// Such a denial has been in effect between the containers until now.
+		if unknown && r.role == roleOther && t.singlesOut(t.forward().rules[i], bridge) {
+			rules[i].role = roleBarrier
+		}
 	}
 	return rules
+}
+
+// typicalRange stands for the containers' subnets, which are not known yet when a host boots.
+var typicalRange = netip.MustParsePrefix("10.32.0.0/12")
+
+// singlesOut reports whether a rule may drop some of the traffic between containers, but would not
+// cut them off. A rule that would, such as a denial of 10.0.0.0/8, was written for routed traffic.
+func (t *xtTable) singlesOut(r xtRule, bridge string) bool {
+	judge := func(p protocol, subnet netip.Prefix) (some, all bool) {
+		w := xtWalk{Traffic: Traffic{Kind: Bridged, Bridge: bridge, Subnet: subnet}, protocol: p, chains: map[*xtChain]xtFate{}}
+		applies := w.applies(r.xtEntry)
+		fate, continues := w.apply(r)
+
+		some = applies != never && fate.dropped
+		return some, some && applies == always && !continues && !fate.accepted
+	}
+
+	var subnet netip.Prefix
+	if t.version == xtIPv4 {
+		subnet = typicalRange
+	}
+	_, cutsOff := judge(tcp, subnet)
+	someTCP, _ := judge(tcp, netip.Prefix{})
+	someUDP, _ := judge(udp, netip.Prefix{})
+	return (someTCP || someUDP) && !cutsOff
 }
 
 // roleOf returns the role of a rule of FORWARD, regardless of its position. Weave Net's policy

@@ -74,8 +74,8 @@ func TestLegacyPlaces(t *testing.T) {
 		"-A FORWARD -s 192.0.2.2 -j ACCEPT":                  "bridged routed ACCEPT",
 		"-A FORWARD -j REJECT":                               "bridged routed REJECT",
 		"-A FORWARD -j DROP" + deny:                          "DROP bridged DROP routed",
-		gate:                                                 "bridged GATE routed",
-		gate + deny:                                          "bridged GATE DROP routed",
+		gate:                                                 "GATE bridged routed",
+		gate + deny:                                          "GATE bridged DROP routed",
 		gate + "; :DOCKER-USER -; -A FORWARD -j DOCKER-USER":  "GATE DOCKER-USER bridged routed",
 		":KUBE-X -; -A FORWARD -j DROP; -A FORWARD -j KUBE-X": "DROP KUBE-X bridged routed",
 		ufw:             "bridged ufw-user routed ufw-after-logging-forward ufw-track-forward",
@@ -83,6 +83,10 @@ func TestLegacyPlaces(t *testing.T) {
 		weaveNet + "; -A FORWARD -j REJECT" + deny: "ACCEPT WEAVE-EXPOSE bridged routed REJECT DROP",
 		"-A FORWARD -j DROP; " + weaveNet:          "DROP ACCEPT WEAVE-EXPOSE bridged routed",
 		weaveNetRules + deny:                       "WEAVE-NPC NFLOG DROP bridged ACCEPT ACCEPT DROP routed",
+
+		// These denials have worked between the containers, and go on working.
+		":FORWARD ACCEPT; -A FORWARD -s 10.32.0.2 -d 10.32.0.3 -j DROP": "DROP bridged",
+		"-A FORWARD -o weave -p tcp --dport 22 -j REJECT" + deny:        "REJECT bridged DROP routed",
 
 		// The administrator has opened the chain for a part of the traffic.
 		"-A FORWARD -i weave -o weave -j ACCEPT": "ACCEPT",
