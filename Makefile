@@ -200,7 +200,7 @@ ordinary-days: ## play all twelve ordinary days, also those on real hosts, and p
 	@$(DAYS_REPORT) $(NAMED) -tags=docker -timeout=25m -p=1 -run='^TestOrdinaryDay' $(DAYS) $(E2E)
 
 test-kubernetes: ## test the add-on in real clusters of two and three nodes; needs root, and Kubernetes in PATH or micromamba
-	@$(FETCH) kubernetes helm cni docker nft uml dnsmasq weaver-$(PREVIOUS)
+	@$(FETCH) kubernetes helm cni docker nft ping uml dnsmasq weaver-$(PREVIOUS)
 	OVERWEAVE_REQUIRE_LAB=1 go test -tags kubernetes -count=1 -timeout=40m -run TestCluster ./examples/weaver/addon
 	OVERWEAVE_REQUIRE_LAB=1 go test -tags kubernetes -count=1 -timeout=40m -run TestNodes ./examples/weaver/addon
 

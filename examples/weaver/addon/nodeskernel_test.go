@@ -114,7 +114,7 @@ func (r *rig) pingsAsESP(from, to *pod) error {
 	defer unix.Close(fd)
 	require.NoError(r.t, unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, 16<<20))
 
-	ping := from.Command(r.t.Context(), "ping", "-c1", "-w30", "-s", fmt.Sprint(payload), "-p", hex.EncodeToString(pattern), to.addr.String())
+	ping := from.Command(r.t.Context(), r.ping, "-c1", "-w30", "-s", fmt.Sprint(payload), "-p", hex.EncodeToString(pattern), to.addr.String())
 	if out, err := ping.CombinedOutput(); err != nil {
 		return fmt.Errorf("ping: %w: %s", err, out)
 	}

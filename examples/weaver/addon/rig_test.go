@@ -40,6 +40,7 @@ type rig struct {
 	lab      *lab.Lab
 	dir      string
 	weaver   string // the binary of the working tree
+	ping     string // the path of that program
 	clusters int
 	names    int // for uniqueName
 }
@@ -57,6 +58,7 @@ func newRig(t *testing.T) *rig {
 	} else {
 		r.weaver = buildWeaver(t, r.dir)
 	}
+	r.ping = labtest.RequireTool(t, "ping", "iputils-ping")
 	r.lab = labtest.New(t)
 	r.site = r.newSite(r.host("router"), netip.MustParsePrefix("192.0.2.0/24"))
 	return r

@@ -111,7 +111,7 @@ func (p *pod) started(addrs ...netip.Addr) {
 
 // ping sends one echo request, and waits a second for the reply.
 func (p *pod) ping(to netip.Addr) error {
-	out, err := p.Command(p.machine.rig.t.Context(), "ping", "-c1", "-W1", to.String()).CombinedOutput()
+	out, err := p.Command(p.machine.rig.t.Context(), p.machine.rig.ping, "-c1", "-W1", to.String()).CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("ping from %s: %w: %s", p.name, err, out)
 	}
