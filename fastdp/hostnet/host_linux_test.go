@@ -20,6 +20,7 @@ import (
 	"github.com/overweave/overweave/fastdp/hostnet/hostnettest"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/host/wiring"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -37,10 +38,18 @@ func TestConformance(t *testing.T) {
 }
 
 func TestConformanceWithDatapath(t *testing.T) {
-	if !labtest.RequireOpenVSwitch(t) {
+	if !labtest.RequireQuietKernel(t, lab.OpenVSwitch) {
 		return
 	}
 	labtest.RequireTAP(t)
+
+	// A Host that had containers leaves its datapath, and the next test in this guest may need the name for a bridge.
+	t.Cleanup(func() {
+		links, err := wiring.ReadLinks()
+		require.NoError(t, err)
+		require.NoError(t, wiring.Reset(hostnet.DefaultBridge, links, wiring.Wiring{}, func(wiring.Wiring) error { return nil }))
+	})
+
 	hostnettest.TestAttacher(t, func(t *testing.T) hostnettest.Subject {
 		ctx, cancel := context.WithCancel(context.Background())
 		done := make(chan error)
