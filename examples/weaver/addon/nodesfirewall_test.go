@@ -114,6 +114,33 @@ func TestNodesMigrateWithForwardDropped(t *testing.T) {
 	}
 }
 
+// TestNodesStopRolloutWithoutEgress migrates a node whose pods reach other networks only thanks to Weave Net's rules.
+func TestNodesStopRolloutWithoutEgress(t *testing.T) {
+	for _, variant := range []string{"legacy", "nft_based"} {
+		t.Run(variant, func(t *testing.T) {
+			r := newRig(t)
+			a := r.cluster().node("a", 1).start()
+			r.await(a)
+			web := a.pod("web")
+
+			const denial = " FORWARD -s 10.0.0.0/8 -j DROP"
+			a.becomeWeaveNet(variant, weaveNetWithPolicies)
+			a.iptables(variant + " iptables -A" + denial)
+			web.reaches(r.address(254))
+
+			a.start()
+			a.awaitTakeover(variant)
+			r.until("the node is not ready", func() error {
+				return contains(fmt.Sprint(a.ready()), "drops traffic from containers to other networks")
+			})
+
+			a.iptables(variant + " iptables -D" + denial)
+			r.await(a)
+			web.reaches(r.address(254))
+		})
+	}
+}
+
 // TestNodesStopRolloutWhenBlocked migrates a node with a denial that Weave Net's rules override and
 // ours do not.
 func TestNodesStopRolloutWhenBlocked(t *testing.T) {
@@ -157,8 +184,17 @@ func TestNodesStopRolloutWhenBlocked(t *testing.T) {
 	})
 	require.NoError(t, a.probe("/status"))
 
-	remedy := strings.Split(a.ready().Error(), "`")[1]
-	a.iptables(strings.ReplaceAll(remedy, "iptables-legacy", "legacy iptables"))
+	// The denial also covers other networks, for which the node prints a second remedy.
+	for _, traffic := range []string{"between containers", "to other networks"} {
+		var message string
+		r.until("the node names the traffic "+traffic, func() error {
+			message = fmt.Sprint(a.ready())
+			return contains(message, traffic)
+		})
+
+		remedy := strings.Split(message, "`")[1]
+		a.iptables(strings.ReplaceAll(remedy, "iptables-legacy", "legacy iptables"))
+	}
 	r.await(a)
 	a.awaitTakeover("legacy")
 	web.reaches(db.addr)

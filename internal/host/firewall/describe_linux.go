@@ -16,7 +16,8 @@ import (
 func (t Traffic) describe(findings []finding, m manager) Obstacle {
 	f := slices.MaxFunc(findings, func(a, b finding) int { return cmp.Compare(a.extent, b.extent) })
 	o := Obstacle{Extent: f.extent, Deliberate: f.deliberate}
-	o.cutsOff = t.Kind == Bridged && slices.ContainsFunc(findings, func(f finding) bool { return f.extent == All && f.class.Protocol == unix.IPPROTO_TCP })
+	forwarded := t.Kind == Bridged || t.Kind == Routed
+	o.cutsOff = forwarded && slices.ContainsFunc(findings, func(f finding) bool { return f.extent == All && f.class.Protocol == unix.IPPROTO_TCP })
 	who := m.describe(f.base.Chain)
 	if f.rule.Number > 0 && (f.deliberate || m == byNft && f.rule.Chain != f.base.Chain || isForward(f.base)) {
 		who = fmt.Sprintf("rule %d of %s", f.rule.Number, m.describeChain(f.rule.Chain))

@@ -118,8 +118,10 @@ type Result struct {
 	Moved int
 	// Obstacles describe rules and settings of the host that may still block the overlay's traffic, and how to change them.
 	Obstacles []Trouble
-	// Blocked is as in [Status].
+	// Blocked is as in [Status], but only for traffic between containers.
 	Blocked string
+
+	stranded string // likewise for traffic to other networks
 }
 
 // ForwardingDisabled is the obstacle of an exposed host with net.ipv4.ip_forward=0. Unlike the other
@@ -226,7 +228,8 @@ type Status struct {
 	Unfiltered string         // why the guard of encrypted tunnels is missing or incomplete
 
 	// Blocked describes a rule that is certain to drop every TCP connection between containers over
-	// IPv4, or is empty. Other trouble may be intended, or may affect nobody.
+	// IPv4, or is empty. Other trouble may be intended, or may affect nobody. In the run that replaces Weave Net's
+	// rules, Blocked also covers connections to other networks, because those rules have let them through.
 	Blocked string
 	// Inspected is false until the rules of other programs have been read for the first time.
 	Inspected bool

@@ -70,6 +70,7 @@ type Keeper struct {
 	former    []Rules // replaced since the last review of the open connections
 	bridged   bridgedGuard
 	legacy    [2]legacyForward // for IPv4 and IPv6
+	migrated  bool             // Weave Net's rules were found in this run
 	locked    error            // why the last inspection could not change iptables-legacy; wraps errLocked
 	retry     *time.Timer      // starts another inspection after that, or is nil
 
@@ -206,7 +207,12 @@ func (k *Keeper) apply(want Rules) (done Result, err error) {
 		err = k.openForward(want, &done)
 	}
 	k.opened = k.opened || (err == nil && k.locked == nil)
-	done.Obstacles, done.Blocked = hostObstacles(want)
+
+	var cutOff map[TrafficKind]string
+	done.Obstacles, cutOff = hostObstacles(want)
+	done.Blocked = cutOff[Bridged]
+	done.stranded = cutOff[Routed]
+
 	k.readingTime.Store(int64(time.Since(k.inspected)))
 	return done, privilege.Wrap(err, "the packet filter")
 }
@@ -282,6 +288,9 @@ func (k *Keeper) report(done Result, err error) {
 	k.status.Trouble = trouble
 	k.status.Subnets = subnets
 	k.status.Blocked = done.Blocked
+	if k.migrated {
+		k.status.Blocked = cmp.Or(done.Blocked, done.stranded)
+	}
 	k.status.Inspected = true
 	if err != nil {
 		return
@@ -303,6 +312,7 @@ func (k *Keeper) report(done Result, err error) {
 // replaceWeaveNet removes the rules of Weave Net, which ours replace. It describes problems with rules that stay.
 func (k *Keeper) replaceWeaveNet(subnets []netip.Prefix) (trouble []Trouble) {
 	found, err := replaceWeaveNetRules(weaveNetBridge, subnets)
+	k.migrated = k.migrated || found.Policy || len(found.Removed) > 0
 	err = k.unlessLocked(err)
 	if err != nil {
 		trouble = append(trouble, Trouble{SubjectOther, err.Error()})

@@ -37,7 +37,7 @@ type Obstacle struct {
 	// Deliberate is set for a rule that singles the traffic out, as on a host that is meant only to dial out.
 	Deliberate bool
 
-	cutsOff bool // no TCP connection between containers can be established
+	cutsOff bool // the traffic is forwarded, and none of its TCP connections can be established
 }
 
 // An Extent says how much of some Traffic an Obstacle drops.

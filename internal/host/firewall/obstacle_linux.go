@@ -26,8 +26,10 @@ func Obstacles(t Traffic) (list []Obstacle, err error) {
 }
 
 // hostObstacles describes the rules of other programs that drop the traffic of containers, and the kernel
-// settings that keep an exposed host from routing. blocked is as in [Status].
-func hostObstacles(f Rules) (list []Trouble, blocked string) {
+// settings that keep an exposed host from routing. cutOff describes an obstacle for each kind of traffic that has
+// lost all of its TCP connections over IPv4.
+func hostObstacles(f Rules) (list []Trouble, cutOff map[TrafficKind]string) {
+	cutOff = map[TrafficKind]string{}
 	traffic := f.traffic()
 	add := func(t Traffic, found []Obstacle) {
 		for _, o := range found {
@@ -35,7 +37,7 @@ func hostObstacles(f Rules) (list []Trouble, blocked string) {
 				list = append(list, trouble)
 			}
 			if o.cutsOff && !t.IPv6 {
-				blocked = cmp.Or(blocked, o.String())
+				cutOff[t.Kind] = cmp.Or(cutOff[t.Kind], o.String())
 			}
 		}
 	}
@@ -57,7 +59,7 @@ func hostObstacles(f Rules) (list []Trouble, blocked string) {
 	if slices.ContainsFunc(f.Exposed, is6) && device.Sysctl("ipv6/conf/all/forwarding") == "0" {
 		list = append(list, Trouble{SubjectForwarding6, ForwardingDisabled6})
 	}
-	return list, blocked
+	return list, cutOff
 }
 
 // traffic returns the traffic that a host with these rules has to accept from its containers.

@@ -86,7 +86,7 @@ func (t *xtTable) forwardObstacle(traffic Traffic) (o Obstacle, drops bool) {
 		return Obstacle{
 			Cause:   fmt.Sprintf("%s drops %s%s", f.culprit, traffic.Kind, qualifier),
 			Extent:  All,
-			cutsOff: traffic.Kind == Bridged && !ofTCP.accepted,
+			cutsOff: !ofTCP.accepted,
 		}
 	}
 

@@ -46,7 +46,7 @@ func (t *xtTable) endangers(bridge string, subnets []netip.Prefix) bool {
 	}
 
 	for _, traffic := range (Rules{Bridge: bridge, Exposed: subnets}).traffic() {
-		if !traffic.IPv6 && slices.ContainsFunc(legacyObstacles(traffic, t), func(o Obstacle) bool { return o.cutsOff }) {
+		if traffic.Kind == Bridged && !traffic.IPv6 && slices.ContainsFunc(legacyObstacles(traffic, t), func(o Obstacle) bool { return o.cutsOff }) {
 			return true
 		}
 	}
