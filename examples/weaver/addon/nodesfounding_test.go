@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 	"syscall"
 	"testing"
 
@@ -81,13 +80,6 @@ func TestNodesBehindFirewall(t *testing.T) {
 			r.requireOneNetwork(a, workers[0], workers[1])
 		})
 	}
-}
-
-func contains(text, want string) error {
-	if !strings.Contains(text, want) {
-		return fmt.Errorf("no %q in:\n%s", want, text)
-	}
-	return nil
 }
 
 // TestNodesLost replaces all nodes, then wipes all nodes, and then wipes one node while the founder is off.

@@ -79,44 +79,24 @@ func (n *nodes) reclaimOnce(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	self := member{report.Router.Name.String(), n.Node}
 	live := n.names()
 	reached := map[string]bool{}
 	for _, p := range report.Router.Peers {
 		reached[p.Name.String()] = p.Name != report.Router.Name
 	}
+
 	var mine []member
 	err = n.register(ctx, func(r *register) {
 		r.enter(self)
 		r.dropOutdatedReports(live, reached)
-
-		// A cloned node may have registered with the peer name of the original before it renamed itself.
-		elsewhere := map[string]bool{}
-		for _, m := range r.members {
-			if live[m.NodeName] && m.NodeName != self.NodeName {
-				elsewhere[m.PeerName] = true
-			}
-		}
-
-		// The former peer of a reimaged node is gone too, although its Node exists.
-		n.unreclaimed = slices.ContainsFunc(r.members, func(m member) bool {
-			former := m.NodeName == self.NodeName && m != self && !elsewhere[m.PeerName]
-			return former || !live[m.NodeName]
-		})
-		gone := slices.DeleteFunc(slices.Clone(r.members), func(m member) bool {
-			return m == self || reached[m.PeerName] || elsewhere[m.PeerName]
-		})
-		share := min(max(minShare, len(gone)/max(len(live), 1)), maxShare)
-		mine = nil
-		for _, m := range gone {
-			if len(mine) < share && r.lock(m.PeerName, self.PeerName) {
-				mine = append(mine, m)
-			}
-		}
+		mine, n.unreclaimed = r.reserveShare(self, live, reached)
 	})
 	if err != nil || len(mine) == 0 {
 		return err
 	}
+
 	kept := map[member]bool{}
 	for _, m := range mine {
 		kept[m] = !n.takeOver(ctx, m)
@@ -124,6 +104,7 @@ func (n *nodes) reclaimOnce(ctx context.Context) error {
 			chans.Wake(n.deleted) // to see whether others are left
 		}
 	}
+
 	return n.register(ctx, func(r *register) {
 		for _, m := range mine {
 			if kept[m] {
@@ -133,6 +114,35 @@ func (n *nodes) reclaimOnce(ctx context.Context) error {
 			}
 		}
 	})
+}
+
+// reserveShare locks and returns the members that self should take over now. live holds the names of the Nodes, and reached
+// the peers that the mesh reaches. unreclaimed reports whether the register lists any peer whose node is gone.
+func (r *register) reserveShare(self member, live, reached map[string]bool) (mine []member, unreclaimed bool) {
+	// A cloned node may have registered with the peer name of the original before it renamed itself.
+	elsewhere := map[string]bool{}
+	for _, m := range r.members {
+		if live[m.NodeName] && m.NodeName != self.NodeName {
+			elsewhere[m.PeerName] = true
+		}
+	}
+
+	// The former peer of a reimaged node is gone too, although its Node exists.
+	unreclaimed = slices.ContainsFunc(r.members, func(m member) bool {
+		former := m.NodeName == self.NodeName && m != self && !elsewhere[m.PeerName]
+		return former || !live[m.NodeName]
+	})
+
+	gone := slices.DeleteFunc(slices.Clone(r.members), func(m member) bool {
+		return m == self || reached[m.PeerName] || elsewhere[m.PeerName]
+	})
+	share := min(max(minShare, len(gone)/max(len(live), 1)), maxShare)
+	for _, m := range gone {
+		if len(mine) < share && r.lock(m.PeerName, self.PeerName) {
+			mine = append(mine, m)
+		}
+	}
+	return mine, unreclaimed
 }
 
 // takeOver takes over the space of a peer. It fails if the mesh still reaches the peer, or if its node exists: the followed list may be older

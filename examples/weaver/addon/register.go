@@ -211,20 +211,24 @@ func (a *Addon) register(ctx context.Context, change func(*register)) error {
 // members reads the register without creating it. A register that is missing, forbidden or damaged has
 // no members, because waiting would not repair it, and a node can join the network without it.
 func (a *Addon) members(ctx context.Context) ([]member, error) {
-	var c core.ConfigMap
-	err := a.api.core.Get().Namespace(namespace).Resource("configmaps").Name(objectName).Do(ctx).Into(&c)
+	c, err := a.getConfigMap(ctx)
 	if err != nil && !failures.IsNotFound(err) && !failures.IsForbidden(err) {
 		return nil, fmt.Errorf("get ConfigMap %s: %w", objectName, err)
 	}
 
-	r, _ := readRegister(&c) // updates of the register report the damage
+	r, _ := readRegister(c) // updates of the register report the damage
 	return r.members, nil
+}
+
+// getConfigMap reads the ConfigMap with the register. After an error, the result is empty but not nil.
+func (a *Addon) getConfigMap(ctx context.Context) (*core.ConfigMap, error) {
+	c := &core.ConfigMap{}
+	return c, a.api.core.Get().Namespace(namespace).Resource("configmaps").Name(objectName).Do(ctx).Into(c)
 }
 
 // configMap returns the ConfigMap with the register, and creates it if it is missing.
 func (a *Addon) configMap(ctx context.Context) (*core.ConfigMap, error) {
-	c := &core.ConfigMap{}
-	err := a.api.core.Get().Namespace(namespace).Resource("configmaps").Name(objectName).Do(ctx).Into(c)
+	c, err := a.getConfigMap(ctx)
 	if !failures.IsNotFound(err) {
 		return c, err
 	}
@@ -232,7 +236,7 @@ func (a *Addon) configMap(ctx context.Context) (*core.ConfigMap, error) {
 	created := &core.ConfigMap{}
 	err = a.api.core.Post().Namespace(namespace).Resource("configmaps").Body(c).Do(ctx).Into(created)
 	if failures.IsAlreadyExists(err) { // the nodes of a new cluster start together
-		err = a.api.core.Get().Namespace(namespace).Resource("configmaps").Name(objectName).Do(ctx).Into(created)
+		return a.getConfigMap(ctx)
 	}
 	return created, err
 }

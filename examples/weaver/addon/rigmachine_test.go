@@ -200,11 +200,16 @@ func (m *machine) cli(args string) (string, error) {
 func (m *machine) awaitOutput(args, want string) {
 	m.rig.t.Helper()
 	m.rig.until(m.name+": weaver "+args, func() error {
-		if out, _ := m.cli(args); !strings.Contains(out, want) { // problems change the exit code
-			return fmt.Errorf("no %q in:\n%s", want, out)
-		}
-		return nil
+		out, _ := m.cli(args) // problems change the exit code
+		return contains(out, want)
 	})
+}
+
+func contains(text, want string) error {
+	if !strings.Contains(text, want) {
+		return fmt.Errorf("no %q in:\n%s", want, text)
+	}
+	return nil
 }
 
 // probe requests a path from the port 6784, as the kubelet does. The error includes the response.
