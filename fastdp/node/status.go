@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
-	"slices"
 	"time"
 
 	"github.com/overweave/overweave/dns"
@@ -122,11 +121,17 @@ func statusOf[Engine, S any](engine *Engine, status func(*Engine) S) *S {
 // affect a workload, and the remaining obstacles.
 func (n *Node) inspectHost(st *Status, attachments []workload.Record) (blocking, warnings []firewall.Trouble) {
 	st.Host = n.host.Status()
-	blocking, warnings = firewall.Triage(n.host.FirewallTrouble(), firewall.Needs{
-		Routing4: slices.ContainsFunc(attachments, func(att workload.Record) bool { return att.Gateway.IsValid() }),
-		Routing6: slices.ContainsFunc(attachments, func(att workload.Record) bool { return att.Gateway6.IsValid() }),
-		DNS:      n.dns.Server != nil,
-	})
+
+	needs := firewall.Needs{DNS: n.dns.Server != nil}
+	for _, att := range attachments {
+		routing := &needs.Default
+		if att.Network != "" {
+			routing = &needs.Named
+		}
+		routing.IPv4 = routing.IPv4 || att.Gateway.IsValid()
+		routing.IPv6 = routing.IPv6 || att.Gateway6.IsValid()
+	}
+	blocking, warnings = firewall.Triage(n.host.FirewallTrouble(), needs)
 	st.Host.Firewall.Warnings = firewall.Texts(blocking)
 
 	st.Host.Fallback = cmp.Or(st.Host.Fallback, n.plane.Fallback)

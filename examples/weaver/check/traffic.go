@@ -45,8 +45,31 @@ func checkTraffic(ctx context.Context, c *Config, r api.Report) (list []Result) 
 			list = append(list, suspect(routed)...)
 		}
 	}
+	list = append(list, suspectNetworks(c, r, tests)...)
 	if !c.Range6.IsValid() {
 		list = append(list, suspectIPv6(c.Bridge)...)
+	}
+	return list
+}
+
+// suspectNetworks warns about rules that drop the routed traffic of named networks, in each IP version
+// for which that traffic could not be tested. One network stands for all of them.
+func suspectNetworks(c *Config, r api.Report, tests []probe.Result) (list []Result) {
+	covered := map[bool]bool{} // the key is true for IPv6
+	for _, t := range tests {
+		if t.Network != "" && t.Traffic.Kind == firewall.Routed {
+			covered[t.Traffic.IPv6] = true
+		}
+	}
+
+	for _, host := range probe.Exposures(r) {
+		for _, addr := range host.Addresses {
+			t := firewall.Traffic{Kind: firewall.Routed, Bridge: c.Bridge, Interface: host.Interface, IPv6: addr.Addr().Is6(), Subnet: addr.Masked()}
+			if !covered[t.IPv6] {
+				covered[t.IPv6] = true
+				list = append(list, suspect(t)...)
+			}
+		}
 	}
 	return list
 }
@@ -85,20 +108,46 @@ func judgeTests(c *Config, r api.Report, tests []probe.Result) (list []Result) {
 		ipv6    bool
 	}
 	blocked := map[scope]bool{}
+	for _, t := range tests {
+		if t.Target == "" && t.Outcome == probe.Lost {
+			blocked[scope{t.Network, t.Traffic.IPv6}] = true
+		}
+	}
+
+	// One command serves all named networks, so it is printed once for each kind of traffic.
+	type remedy struct {
+		kind firewall.TrafficKind
+		fix  string
+	}
+	printed := map[remedy]bool{}
+
 	// A backend may be on any host, so its silence means nothing if a host was too slow for its own test.
 	stalled := slices.ContainsFunc(tests, func(t probe.Result) bool { return t.Late })
 	for _, t := range tests {
 		if stalled && t.Service != "" && t.Outcome != probe.Passed && t.Reason == "" {
 			t.Late = true
 		}
-		here := scope{t.Network, t.Traffic.IPv6}
-		if t.Traffic.Kind == firewall.Bridged && t.Outcome == probe.Lost && (blocked[here] || blocked[scope{"", here.ipv6}]) {
-			continue
+
+		lostOnBridge := t.Outcome == probe.Lost && blocked[scope{t.Network, t.Traffic.IPv6}]
+		if t.Traffic.Kind == firewall.Bridged && t.Outcome == probe.Lost {
+			repeatsDefault := t.Network != "" && blocked[scope{"", t.Traffic.IPv6}]
+			if repeatsDefault || (lostOnBridge && t.Target != "") {
+				continue
+			}
 		}
-		if t.Target == "" && t.Outcome == probe.Lost {
-			blocked[here] = true
+
+		for _, found := range judgeTest(c, r, t) {
+			if t.Network != "" && t.Traffic.Kind != firewall.Bridged {
+				// In a named network, packets cross the bridge on their way to the host. If the bridge
+				// loses them, only a further rule is worth a finding.
+				key := remedy{t.Traffic.Kind, found.Fix}
+				if printed[key] || (lostOnBridge && found.Check != "firewall") {
+					continue
+				}
+				printed[key] = found.Fix != ""
+			}
+			list = append(list, found)
 		}
-		list = append(list, judgeTest(c, r, t)...)
 	}
 	return list
 }
@@ -107,10 +156,14 @@ func judgeTests(c *Config, r api.Report, tests []probe.Result) (list []Result) {
 func judgeTest(c *Config, r api.Report, t probe.Result) []Result {
 	version := map[bool]string{false: "IPv4", true: "IPv6"}[t.Traffic.IPv6]
 	what := fmt.Sprintf("%s packets to a container on %s", version, cmp.Or(t.Target, "this host"))
-	switch t.Traffic.Kind {
-	case firewall.ToDNS:
+	switch {
+	case t.Traffic.Kind == firewall.ToDNS && t.Network != "":
+		what = "DNS queries from a container to " + t.Target
+	case t.Traffic.Kind == firewall.ToDNS:
 		what = fmt.Sprintf("DNS queries from a container on %s to %s", t.Traffic.Bridge, t.Target)
-	case firewall.Routed:
+	case t.Traffic.Kind == firewall.Routed && t.Network != "":
+		what = fmt.Sprintf("connections via this host to %s from a container", t.Target)
+	case t.Traffic.Kind == firewall.Routed:
 		what = "connections from a container via this host to " + t.Target
 	}
 	if t.Service != "" {
@@ -161,7 +214,11 @@ func judgeTest(c *Config, r api.Report, t probe.Result) []Result {
 // judgeRoute explains why a host does not route for its containers. That is a failure only if a
 // container depends on it, and if the administrator has not denied the traffic on purpose.
 func judgeRoute(r api.Report, t probe.Result, result Result) []Result {
-	if !slices.ContainsFunc(r.Attachments, func(a api.Attachment) bool { return a.Gateway.IsValid() || a.Gateway6.IsValid() }) {
+	depends := func(a api.Attachment) bool {
+		sameKindOfNetwork := (a.Network == "") == (t.Network == "")
+		return sameKindOfNetwork && (a.Gateway.IsValid() || a.Gateway6.IsValid())
+	}
+	if !slices.ContainsFunc(r.Attachments, depends) {
 		result.State = Warning
 	}
 	found := explain(t.Traffic, result)

@@ -47,10 +47,10 @@ func (t Traffic) classes() (list []ruleset.Class) {
 
 // class returns the first packets of the traffic's connections, without a protocol and a port.
 func (t Traffic) class() ruleset.Class {
-	link, err := device.Lookup(t.Bridge)
-	bridge := ruleset.Device{Name: t.Bridge, Index: link.Index}
+	link, err := device.Lookup(t.device())
+	bridge := ruleset.Device{Name: t.device(), Index: link.Index}
 	// A bridge that does not exist yet is judged in advance. The ports of a datapath bypass netfilter.
-	isBridge := err != nil || link.Kind == "bridge"
+	isBridge := !t.viaInterface() && (err != nil || link.Kind == "bridge")
 	if isBridge {
 		bridge.Ports = "vethwe"
 	}
@@ -65,7 +65,7 @@ func (t Traffic) class() ruleset.Class {
 			c.Return = ruleset.ViaOther
 		}
 	case Routed:
-		uplink, _ := device.LookupIndex(t.uplink(link.Index)) // without an uplink, the device stays unknown
+		uplink, _ := device.LookupIndex(t.uplink()) // without an uplink, the device stays unknown
 		c.Path, c.Out = ruleset.Routed, ruleset.Device{Name: uplink.Name, Index: uplink.Index}
 	case ToDNS:
 		c.Destination = t.Subnet
@@ -76,14 +76,19 @@ func (t Traffic) class() ruleset.Class {
 }
 
 // uplink returns the index of the device that has the default route, or else of the oldest device with an
-// address, or 0. It never returns the bridge.
-func (t Traffic) uplink(bridge int) (index int) {
-	if via := routeTo(t.elsewhere()); via != 0 && via != bridge {
+// address, or 0. It returns neither the bridge nor the host's interface in the traffic's named network.
+func (t Traffic) uplink() (index int) {
+	bridge, _ := device.Lookup(t.Bridge) // a missing device has the index 0
+	own, _ := device.Lookup(t.device())
+	isOutside := func(index int) bool { return index != 0 && index != bridge.Index && index != own.Index }
+
+	if via := routeTo(t.elsewhere()); isOutside(via) {
 		return via
 	}
+
 	addrs, _ := netlink.AddrList(nil, map[bool]int{false: netlink.FAMILY_V4, true: netlink.FAMILY_V6}[t.IPv6])
 	for _, a := range addrs {
-		if a.IP.IsGlobalUnicast() && a.LinkIndex != bridge && (index == 0 || a.LinkIndex < index) {
+		if a.IP.IsGlobalUnicast() && isOutside(a.LinkIndex) && (index == 0 || a.LinkIndex < index) {
 			index = a.LinkIndex
 		}
 	}
@@ -118,7 +123,7 @@ func (t Traffic) control(c ruleset.Class) ruleset.Class {
 		c.Protocol = otherProtocol
 	default:
 		for _, d := range []*ruleset.Device{&c.In, &c.Out} {
-			if d.Name == t.Bridge {
+			if d.Name == t.device() {
 				*d = ruleset.Device{Name: "/", Ports: "/"} // no device has this name
 			}
 		}

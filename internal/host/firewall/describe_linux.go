@@ -23,6 +23,12 @@ func (t Traffic) describe(findings []finding, m manager) Obstacle {
 		who = fmt.Sprintf("rule %d of %s", f.rule.Number, m.describeChain(f.rule.Chain))
 	}
 	switch {
+	case f.reversePath && t.Interface != "":
+		// A route via the bridge would cut the host off from the network. Turning the filter off
+		// affects all devices, so that decision is left to the administrator.
+		o.Cause = fmt.Sprintf("%s has a reverse path filter (rpfilter) that drops %s, because this host reaches %s via %s; "+
+			"exempt %s from the filter, or turn the filter off (IPv6_rpfilter=no in firewalld.conf)",
+			m.describe(f.base.Chain), t.Kind, t.Subnet, t.Interface, t.Bridge)
 	case f.reversePath:
 		o.Cause = fmt.Sprintf("%s has a reverse path filter (rpfilter) that drops %s, because this host has no route to %s; "+
 			"an exposed host keeps such a route across reboots", m.describe(f.base.Chain), t.Kind, t.Subnet)
@@ -58,7 +64,7 @@ func (t Traffic) blocked(findings []finding) string {
 	return strings.Join(slices.Compact(list), " and ")
 }
 
-// qualifier names the protocol or the direction if only that part of the traffic is dropped to an extent.
+// qualifier names the kind of network, and the protocol or the direction if only that part of the traffic is dropped to an extent.
 func (t Traffic) qualifier(findings []finding, extent Extent) (text string) {
 	all := func(holds func(ruleset.Class) bool) bool {
 		return !slices.ContainsFunc(findings, func(f finding) bool { return f.extent == extent && !holds(f.class) })
@@ -73,10 +79,7 @@ func (t Traffic) qualifier(findings []finding, extent Extent) (text string) {
 	if all(func(c ruleset.Class) bool { return c.State == ruleset.Established }) {
 		parts = append(parts, "the replies")
 	}
-	if len(parts) == 0 {
-		return ""
-	}
-	return " (" + strings.Join(parts, ", ") + ")"
+	return t.qualified(parts...)
 }
 
 // fix returns a command that makes a base chain accept the traffic, or "". The commands are written for the

@@ -270,12 +270,12 @@ func (k *Keeper) report(done Result, err error) {
 	k.restored = false
 	trouble, subnets := done.Obstacles, k.rules.allSubnets()
 	if err != nil {
-		trouble = append(trouble, Trouble{SubjectOther, err.Error()})
+		trouble = append(trouble, Trouble{Subject: SubjectOther, Text: err.Error()})
 	} else if k.rules.Bridge == weaveNetBridge {
 		trouble = append(trouble, k.replaceWeaveNet(subnets)...)
 	}
 	if k.locked != nil {
-		trouble = append(trouble, Trouble{SubjectUndecided, fmt.Sprintf("%s%s: %v", Undecided, Bridged, k.locked)})
+		trouble = append(trouble, Trouble{Subject: SubjectUndecided, Text: fmt.Sprintf("%s%s: %v", Undecided, Bridged, k.locked)})
 	}
 
 	k.statusMu.Lock()
@@ -315,14 +315,14 @@ func (k *Keeper) replaceWeaveNet(subnets []netip.Prefix) (trouble []Trouble) {
 	k.migrated = k.migrated || found.Policy || len(found.Removed) > 0
 	err = k.unlessLocked(err)
 	if err != nil {
-		trouble = append(trouble, Trouble{SubjectOther, err.Error()})
+		trouble = append(trouble, Trouble{Subject: SubjectOther, Text: err.Error()})
 	}
 	if len(found.Removed) > 0 {
 		k.log.Info("firewall rules of Weave Net removed", "chains", found.Removed)
 	}
 	if found.Policy {
 		const text = "leftover rules of Weave Net's policy controller (chains WEAVE-NPC*) drop connections to new pods"
-		trouble = append(trouble, Trouble{SubjectOther, text})
+		trouble = append(trouble, Trouble{Subject: SubjectOther, Text: text})
 	}
 	return trouble
 }

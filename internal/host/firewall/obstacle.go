@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"regexp"
 	"strings"
+
+	"github.com/overweave/overweave/internal/link/netmac"
 )
 
 // Traffic describes packets that a host's firewall has to accept.
@@ -15,7 +17,35 @@ type Traffic struct {
 	Subnet netip.Prefix // of the containers; zero if it is not known
 	Port   uint16       // for ToDNS and FromPeers
 	ESP    bool         // for FromPeers: tunnels are encrypted in the kernel
+
+	// Interface is the host's interface in the containers' named network. It is empty for the default
+	// network, and if the host has no such interface.
+	Interface string `json:",omitempty"`
 }
+
+// viaInterface reports whether the packets reach the host on its interface in a named network.
+// Traffic between the containers stays on the bridge.
+func (t Traffic) viaInterface() bool { return t.Interface != "" && t.Kind != Bridged }
+
+// device returns the name of the device on which the IP hooks see the containers' packets.
+func (t Traffic) device() string {
+	if t.viaInterface() {
+		return t.Interface
+	}
+	return t.Bridge
+}
+
+// devices returns the device for a command. In a named network, that is a pattern which ends in
+// the firewall's wildcard, so that the command also serves the networks that are created later.
+// Accepting their traffic does not connect them, because our own table still drops those packets.
+func (t Traffic) devices(wildcard string) string {
+	if t.viaInterface() {
+		return netmac.HostPrefix + wildcard
+	}
+	return t.Bridge
+}
+
+const dnsPort = 53
 
 // A TrafficKind says where packets come from and where they go.
 type TrafficKind string
@@ -61,6 +91,18 @@ const (
 	Undecided = "cannot tell whether the firewall accepts "
 )
 
+// qualified returns the text that follows the kind of the traffic in a message. It does not name a
+// network, so that a rule which drops the traffic of many networks is reported once.
+func (t Traffic) qualified(parts ...string) string {
+	if t.viaInterface() {
+		parts = append([]string{"in named networks"}, parts...)
+	}
+	if len(parts) == 0 {
+		return ""
+	}
+	return " (" + strings.Join(parts, ", ") + ")"
+}
+
 // String returns the cause, and the command in backquotes.
 func (o Obstacle) String() string {
 	if o.Fix == "" {
@@ -99,6 +141,10 @@ func (t Traffic) forDNS(format string) []string {
 // firewalldFix changes both the running and the permanent configuration. Reloading instead would
 // discard the runtime settings of the administrator and of other programs.
 func (t Traffic) firewalldFix() string {
+	if t.viaInterface() {
+		return t.firewalldZoneFix()
+	}
+
 	change := "--zone=trusted --change-interface=" + t.Bridge
 	switch {
 	case t.Kind == FromPeers:
@@ -114,10 +160,25 @@ func (t Traffic) firewalldFix() string {
 	return commands("firewall-cmd %[1]s && firewall-cmd --permanent %[1]s", changes...)
 }
 
+// firewalldZoneFix creates a zone for the host's interfaces in named networks, because the zone "trusted"
+// would open all of the host's ports to them. The target accepts forwarded packets, and the rich rule
+// applies only to packets for the host. firewalld cannot create a zone without a reload.
+func (t Traffic) firewalldZoneFix() string {
+	const create = "(firewall-cmd -q --permanent --new-zone=weaver || true)" // the zone may exist
+
+	changes := []string{"--add-rich-rule='rule priority=32767 reject'", "--add-service=dns"}
+	if t.Kind == ToDNS && t.Port != dnsPort {
+		changes = append(changes, strings.Join(t.forDNS("--add-port=%[2]d/%[1]s"), " "))
+	}
+	changes = append(changes, "--set-target=ACCEPT", "--change-interface="+t.devices("+"))
+
+	return create + " && " + commands("firewall-cmd --permanent --zone=weaver %s", changes...) + " && firewall-cmd --reload"
+}
+
 // ufwFix is only needed for input, because Ensure accepts forwarded traffic in ufw's table.
 func (t Traffic) ufwFix() string {
 	if t.Kind == ToDNS {
-		return fmt.Sprintf("ufw allow in on %s to any port %d", t.Bridge, t.Port)
+		return fmt.Sprintf("ufw allow in on %s to any port %d", t.devices("+"), t.Port)
 	}
 	return commands("ufw allow %s", t.forPeers("%[2]s/%[1]s", ":", "proto esp from any to any")...)
 }
@@ -128,12 +189,12 @@ func (t Traffic) iptablesFix(program string) string {
 	// Without the comment, these rules would be taken for Weave Net's, and removed with them.
 	forward := program + " -I FORWARD %s -m comment --comment allow-" + t.Bridge + " -j ACCEPT"
 
-	in := "-i " + t.Bridge
+	in, out := "-i "+t.devices("+"), "-o "+t.devices("+")
 	switch t.Kind {
 	case Bridged:
-		return commands(forward, in+" -o "+t.Bridge)
+		return commands(forward, in+" "+out)
 	case Routed:
-		return commands(forward, in, "-o "+t.Bridge+" -m conntrack --ctstate RELATED,ESTABLISHED")
+		return commands(forward, in, out+" -m conntrack --ctstate RELATED,ESTABLISHED")
 	case ToDNS:
 		matches := t.forDNS(in + " -p %s --dport %d")
 		if t.IPv6 {
@@ -146,7 +207,7 @@ func (t Traffic) iptablesFix(program string) string {
 
 // nftFix returns commands for a chain, which is given as "family table chain".
 func (t Traffic) nftFix(chain string) string {
-	in, out := `iifname "`+t.Bridge+`"`, `oifname "`+t.Bridge+`"`
+	in, out := `iifname "`+t.devices("*")+`"`, `oifname "`+t.devices("*")+`"`
 	var matches []string
 	switch t.Kind {
 	case Bridged:

@@ -27,16 +27,16 @@ func Obstacles(t Traffic) (list []Obstacle, err error) {
 
 // hostObstacles describes the rules of other programs that drop the traffic of containers, and the kernel
 // settings that keep an exposed host from routing. cutOff describes an obstacle for each kind of traffic that has
-// lost all of its TCP connections over IPv4.
+// lost all of its TCP connections over IPv4 in the default network.
 func hostObstacles(f Rules) (list []Trouble, cutOff map[TrafficKind]string) {
 	cutOff = map[TrafficKind]string{}
 	traffic := f.traffic()
 	add := func(t Traffic, found []Obstacle) {
 		for _, o := range found {
-			if trouble, ok := o.summary(t.Kind); ok && !slices.Contains(list, trouble) {
+			if trouble, ok := o.summary(t); ok && !slices.Contains(list, trouble) {
 				list = append(list, trouble)
 			}
-			if o.cutsOff && !t.IPv6 {
+			if o.cutsOff && !t.IPv6 && t.Interface == "" {
 				cutOff[t.Kind] = cmp.Or(cutOff[t.Kind], o.String())
 			}
 		}
@@ -51,27 +51,40 @@ func hostObstacles(f Rules) (list []Trouble, cutOff map[TrafficKind]string) {
 		}
 	})
 	if err != nil {
-		list = append(list, Trouble{SubjectUndecided, fmt.Sprintf("%s%s: %v", Undecided, Bridged, err)})
+		list = append(list, Trouble{Subject: SubjectUndecided, Text: fmt.Sprintf("%s%s: %v", Undecided, Bridged, err)})
 	}
-	if slices.ContainsFunc(f.Exposed, func(p netip.Prefix) bool { return !is6(p) }) && device.Sysctl("ipv4/ip_forward") == "0" {
-		list = append(list, Trouble{SubjectForwarding4, ForwardingDisabled})
+
+	subnets := slices.Clone(f.Exposed)
+	for _, n := range f.Networks {
+		subnets = append(subnets, n.Addresses...)
 	}
-	if slices.ContainsFunc(f.Exposed, is6) && device.Sysctl("ipv6/conf/all/forwarding") == "0" {
-		list = append(list, Trouble{SubjectForwarding6, ForwardingDisabled6})
+	if slices.ContainsFunc(subnets, func(p netip.Prefix) bool { return !is6(p) }) && device.Sysctl("ipv4/ip_forward") == "0" {
+		list = append(list, Trouble{Subject: SubjectForwarding4, Text: ForwardingDisabled})
+	}
+	if slices.ContainsFunc(subnets, is6) && device.Sysctl("ipv6/conf/all/forwarding") == "0" {
+		list = append(list, Trouble{Subject: SubjectForwarding6, Text: ForwardingDisabled6})
 	}
 	return list, cutOff
 }
 
+// maxNetworks limits the named networks for which each inspection evaluates the rules. Firewalls
+// usually treat all of them alike, and "weaver check" tests a random sample.
+const maxNetworks = 4
+
 // traffic returns the traffic that a host with these rules has to accept from its containers.
 func (f Rules) traffic() (list []Traffic) {
-	const dnsPort = 53
-	add := func(kind TrafficKind, subnet netip.Prefix, port uint16) {
-		if t := (Traffic{Kind: kind, Bridge: f.Bridge, IPv6: is6(subnet), Subnet: subnet.Masked(), Port: port}); !slices.Contains(list, t) {
+	add := func(kind TrafficKind, subnet netip.Prefix, iface string) {
+		t := Traffic{Kind: kind, Bridge: f.Bridge, Interface: iface, IPv6: is6(subnet), Subnet: subnet.Masked()}
+		if kind == ToDNS {
+			t.Port = dnsPort
+		}
+		if !slices.Contains(list, t) {
 			list = append(list, t)
 		}
 	}
+
 	for _, subnet := range f.allSubnets() {
-		add(Bridged, subnet, 0)
+		add(Bridged, subnet, "")
 	}
 	for _, v6 := range []bool{false, f.IPv6} {
 		if !slices.ContainsFunc(list, func(t Traffic) bool { return t.IPv6 == v6 }) {
@@ -79,21 +92,29 @@ func (f Rules) traffic() (list []Traffic) {
 		}
 	}
 	for _, subnet := range f.Exposed {
-		add(Routed, subnet, 0)
-		add(ToDNS, subnet, dnsPort)
+		add(Routed, subnet, "")
+		add(ToDNS, subnet, "")
+	}
+
+	for _, n := range f.Networks[:min(len(f.Networks), maxNetworks)] {
+		for _, subnet := range n.Addresses {
+			add(Bridged, subnet, n.Interface)
+			add(Routed, subnet, n.Interface)
+			add(ToDNS, subnet, n.Interface)
+		}
 	}
 	return list
 }
 
 // summary describes an obstacle for the status. It returns false if the obstacle can only explain a loss.
-func (o Obstacle) summary(kind TrafficKind) (Trouble, bool) {
+func (o Obstacle) summary(t Traffic) (Trouble, bool) {
 	switch {
 	case o.Extent == All:
-		return Trouble{kind.subject(), o.String()}, true
+		return Trouble{Subject: t.Kind.subject(), Text: o.String(), Named: t.viaInterface()}, true
 	case o.Extent == Likely:
-		return Trouble{kind.subject(), Suspected + o.String()}, true
-	case o.Extent == Excepted && kind == Bridged: // other traffic is commonly limited to some networks
-		return Trouble{SubjectUndecided, fmt.Sprintf("%sall %s: %s, with exceptions", Undecided, kind, o.Cause)}, true
+		return Trouble{Subject: t.Kind.subject(), Text: Suspected + o.String(), Named: t.viaInterface()}, true
+	case o.Extent == Excepted && t.Kind == Bridged: // other traffic is commonly limited to some networks
+		return Trouble{Subject: SubjectUndecided, Text: fmt.Sprintf("%sall %s: %s, with exceptions", Undecided, t.Kind, o.Cause)}, true
 	}
 	return Trouble{}, false
 }

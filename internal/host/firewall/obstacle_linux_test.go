@@ -3,6 +3,7 @@ package firewall_test
 import (
 	"fmt"
 	"net/netip"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/overweave/overweave/internal/host/nft/nfttest"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/internal/link/netmac"
 )
 
 // table returns a script for a table named t with one base chain named c.
@@ -41,7 +43,7 @@ func reported(t *testing.T, h *lab.Host, f firewall.Rules, kind firewall.Traffic
 	within(t, h, func() {
 		for _, o := range ensure(t, f).Obstacles {
 			// Released clients find the subject in the text, so the two must agree.
-			require.Equal(t, diagnose.ReleasedTrouble(o.Text), o)
+			require.Equal(t, diagnose.ReleasedTrouble(o.Text).Subject, o.Subject)
 			if strings.Contains(o.Text, string(kind)) {
 				text += o.Text + "\n"
 			}
@@ -167,6 +169,31 @@ func TestObstaclesOfExposedHost(t *testing.T) {
 		f := firewall.Rules{Bridge: "weave", Exposed: []netip.Prefix{prefix(9)}}
 		requireReport(t, tt.routed, reported(t, h, f, firewall.Routed), tt.rules)
 		requireReport(t, tt.dns, reported(t, h, f, firewall.ToDNS), tt.rules)
+	}
+}
+
+// TestObstaclesInNamedNetworks has more networks than the daemon evaluates. They share one report,
+// and its command serves them all.
+func TestObstaclesInNamedNetworks(t *testing.T) {
+	h, _, _ := outside(t)
+	f := firewall.Rules{Bridge: "weave"}
+	for i := range byte(50) {
+		addr := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 33, i, 1}), 24)
+		_, iface := netmac.HostNames(addr)
+		f.Networks = append(f.Networks, firewall.Network{Interface: iface, Addresses: []netip.Prefix{addr}})
+	}
+
+	for hook, kind := range map[string]firewall.TrafficKind{"input": firewall.ToDNS, "forward": firewall.Routed} {
+		rules := table("inet", hook, `policy drop; iifname "weave" accept`)
+		nfttest.Run(t, h.Namespace, "flush ruleset\n"+rules)
+		report := reported(t, h, f, kind)
+		requireReport(t, "the chain c of the nftables table t drops "+string(kind)+" (in named networks): `", report, rules)
+
+		for _, command := range regexp.MustCompile(`nft '(.*?)'`).FindAllStringSubmatch(report, -1) {
+			require.Contains(t, command[1], `"ow-*"`)
+			nfttest.Run(t, h.Namespace, command[1])
+		}
+		require.Empty(t, reported(t, h, f, kind))
 	}
 }
 

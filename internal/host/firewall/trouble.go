@@ -4,6 +4,7 @@ package firewall
 type Trouble struct {
 	Subject Subject
 	Text    string // says how to remove the cause, if that is known
+	Named   bool   // the routed traffic or the DNS queries come from named networks, not from the default network
 }
 
 // A Subject says what a [Trouble] is about. It becomes the subject of a node's problem, and other
@@ -49,9 +50,12 @@ func Texts(list []Trouble) (texts []string) {
 
 // Needs says which services of an exposed host its containers use.
 type Needs struct {
-	Routing4, Routing6 bool // a container has its default route via the host
-	DNS                bool // the host has a DNS server
+	Default, Named Routing // of the containers in the default network, and in named networks
+	DNS            bool    // the host has a DNS server
 }
+
+// Routing says in which IP versions a container has its default route via the host.
+type Routing struct{ IPv4, IPv6 bool }
 
 // Triage sorts trouble into problems, which affect containers, and warnings. A host may be exposed
 // only to serve DNS or to reach its containers, and then need not route.
@@ -61,7 +65,7 @@ func Triage(list []Trouble, needs Needs) (problems, warnings []Trouble) {
 			continue
 		}
 
-		if needs.affectedBy(t.Subject) {
+		if needs.affectedBy(t) {
 			problems = append(problems, t)
 		} else {
 			warnings = append(warnings, t)
@@ -70,19 +74,22 @@ func Triage(list []Trouble, needs Needs) (problems, warnings []Trouble) {
 	return problems, warnings
 }
 
-// affectedBy reports whether trouble with a subject is known to affect containers.
-func (n Needs) affectedBy(s Subject) bool {
-	switch s {
+// affectedBy reports whether trouble is known to affect containers.
+func (n Needs) affectedBy(t Trouble) bool {
+	switch t.Subject {
 	case SubjectUndecided:
 		return false
 	case SubjectDNS: // the containers may query the server at another address
 		return false
 	case SubjectRouted:
-		return n.Routing4 || n.Routing6
+		if t.Named {
+			return n.Named != Routing{}
+		}
+		return n.Default != Routing{}
 	case SubjectForwarding4:
-		return n.Routing4
+		return n.Default.IPv4 || n.Named.IPv4
 	case SubjectForwarding6:
-		return n.Routing6
+		return n.Default.IPv6 || n.Named.IPv6
 	}
 	return true
 }

@@ -20,7 +20,15 @@ func TestTriage(t *testing.T) {
 	require.Equal(t, []Trouble{bridged, failure}, problems)
 	require.Equal(t, []Trouble{routed, undecided, forwarding4, forwarding6}, warnings)
 
-	problems, warnings = Triage(all, Needs{Routing4: true, DNS: true})
+	problems, warnings = Triage(all, Needs{Default: Routing{IPv4: true}, DNS: true})
 	require.Equal(t, []Trouble{bridged, routed, forwarding4, failure}, problems)
 	require.Equal(t, []Trouble{dns, undecided, forwarding6}, warnings)
+
+	// A rule for one kind of network does not affect the containers in the other kind.
+	named := Trouble{Subject: SubjectRouted, Named: true}
+	all = []Trouble{routed, named, forwarding6}
+	problems, _ = Triage(all, Needs{Default: Routing{IPv4: true}})
+	require.Equal(t, []Trouble{routed}, problems)
+	problems, _ = Triage(all, Needs{Named: Routing{IPv6: true}})
+	require.Equal(t, []Trouble{named, forwarding6}, problems)
 }

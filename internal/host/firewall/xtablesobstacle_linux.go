@@ -27,9 +27,15 @@ func readFilter(bridge string, v6 bool) *xtTable {
 // readFilterAsEnsured is like readFilter, but adds our rules, as [Ensure] would.
 func readFilterAsEnsured(traffic Traffic) *xtTable {
 	t := readFilter(traffic.Bridge, traffic.IPv6)
-	if t != nil && len(traffic.Bridge) < unix.IFNAMSIZ {
-		t.openForward(traffic.Bridge, Rules{Bridge: traffic.Bridge}.forwarding(), false)
+	if t == nil || max(len(traffic.Bridge), len(traffic.Interface)) >= unix.IFNAMSIZ {
+		return t
 	}
+
+	rules := Rules{Bridge: traffic.Bridge}
+	if traffic.Interface != "" {
+		rules.Networks = []Network{{Interface: traffic.Interface}}
+	}
+	t.openForward(traffic.Bridge, rules.forwarding(), false)
 	return t
 }
 
@@ -51,7 +57,7 @@ func legacyObstacles(t Traffic, table *xtTable) []Obstacle {
 
 	program := table.version.program
 	if o.Extent != All {
-		o.Cause = fmt.Sprintf("%s has rules that may drop %s", program, t.Kind)
+		o.Cause = fmt.Sprintf("%s has rules that may drop %s%s", program, t.Kind, t.qualified())
 	}
 	if plainName.MatchString(t.Bridge) {
 		o.Fix = t.iptablesFix(program)
@@ -60,7 +66,7 @@ func legacyObstacles(t Traffic, table *xtTable) []Obstacle {
 }
 
 // inputObstacle judges traffic to the host. It does not follow jumps, and takes any rule that mentions
-// the port for an exception.
+// the port for an exception, unless that rule is for another device.
 func (t *xtTable) inputObstacle(traffic Traffic) (o Obstacle, drops bool) {
 	dropsAll := func(r xtRule) bool { return r.drops() && r.unconditional() }
 	if !slices.ContainsFunc(t.builtIn(unix.NF_INET_LOCAL_IN).all(), dropsAll) {
@@ -70,6 +76,10 @@ func (t *xtTable) inputObstacle(traffic Traffic) (o Obstacle, drops bool) {
 	port := binary.NativeEndian.AppendUint16(nil, traffic.Port) // as the matches tcp, udp and multiport store it
 	for _, c := range t.chains {
 		for _, r := range c.rules {
+			if traffic.Kind == ToDNS && !r.link(xtIn).matches(traffic.device()) {
+				continue
+			}
+
 			matches, _ := r.matches()
 			if slices.ContainsFunc(matches, func(m xtExtension) bool { return bytes.Contains(m.options(), port) }) {
 				return Obstacle{Extent: Some}, true
@@ -82,9 +92,9 @@ func (t *xtTable) inputObstacle(traffic Traffic) (o Obstacle, drops bool) {
 // forwardObstacle judges the first packets of forwarded TCP and UDP connections.
 func (t *xtTable) forwardObstacle(traffic Traffic) (o Obstacle, drops bool) {
 	ofTCP, ofUDP := t.fate(traffic, tcp), t.fate(traffic, udp)
-	all := func(f xtFate, qualifier string) Obstacle {
+	all := func(f xtFate, qualifiers ...string) Obstacle {
 		return Obstacle{
-			Cause:   fmt.Sprintf("%s drops %s%s", f.culprit, traffic.Kind, qualifier),
+			Cause:   fmt.Sprintf("%s drops %s%s", f.culprit, traffic.Kind, traffic.qualified(qualifiers...)),
 			Extent:  All,
 			cutsOff: !ofTCP.accepted,
 		}
@@ -92,11 +102,11 @@ func (t *xtTable) forwardObstacle(traffic Traffic) (o Obstacle, drops bool) {
 
 	switch {
 	case !ofTCP.accepted && !ofUDP.accepted:
-		return all(ofTCP, ""), ofTCP.dropped
+		return all(ofTCP), ofTCP.dropped
 	case !ofTCP.accepted:
-		return all(ofTCP, " (TCP)"), ofTCP.dropped
+		return all(ofTCP, "TCP"), ofTCP.dropped
 	case !ofUDP.accepted:
-		return all(ofUDP, " (UDP)"), ofUDP.dropped
+		return all(ofUDP, "UDP"), ofUDP.dropped
 	case ofTCP.droppedByDefault || ofUDP.droppedByDefault:
 		return Obstacle{Extent: Likely}, true
 	}
@@ -209,15 +219,15 @@ func coverageOf(all bool) coverage {
 
 // applies evaluates the conditions of an entry.
 func (w xtWalk) applies(e xtEntry) coverage {
-	result := min(coverageOf(e.link(xtIn).matches(w.Bridge)), e.covers(xtIn, w.Subnet))
+	result := min(coverageOf(e.link(xtIn).matches(w.device())), e.covers(xtIn, w.Subnet))
 
 	// Routed traffic leaves by an unknown device other than the bridge, for an unknown address.
 	switch out := e.link(xtOut); {
 	case w.Kind == Bridged:
 		result = min(result, coverageOf(out.matches(w.Bridge)), e.covers(xtOut, w.Subnet))
-	case out == named(w.Bridge):
+	case out == named(w.Bridge), out == named(w.device()):
 		result = never
-	case out == link{}, out == notNamed(w.Bridge):
+	case out == link{}, out == notNamed(w.Bridge), out == notNamed(w.device()):
 		result = min(result, e.covers(xtOut, netip.Prefix{}))
 	default:
 		result = min(result, possibly)

@@ -1,12 +1,9 @@
 package e2e
 
 import (
-	"context"
 	"fmt"
-	"net"
 	"net/netip"
 	"os"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -15,10 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/check"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
-	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
 // A firewall consists of shell scripts that start it with its defaults and an open SSH port, save its
@@ -89,97 +84,6 @@ var firewalls = map[string]firewall{
 	},
 }
 
-// firewallHost is a host on which ufw and firewalld can run, with private copies of /etc and /run.
-type firewallHost struct {
-	*host
-	root string
-}
-
-func newFirewallHost(t *testing.T, h *host) firewallHost {
-	f := firewallHost{h, labtest.RequirePath(t, toolbox.Firewalls(), "root")}
-	const prepare = `cp -r "$0/etc" "$1/etc" && mkdir "$1/run" && echo root:x:0:0::/:/bin/sh > "$1/etc/passwd" && echo root:x:0: > "$1/etc/group"`
-	require.NoError(t, h.Command(t.Context(), "sh", "-c", prepare, f.root, h.dir).Run())
-	return f
-}
-
-// script returns a command that runs a shell script. Its processes end with the shell.
-func (f firewallHost) script(ctx context.Context, text string) *lab.Cmd {
-	const enter = `mount --bind "$1/etc" "$0/etc" && mount --bind "$1/run" "$0/run" && mount --rbind /proc "$0/proc" && mount --rbind /dev "$0/dev" &&
-		exec unshare --root "$0" /usr/bin/env -i PATH=/usr/sbin:/usr/bin /bin/sh -ec "$2"`
-	return f.Command(ctx, "unshare", "--mount", "--pid", "--kill-child", "--mount-proc", "sh", "-c", enter, f.root, f.dir, text)
-}
-
-func (f firewallHost) sh(text string) {
-	f.t.Helper()
-	ctx, cancel := context.WithTimeout(f.t.Context(), waitAtMost)
-	defer cancel()
-	out, err := f.script(ctx, text).CombinedOutput()
-	require.NoError(f.t, err, "%s\n%s", text, out)
-}
-
-// findings runs the check command. It returns whether the check failed, its commands, and its output.
-func (h *host) findings(flags ...string) (failed bool, fixes []string, text string) {
-	list := h.runCheck(flags...)
-	for _, r := range list {
-		if r.Fix != "" && !slices.Contains(fixes, r.Fix) {
-			fixes = append(fixes, r.Fix)
-		}
-	}
-	var b strings.Builder
-	require.NoError(h.t, check.Write(&b, list))
-	return check.Worst(list) == check.Failed, fixes, b.String()
-}
-
-// A flow is a TCP connection to a listening port.
-type flow struct {
-	from *lab.Namespace
-	to   netip.AddrPort
-}
-
-// tryFlows starts to connect, and returns a function that waits for the flows that fail.
-func tryFlows(t *testing.T, patience time.Duration, flows ...flow) (failed func() []netip.AddrPort) {
-	lost := make([]netip.AddrPort, len(flows))
-	var wg sync.WaitGroup
-	for i, f := range flows {
-		wg.Go(func() {
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
-			defer cancel()
-			if conn, err := f.from.DialContext(ctx, "tcp", f.to.String()); err != nil {
-				lost[i] = f.to
-			} else {
-				conn.Close()
-			}
-		})
-	}
-	return func() []netip.AddrPort {
-		wg.Wait()
-		return slices.DeleteFunc(lost, func(a netip.AddrPort) bool { return !a.IsValid() })
-	}
-}
-
-func listenAt(t *testing.T, ns *lab.Namespace, addr netip.Addr, port uint16) netip.AddrPort {
-	l, err := ns.Listen("tcp", netip.AddrPortFrom(addr, port).String())
-	require.NoError(t, err)
-	t.Cleanup(func() { l.Close() })
-	return netip.MustParseAddrPort(l.Addr().String())
-}
-
-// requireESP checks that ESP packets pass the firewall of their destination. A raw socket receives them
-// even if the kernel has no ESP.
-func requireESP(t *testing.T, from, to *lab.Namespace, addr netip.Addr) {
-	var in net.PacketConn
-	require.NoError(t, to.Do(func() (err error) { in, err = net.ListenPacket("ip4:50", addr.String()); return err }))
-	defer in.Close()
-	out, err := from.DialContext(t.Context(), "ip4:50", addr.String())
-	require.NoError(t, err)
-	defer out.Close()
-	_, err = out.Write([]byte("SPI.SEQ.payload."))
-	require.NoError(t, err)
-	require.NoError(t, in.SetReadDeadline(time.Now().Add(waitAtMost)))
-	_, _, err = in.ReadFrom(make([]byte, 100))
-	require.NoError(t, err, "ESP")
-}
-
 // TestFirewalls runs the daemon beside real firewalls, with and without IPv6, an address on the overlay
 // and br_netfilter. The check must fail exactly when traffic fails. One round of its commands must make
 // the traffic work, and leave the host's other ports as they were.
@@ -200,24 +104,39 @@ func TestFirewalls(t *testing.T) {
 	wg.Wait()
 }
 
+// testNamedNetworks adds named networks to a host whose firewall serves the default network. The
+// check's commands for the first network must also serve the second, and must open nothing else.
+func testNamedNetworks(t *testing.T, name string, a firewallHost, b *host) {
+	shop := addResident(t, a, b, "shop")
+	if name == "firewalld" && len(shop.ports) == 2 { // no command helps, so the check leaves the choice to the user
+		a.requireFinding("IPv6_rpfilter=no")
+		a.sh("sed -i s/^IPv6_rpfilter=.*/IPv6_rpfilter=no/ /etc/firewalld/firewalld.conf; firewall-cmd -q --reload")
+	}
+
+	if !firewalls[name].open {
+		require.NotEmpty(t, tryFlows(t, time.Second, shop.flows...)())
+		failed, fixes, text := a.findings()
+		t.Log(text)
+		require.True(t, failed)
+		require.Contains(t, text, "in network shop are lost")
+		waitFor(t, func() bool {
+			return strings.Contains(get(t, a.socket(), "/status"), "(in named networks")
+		})
+		a.sh(strings.Join(fixes, "\n"))
+		requireClosed(t, shop.private...)
+	}
+
+	blog := addResident(t, a, b, "blog")
+	a.requireServed(shop, blog)
+	requireClosed(t, between(shop, blog)...)
+}
+
 func testFirewall(t *testing.T, name string, v6 bool) {
 	fw := firewalls[name]
-	h, b := pair(t)
-	a := newFirewallHost(t, h)
-	lanA, lanB, lanB6 := netip.MustParseAddr("10.99.0.1"), netip.MustParseAddr("10.99.0.2"), netip.MustParseAddr("2001:db8:99::2")
-	addAddress(t, a.Namespace, "eth0", lanB6.Prev(), 64)
-	addAddress(t, b.Namespace, "eth0", lanB6, 64)
-	if fw.daemon != "" {
-		cmd := a.script(t.Context(), fw.daemon)
-		cmd.Stderr = os.Stderr
-		require.NoError(t, cmd.Start())
-		t.Cleanup(func() { _ = cmd.Wait() })
-	}
-	a.sh(fw.start)
+	a, b := firewallPair(t, fw)
 	ssh, private := flow{b.Namespace, listenAt(t, a.Namespace, lanA, 22)}, flow{b.Namespace, listenAt(t, a.Namespace, lanA, 0)}
 
 	flags := []string{"--ipalloc-init", "seed=02::1,02::2", fmt.Sprint("--ipv6=", v6)}
-	a.args = slices.DeleteFunc(a.args, func(arg string) bool { return arg == "--no-dns" })
 	a.sh("sysctl -w net.bridge.bridge-nf-call-iptables=0 net.bridge.bridge-nf-call-ip6tables=0")
 	_, fixes, text := a.findings("--password", "k8Tz0qLw5RbN3vXe7HcJ1mYd", "--db-prefix", a.dir+"/", "--no-dns")
 	require.Equal(t, fw.open, len(fixes) == 0, "the peer ports:\n%s", text)
@@ -284,6 +203,7 @@ func testFirewall(t *testing.T, name string, v6 bool) {
 		require.NotEmpty(t, closed(), "the commands have opened another port")
 		a.sh("iptables -S && ip6tables -S") // they fail if nft has changed their tables
 	}
+	testNamedNetworks(t, name, a, b)
 	if name == "ufw" && !v6 { // a denial must either hold or be named
 		const warning = "override a denial for 10.32.0.0/12 in the chain ip filter ufw-user-forward"
 		a.sh("ufw route deny from 10.32.0.0/12 to 10.99.0.0/24")

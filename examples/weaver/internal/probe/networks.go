@@ -6,12 +6,14 @@ import (
 	"math/rand/v2"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/fastdp/balancer"
-	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/host/firewall"
+	"github.com/overweave/overweave/internal/link/netmac"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
 )
@@ -34,9 +36,41 @@ func joinedNetworks(r api.Report) []network.Network {
 	if r.Networks == nil {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(r.Networks.Networks), func(n network.Network) bool {
-		return !slices.ContainsFunc(r.Attachments, func(att api.Attachment) bool { return att.NetworkID == n.ID })
-	})
+
+	joined := map[string]bool{}
+	for _, att := range r.Attachments {
+		joined[att.NetworkID] = true
+	}
+	return slices.DeleteFunc(slices.Clone(r.Networks.Networks), func(n network.Network) bool { return !joined[n.ID] })
+}
+
+// An Exposure is the host's own presence in a network.
+type Exposure struct {
+	Interface string // empty in the default network
+	Addresses []netip.Prefix
+}
+
+// Exposures returns the host's interfaces in named networks, by the networks' IDs.
+func Exposures(r api.Report) map[string]Exposure {
+	found := map[string]Exposure{}
+	for _, att := range r.Attachments {
+		i := slices.IndexFunc(att.Addresses, func(p netip.Prefix) bool { return p.Addr().Is4() })
+		if i >= 0 && strings.HasPrefix(att.ID, overlayip.HostNetworkPrefix) {
+			_, iface := netmac.HostNames(att.Addresses[i])
+			found[att.NetworkID] = Exposure{Interface: iface, Addresses: att.Addresses}
+		}
+	}
+	return found
+}
+
+// chooseNetworks returns a sample of the networks. Only a network in which the host is exposed shows
+// whether the firewall accepts DNS queries and routed traffic, so the sample starts with such a network.
+func chooseNetworks(list []network.Network, exposures map[string]Exposure) []network.Network {
+	list = sample(list, len(list))
+	if i := slices.IndexFunc(list, func(n network.Network) bool { return exposures[n.ID].Interface != "" }); i >= 0 {
+		list[0], list[i] = list[i], list[0]
+	}
+	return list[:min(len(list), maxNetworks)]
 }
 
 // allocateIn returns the addresses for a probe in a named network.
@@ -55,17 +89,17 @@ func (s *Service) allocateIn(ctx context.Context, owner string, n network.Networ
 	return addrs, nil
 }
 
-// testNetwork is like testContainers, with a probe of its own in a named network.
-func (r run) testNetwork(ctx context.Context, n network.Network, peers []mesh.ConnStatus) {
-	r.network = n
-	p, e, err := r.openProbe(ctx, hostnet.ProbeConfig{}, n, r.patience)
+// testNetwork runs the tests with a probe of its own in a named network.
+func (r run) testNetwork(ctx context.Context, n network.Network, host Exposure, peers []mesh.ConnStatus) {
+	r.network, r.host = n, host
+	p, e, err := r.openProbe(ctx, r.probeConfig(), n, r.patience)
 	if err != nil {
 		r.add(Result{Traffic: firewall.Traffic{Kind: firewall.Bridged}, Outcome: verdict(ctx, Skipped), Reason: err.Error()})
 		return
 	}
 	defer r.closeProbe(e.ID)
 	r.probe, r.own = p, e.Addresses
-	r.testContainers(ctx, peers)
+	r.testAll(ctx, peers)
 }
 
 // testServices gives the probe the rules that a container gets, and sends a packet to each virtual address

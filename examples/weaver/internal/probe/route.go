@@ -18,10 +18,16 @@ func (r *run) testRoute(ctx context.Context, conn mesh.ConnStatus) {
 	if !conn.Outbound {
 		to = netip.AddrPortFrom(to.Addr(), r.report.Router.Listen.Port())
 	}
-	i := slices.IndexFunc(r.report.Bridge.Firewall.Exposed, func(p netip.Prefix) bool {
+
+	// The host always masquerades a named network.
+	subnets, masquerades := r.host.Addresses, true
+	if r.network.ID == "" {
+		subnets, masquerades = r.report.Bridge.Firewall.Exposed, r.report.Bridge.Firewall.Masquerade
+	}
+	i := slices.IndexFunc(subnets, func(p netip.Prefix) bool {
 		return p.Addr().Is6() == to.Addr().Is6() && !p.Contains(to.Addr()) && slices.ContainsFunc(r.own, p.Overlaps)
 	})
-	if i < 0 || !r.report.Bridge.Firewall.Masquerade || !to.Addr().IsGlobalUnicast() {
+	if i < 0 || !masquerades || !to.Addr().IsGlobalUnicast() {
 		return
 	}
 	if r.report.Bridge.Firewall.Restricted { // it forwards only for its routes and its attachments, and a probe is neither
@@ -35,7 +41,7 @@ func (r *run) testRoute(ctx context.Context, conn mesh.ConnStatus) {
 	ctx, cancel := stall.WithTimeout(ctx, testTime, nil)
 	defer cancel()
 	result := Result{Target: to.String()}
-	result.Traffic = firewall.Traffic{Kind: firewall.Routed, Bridge: r.report.Bridge.Name, IPv6: to.Addr().Is6(), Subnet: r.report.Bridge.Firewall.Exposed[i].Masked()}
+	result.Traffic = firewall.Traffic{Kind: firewall.Routed, Bridge: r.report.Bridge.Name, IPv6: to.Addr().Is6(), Subnet: subnets[i].Masked()}
 	if routed, err := r.probe.Dial(ctx, "tcp", to); err == nil {
 		_ = routed.Close()
 		result.Outcome = Passed

@@ -76,6 +76,7 @@ type run struct {
 	collect  func(Result) // safe for concurrent use
 
 	network network.Network // zero for the default network
+	host    Exposure        // zero if the host has no address in the network
 	probe   *hostnet.Probe
 	own     []netip.Prefix
 }
@@ -96,15 +97,9 @@ func (s *Service) Test(ctx context.Context, timeout time.Duration) ([]Result, er
 		defer mu.Unlock()
 		results = append(results, result)
 	}
-	var c hostnet.ProbeConfig
-	for _, addr := range r.report.Bridge.Addresses {
-		if addr.Addr().Is4() {
-			c.Gateway = addr.Addr()
-		} else if s.cfg.Pools().Range6().IsValid() {
-			c.Gateway6 = addr.Addr()
-		}
-	}
-	p, e, err := s.openProbe(opening, c, network.Network{}, r.patience)
+
+	r.host.Addresses = r.report.Bridge.Addresses
+	p, e, err := s.openProbe(opening, r.probeConfig(), network.Network{}, r.patience)
 	if err != nil {
 		return nil, err
 	}
@@ -113,20 +108,14 @@ func (s *Service) Test(ctx context.Context, timeout time.Duration) ([]Result, er
 
 	var wg sync.WaitGroup
 	peers := r.choosePeers()
-	wg.Go(func() { r.testContainers(ctx, peers) })
-	for _, n := range sample(joinedNetworks(r.report), maxNetworks) {
-		wg.Go(func() { r.testNetwork(ctx, n, peers) })
-	}
-	for _, addr := range r.report.Bridge.Addresses {
-		if slices.ContainsFunc(r.own, func(own netip.Prefix) bool { return own.Contains(addr.Addr()) }) {
-			wg.Go(func() { r.testDNS(ctx, p, r.report.Bridge.Name, addr) })
-		}
+	wg.Go(func() { r.testAll(ctx, peers) })
+	exposures := Exposures(r.report)
+	for _, n := range chooseNetworks(joinedNetworks(r.report), exposures) {
+		wg.Go(func() { r.testNetwork(ctx, n, exposures[n.ID], peers) })
 	}
 	wg.Go(func() { r.testDockerDNS(ctx) })
-	if len(peers) > 0 {
-		wg.Go(func() { r.testRoute(ctx, peers[0]) })
-	}
 	wg.Wait()
+
 	key := func(r Result) string {
 		return fmt.Sprint(r.Network, "\x00", r.Traffic.Kind, "\x00", r.Service, "\x00", r.Target, "\x00", r.Traffic.IPv6)
 	}
@@ -139,12 +128,35 @@ func (r *run) add(result Result) {
 		result.Outcome, result.Late, result.Reason = Skipped, true, "the time ran out"
 	}
 	result.Network = r.network.Name
+	result.Traffic.Interface = r.host.Interface
 	r.collect(result)
 }
 
-// testContainers tests the way to other containers: on this host, on some neighbours, and behind virtual addresses.
-func (r *run) testContainers(ctx context.Context, peers []mesh.ConnStatus) {
+// probeConfig gives a probe its default routes via the host.
+func (r *run) probeConfig() (c hostnet.ProbeConfig) {
+	for _, addr := range r.host.Addresses {
+		if addr.Addr().Is4() {
+			c.Gateway = addr.Addr()
+		} else if r.cfg.Pools().Range6().IsValid() {
+			c.Gateway6 = addr.Addr()
+		}
+	}
+	return c
+}
+
+// testAll runs the tests of one network: the host's DNS server and routing, and the way to other
+// containers on this host, on some neighbours, and behind virtual addresses.
+func (r *run) testAll(ctx context.Context, peers []mesh.ConnStatus) {
 	var wg sync.WaitGroup
+	for _, addr := range r.host.Addresses {
+		if slices.ContainsFunc(r.own, func(own netip.Prefix) bool { return own.Contains(addr.Addr()) }) {
+			wg.Go(func() { r.testDNS(ctx, r.probe, r.report.Bridge.Name, addr) })
+		}
+	}
+	if len(peers) > 0 {
+		wg.Go(func() { r.testRoute(ctx, peers[0]) })
+	}
+
 	for _, conn := range append([]mesh.ConnStatus{{Name: r.report.Router.Name}}, peers...) {
 		wg.Go(func() { r.testPeer(ctx, conn) })
 	}
