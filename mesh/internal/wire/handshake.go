@@ -36,13 +36,16 @@ const (
 // ErrNoPassword is the case of reason.ErrPassword in which trying another password is useless.
 var ErrNoPassword = fmt.Errorf("%w: the other end has none", reason.ErrPassword)
 
+// errNoPasswordHere is the opposite of ErrNoPassword.
+var errNoPasswordHere = fmt.Errorf("%w: the other end has one, this one does not", reason.ErrPassword)
+
 // A Handshake configures one end of the handshake (section 2). Both ends agree on a version, derive a
 // key if there is a password, and exchange features.
 //
 // With a password, a handshake succeeds only after the other end has proved that it knows the password.
 // The acceptor sends nothing encrypted before it has decrypted a message of the initiator, so an attacker
 // who dials gets only one guess per connection (section 11.4). This cannot deadlock, because the
-// initiator always sends immediately.
+// initiator never waits for anything encrypted before it sends.
 type Handshake struct {
 	Self       Features
 	MinVersion int // lowest acceptable version
@@ -54,6 +57,12 @@ type Handshake struct {
 	Identity         ed25519.PrivateKey // if it is set together with Password, the PAKE is offered
 	RequirePAKE      bool
 	AllowUnencrypted bool // accept a peer without a password despite Password
+
+	// AwaitHeader makes a dialler receive the remote header before it sends its own. Weave Net refuses
+	// the header of RequirePAKE, possibly before it has sent anything; see awaitsFlag. Routers do not
+	// wait, because they dial again, and sending first saves them a retransmission timeout if the last
+	// segment of TCP's handshake is lost.
+	AwaitHeader bool
 
 	keys *crypto.KeyPair // nil: a new pair is generated
 }
@@ -75,7 +84,8 @@ type Session struct {
 	In      *Reader
 	Out     *Writer
 
-	gcm bool // AES-GCM has replaced secretbox
+	gcm        bool // AES-GCM has replaced secretbox
+	remotePAKE bool // the remote header offers the PAKE, so the remote end has a password
 }
 
 // Run performs the handshake, writing to c and reading from r. After an error, the caller must
@@ -135,23 +145,31 @@ func (h *Handshake) versions() (low, high byte) {
 func (h *Handshake) header(c deadlineWriter, s *Session) (headers []byte, err error) {
 	low, high := h.versions()
 	ours := append([]byte(protocolName), low, high)
+
+	if h.AwaitHeader {
+		if _, err := s.In.r.Peek(len(ours)); err != nil {
+			return nil, noHeader(err)
+		}
+	}
+
 	if _, err := c.Write(ours); err != nil {
 		return nil, err
 	}
 	var theirs [len(protocolName) + 2]byte
 	if _, err := io.ReadFull(s.In.r, theirs[:]); err != nil {
-		return nil, fmt.Errorf("no header: %w", unexpected(err)) // the remote may be starting or stopping
+		return nil, noHeader(err)
 	}
 	if !bytes.HasPrefix(theirs[:], []byte(protocolName)) {
 		return nil, fmt.Errorf("%w: unknown header", reason.ErrIncompatible)
 	}
 	theirLow, theirHigh := theirs[len(theirs)-2], theirs[len(theirs)-1]
+	s.remotePAKE = theirHigh >= versionPAKE
 	version := min(high, theirHigh)
 	switch {
 	case version < versionPAKE && h.RequirePAKE:
 		return nil, reason.ErrNoPAKE
 	case theirLow == versionPAKE && len(h.Password) == 0 && h.MaxVersion == 0:
-		return nil, fmt.Errorf("%w: the other end has one, this one does not", reason.ErrPassword)
+		return nil, errNoPasswordHere
 	case version < max(low, theirLow):
 		return nil, fmt.Errorf("%w: versions %d to %d here, %d to %d at the other end", reason.ErrIncompatible, low, high, theirLow, theirHigh)
 	}
@@ -166,6 +184,10 @@ func (h *Handshake) header(c deadlineWriter, s *Session) (headers []byte, err er
 	return slices.Concat(theirs[:], ours), nil
 }
 
+// noHeader explains an error from reading the header. The remote end may be starting or stopping, or
+// may limit the rate of connections.
+func noHeader(err error) error { return fmt.Errorf("no header: %w", unexpected(err)) }
+
 func (h *Handshake) keyPair() (crypto.KeyPair, error) {
 	if h.keys != nil {
 		return *h.keys, nil
@@ -175,17 +197,22 @@ func (h *Handshake) keyPair() (crypto.KeyPair, error) {
 
 // version2 exchanges flags, keys and sealed features.
 func (h *Handshake) version2(c deadlineWriter, s *Session) (map[string]string, error) {
-	if len(h.Password) == 0 {
-		return h.clear2(c, s)
-	}
-	// Two ends that both wait here would have selected the PAKE.
-	if h.AllowUnencrypted && h.offersPAKE() {
-		if flag, err := s.In.r.Peek(1); err != nil {
+	encrypt := len(h.Password) > 0
+	if h.awaitsFlag(s) {
+		flag, err := s.In.r.Peek(1)
+		if err != nil {
 			return nil, unexpected(err)
-		} else if flag[0] == 0 {
-			return h.clear2(c, s)
+		}
+		if flag[0] == 0 && h.adaptsFlag() {
+			encrypt = false
 		}
 	}
+
+	// The flag is sent even if it differs from the remote flag, so that both ends learn the cause.
+	if !encrypt {
+		return h.clear2(c, s)
+	}
+
 	pair, err := h.keyPair()
 	if err != nil {
 		return nil, err
@@ -222,6 +249,20 @@ func (h *Handshake) version2(c deadlineWriter, s *Session) (map[string]string, e
 	return m, blamePassword(err)
 }
 
+// adaptsFlag reports whether this end sends whichever encryption flag it receives. Two such ends
+// never wait for each other, because they select the PAKE.
+func (h *Handshake) adaptsFlag() bool { return h.AllowUnencrypted && h.offersPAKE() }
+
+// awaitsFlag reports whether this end receives the remote encryption flag before it sends its own.
+//
+// Weave Net writes while it reads, and resets the connection on seeing the wrong flag. Its own flag
+// may be unsent at that moment, and the reset alone does not tell the cause. Waiting costs a dialler
+// no round trip, because an acceptor that does not offer the PAKE sends its flag as soon as it has
+// the dialler's header.
+func (h *Handshake) awaitsFlag(s *Session) bool {
+	return h.adaptsFlag() || (h.Outbound && !s.remotePAKE)
+}
+
 // acceptFirst reads the initiator's first encrypted message, and keeps the key of the password that
 // decrypts it.
 func (h *Handshake) acceptFirst(s *Session, pair crypto.KeyPair, remote []byte) ([]byte, error) {
@@ -250,7 +291,13 @@ func (h *Handshake) clear2(c deadlineWriter, s *Session) (map[string]string, err
 	if _, err := c.Write(frame); err != nil {
 		return nil, err
 	}
-	if err := readFlag(s.In.r, 0); err != nil {
+
+	// A reset can overtake the flag of the remote end, but its header has already shown a password.
+	err = readFlag(s.In.r, 0)
+	if s.remotePAKE && reason.ClosedByRemote(err) {
+		return nil, fmt.Errorf("%w: %w", errNoPasswordHere, err)
+	}
+	if err != nil {
 		return nil, err
 	}
 	return s.In.Features()
@@ -268,7 +315,7 @@ func readFlag(r io.ByteReader, want byte) error {
 	case want == 1:
 		return ErrNoPassword
 	default:
-		return fmt.Errorf("%w: the other end has one, this one does not", reason.ErrPassword)
+		return errNoPasswordHere
 	}
 }
 
@@ -335,7 +382,7 @@ func (h *Handshake) version1(c deadlineWriter, s *Session) (map[string]string, e
 	case remote == nil && len(h.Password) > 0:
 		return nil, ErrNoPassword
 	case remote != nil && len(h.Password) == 0:
-		return nil, fmt.Errorf("%w: the other end has one, this one does not", reason.ErrPassword)
+		return nil, errNoPasswordHere
 	case remote != nil:
 		err = h.prove1(c, s, pair, remote)
 	}
