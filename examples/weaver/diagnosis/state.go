@@ -11,6 +11,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/cni"
 	"github.com/overweave/overweave/examples/weaver/events"
+	"github.com/overweave/overweave/examples/weaver/internal/match"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/examples/weaver/status"
@@ -51,7 +52,7 @@ func (s *Service) state() events.State {
 			st.Drops[fmt.Sprintf("%s, %s to %s", reason, c.Link.Overlay, name)] = n
 		}
 	}
-	for _, att := range r.Attachments {
+	for _, att := range match.Workloads(r) {
 		var addrs []string
 		for _, a := range att.Addresses {
 			addrs = append(addrs, a.Addr().String())

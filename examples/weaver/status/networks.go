@@ -7,6 +7,7 @@ import (
 	"text/tabwriter"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/match"
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/ipam/network"
@@ -23,7 +24,7 @@ func Networks(r api.Report) string {
 			if n.Subnet6.IsValid() {
 				subnets += "," + n.Subnet6.String()
 			}
-			for _, att := range r.Attachments {
+			for _, att := range match.Workloads(r) {
 				if att.NetworkID == n.ID {
 					attached++
 				}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/match"
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/diagnose"
@@ -109,9 +110,9 @@ func bridgeSummary(r api.Report) string {
 		field("Addresses", listOrNone(b.Addresses)) + field("Attached", attachedSummary(r)) + trouble(append(b.Faults, b.Trouble)...) + firewallSummary(r)
 }
 
-// attachedSummary returns the number of attachments, and the IDs of those whose interface no longer exists.
+// attachedSummary returns the number of workloads, and the IDs of those whose interface no longer exists.
 func attachedSummary(r api.Report) string {
-	n, missing := len(r.Attachments), missingNames(r)
+	n, missing := len(match.Workloads(r)), missingNames(r)
 	if len(missing) == 0 {
 		return fmt.Sprint(n)
 	}

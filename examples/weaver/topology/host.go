@@ -15,6 +15,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/paths"
 	"github.com/overweave/overweave/examples/weaver/status"
 	"github.com/overweave/overweave/examples/weaver/traffic"
+	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -113,6 +114,7 @@ func (d *Describer) Describe(now time.Time, r api.Report) Host {
 		}
 		h.Containers = append(h.Containers, Container{att.ID, names, att.Addresses, rate, att.Network})
 	}
+	h.separateOwnInterfaces()
 	h.Talks = d.talks.Rates(now, ports)
 	h.Links, h.Relayed = Links(direct, rates), Links(relayed, rates)
 	byPeer := paths.ByPeer(r)
@@ -127,6 +129,20 @@ func (d *Describer) Describe(now time.Time, r api.Report) Host {
 		}
 	}
 	return h
+}
+
+// separateOwnInterfaces turns the host's own interfaces in named networks, which reports list among
+// the containers, into addresses of the host.
+func (h *Host) separateOwnInterfaces() {
+	var containers []Container
+	for _, c := range h.Containers {
+		if overlayip.IsHostInterface(c.ID) {
+			h.Addresses = slices.Concat(h.Addresses, c.Addresses)
+		} else {
+			containers = append(containers, c)
+		}
+	}
+	h.Containers = containers
 }
 
 // sessions describes the sessions with peers that are not connected as if they were connections.

@@ -17,6 +17,9 @@ const HostID = reserved + "expose"
 // HostNetworkPrefix and the ID of a named network form the ID of the host's own attachment to that network.
 const HostNetworkPrefix = HostID + ":"
 
+// IsHostInterface reports whether an ID belongs to the host's own attachment to a named network.
+func IsHostInterface(id string) bool { return strings.HasPrefix(id, HostNetworkPrefix) }
+
 // ExtraPrefix and the ID of an attachment form the owner of the addresses that a container has added
 // to its interface by itself.
 const ExtraPrefix = reserved + "extra:"

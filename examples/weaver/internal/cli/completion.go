@@ -12,6 +12,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/examples/weaver/internal/match"
 	"github.com/overweave/overweave/examples/weaver/status"
 	"github.com/overweave/overweave/examples/weaver/topology"
 )
@@ -85,7 +86,7 @@ func unreachablePeers(r api.Report) (names []string) {
 }
 
 func containerNames(r api.Report) (names []string) {
-	for _, a := range r.Attachments {
+	for _, a := range match.Workloads(r) {
 		names = append(names, topology.Container{ID: a.ID, Names: a.Names}.Label())
 	}
 	if r.DNS != nil {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/match"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/examples/weaver/status"
 	"github.com/overweave/overweave/internal/compose/overlayip"
@@ -86,7 +87,7 @@ func listNetworks(report api.Report) (list []listedNetwork) {
 	for _, n := range all.Networks {
 		listed := listedNetwork{Network: n, Duplicate: slices.Contains(all.Yielded, n), InDoubt: slices.Contains(all.Doubtful, n)}
 		listed.Conflict = slices.ContainsFunc(all.Conflicts, func(pair [2]network.Network) bool { return slices.Contains(pair[:], n) })
-		for _, att := range report.Attachments {
+		for _, att := range match.Workloads(report) {
 			if att.NetworkID == n.ID {
 				listed.Attached++
 			}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
+	"github.com/overweave/overweave/examples/weaver/internal/match"
 	"github.com/overweave/overweave/examples/weaver/internal/paths"
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/examples/weaver/status"
@@ -44,7 +45,7 @@ func overview(r api.Report, p painter) string {
 	}
 
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s: %s, %s, %s, %s\n", health, self, countReachable(peers), count(len(r.Attachments), "container"), encryption)
+	fmt.Fprintf(&b, "%s: %s, %s, %s, %s\n", health, self, countReachable(peers), count(len(match.Workloads(r)), "container"), encryption)
 	b.WriteString(problemLines(list, false, p.paint(red, "!")) + problemLines(list, true, p.paint(yellow, "!")))
 	if len(peers) > 0 {
 		b.WriteString("\n" + peerTable(r, peers, p))

@@ -21,6 +21,12 @@ import (
 // minPrefix is the length of the shortest abbreviated ID. Nomad prints 8 characters, and Docker 12.
 const minPrefix = 8
 
+// Workloads returns the containers and guests of this host. A report also lists the host's own
+// interfaces in named networks as attachments.
+func Workloads(report api.Report) []api.Attachment {
+	return filter(report.Attachments, func(att api.Attachment) bool { return !overlayip.IsHostInterface(att.ID) })
+}
+
 // Attachments returns the attachments of this host that text names. The first kind of name that
 // matches wins:
 //
