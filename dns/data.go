@@ -12,8 +12,10 @@ import (
 // A delta is a set of entries that is queued for sending. It is immutable, so it is encoded only
 // once for all connections.
 type delta struct {
-	at      int64   // Unix seconds
-	entries []Entry // in wire order, with unique keys
+	at int64 // Unix seconds
+	// runs holds the entries, oldest run first. Each run is in wire order, has unique keys, and is more
+	// than twice as long as the next run. A key may occur in several runs.
+	runs    [][]Entry
 	encoded func() [][]byte
 	canWait bool
 }
@@ -30,6 +32,25 @@ func newDeferrableDelta(at int64, entries []Entry, canWait bool) gossip.Data {
 	if len(entries) == 0 {
 		return nil
 	}
+	return deltaOfRuns(at, [][]Entry{newRun(entries)}, canWait)
+}
+
+func deltaOfRuns(at int64, runs [][]Entry, canWait bool) *delta {
+	d := &delta{at: at, runs: runs, canWait: canWait}
+	d.encoded = sync.OnceValue(func() [][]byte { return encode(d.at, d.entries()) })
+	return d
+}
+
+// entries returns all entries in wire order, with unique keys. The caller must not modify them.
+func (d *delta) entries() []Entry {
+	if len(d.runs) == 1 {
+		return d.runs[0]
+	}
+	return newRun(slices.Concat(d.runs...))
+}
+
+// newRun removes duplicate keys as newDelta describes, and sorts the entries. It reuses the slice.
+func newRun(entries []Entry) []Entry {
 	seen := make(map[key]int, len(entries))
 	unique := entries[:0]
 	for _, e := range entries {
@@ -44,9 +65,7 @@ func newDeferrableDelta(at int64, entries []Entry, canWait bool) gossip.Data {
 		}
 	}
 	slices.SortFunc(unique, wireCompare)
-	d := &delta{at: at, entries: unique, canWait: canWait}
-	d.encoded = sync.OnceValue(func() [][]byte { return encode(d.at, d.entries) })
-	return d
+	return unique
 }
 
 // Encode implements [gossip.Data].
@@ -59,11 +78,29 @@ func (d *delta) CanWait() bool { return d.canWait }
 func (d *delta) Merge(other gossip.Data) gossip.Data {
 	switch o := other.(type) {
 	case *delta:
-		return newDeferrableDelta(max(d.at, o.at), slices.Concat(d.entries, o.entries), d.canWait && o.canWait)
+		return deltaOfRuns(max(d.at, o.at), joinRuns(d.runs, o.runs), d.canWait && o.canWait)
 	case *state:
 		return o
 	}
 	return d
+}
+
+// joinRuns returns the runs of two deltas, and modifies neither.
+//
+// A burst of registrations merges one entry at a time into the queued delta. Combining only runs of
+// similar length, as a log-structured merge tree does, copies each entry O(log n) times instead of
+// n times, and still keeps repeated keys from piling up.
+func joinRuns(older, newer [][]Entry) [][]Entry {
+	runs := slices.Clone(older)
+	for _, run := range newer {
+		for len(runs) > 0 && len(runs[len(runs)-1]) <= 2*len(run) {
+			last := len(runs) - 1
+			run = newRun(slices.Concat(runs[last], run))
+			runs = runs[:last]
+		}
+		runs = append(runs, run)
+	}
+	return runs
 }
 
 // stateFresh is how long the encoding of an unchanged table is reused. The encoding contains a
