@@ -13,18 +13,26 @@ import (
 //
 // The error wraps [ErrOutsideDomain], [ErrInvalidName] or [ErrNotIPv4].
 func (t *Table) Register(name, owner string, addr netip.Addr) error {
-	name, addr = fqdn(name), addr.Unmap()
+	if err := t.Check(name, owner, addr); err != nil {
+		return err
+	}
+	return t.add(storedName(fqdn(name)), owner, addr.Unmap())
+}
+
+// Check returns the error that [Table.Register] would return. It changes nothing.
+func (t *Table) Check(name, owner string, addr netip.Addr) error {
+	name = fqdn(name)
 	if !within(lower(name), t.cfg.Domain) {
 		return fmt.Errorf("dns: register %q: %w %s", name, ErrOutsideDomain, t.cfg.Domain)
 	}
-	if err := t.add(storedName(name), owner, addr); err != nil {
+	if err := t.checkEntry(storedName(name), owner, addr.Unmap()); err != nil {
 		return fmt.Errorf("dns: register %s: %w", name, err)
 	}
 	return nil
 }
 
-// add validates an entry of this peer, makes it live and announces it.
-func (t *Table) add(name, owner string, addr netip.Addr) error {
+// checkEntry validates an entry of this peer, whose name is in the stored form.
+func (t *Table) checkEntry(name, owner string, addr netip.Addr) error {
 	if err := checkName(name); err != nil {
 		return err
 	}
@@ -34,6 +42,15 @@ func (t *Table) add(name, owner string, addr netip.Addr) error {
 	if !addr.Is4() && (!t.cfg.IPv6 || !addr.Is6() || addr.Zone() != "") {
 		return fmt.Errorf("%w: %v", ErrNotIPv4, addr)
 	}
+	return nil
+}
+
+// add validates an entry of this peer, makes it live and announces it.
+func (t *Table) add(name, owner string, addr netip.Addr) error {
+	if err := t.checkEntry(name, owner, addr); err != nil {
+		return err
+	}
+
 	e, changed := t.restore(Entry{Hostname: name, Origin: t.self, Owner: owner, Addr: addr})
 	t.broadcast([]Entry{e})
 	if changed {

@@ -81,6 +81,14 @@ func (r *Registry) Create(ctx context.Context, want Network) (Network, error) {
 	return n, nil
 }
 
+// CheckCreate returns an error if [Registry.Create] would refuse a new network after the creation of
+// the planned networks. It changes nothing and asks no peer, so Create can still fail because of
+// allocated addresses or an unreachable peer.
+func (r *Registry) CheckCreate(want Network, planned ...Network) error {
+	want.Name = normalize(want.Name)
+	return r.creator.check(want, planned)
+}
+
 func isZero(p netip.Prefix) bool { return !p.IsValid() }
 
 // Remove removes the network with the given name or ID from all peers, and returns its subnets to

@@ -11,6 +11,7 @@ import (
 	"log/slog"
 	mathrand "math/rand/v2"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/backoff"
@@ -87,10 +88,7 @@ func (c *creator) create(ctx context.Context, want Network) (Network, error) {
 	if err := awaitRing(ctx, c.ipam); err != nil {
 		return Network{}, err
 	}
-	request := createRequest{Want: want, Token: rand.Text()}
-	if c.ipam6 != nil {
-		request.Range6, request.Default6 = c.ipam6.Prefixes()
-	}
+	request := c.newRequest(want)
 	response, err := c.delegate(ctx, request)
 	if err != nil || response.Refusal == "" && !c.replicator.admits(response.Network) { // the coordinator is down or outdated
 		response, err = c.coordinate(ctx, c.cluster.self(), request)
@@ -108,6 +106,28 @@ func (c *creator) create(ctx context.Context, want Network) (Network, error) {
 	c.catalog.learn(news{created: []entry{n}})
 	c.replicator.expected.add(networkKey + n.ID) // the coordinator may fail before its record has spread
 	return n.Network, c.secure(ctx, change{Created: n})
+}
+
+func (c *creator) newRequest(want Network) createRequest {
+	request := createRequest{Want: want, Token: rand.Text()}
+	if c.ipam6 != nil {
+		request.Range6, request.Default6 = c.ipam6.Prefixes()
+	}
+	return request
+}
+
+// check implements [Registry.CheckCreate].
+func (c *creator) check(want Network, planned []Network) error {
+	if err := want.checkRequest(); err != nil {
+		return err
+	}
+
+	// Create returns a network that has the name already.
+	existing := slices.Concat(c.catalog.table.Load().list, planned)
+	if slices.ContainsFunc(existing, func(n Network) bool { return n.Name == want.Name }) {
+		return nil
+	}
+	return c.checkRoom(c.newRequest(want), existing)
 }
 
 // awaitRing waits until the allocator has a ring. Prime alone would also wait for the allocator's disk.

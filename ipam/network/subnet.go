@@ -28,30 +28,44 @@ const (
 func (c *creator) propose(from peer.Name, request createRequest, avoid []netip.Prefix, silent []peer.Name) (n Network, err error) {
 	n = request.Want
 	existing := c.catalog.table.Load().list
-	all := inspect.Of(c.ipam).Universe()
-	standard := c.ipam.DefaultSubnet()
-	if len(existing) >= maxNetworks {
-		return n, fmt.Errorf("the cluster has %d networks, which is the limit", maxNetworks)
-	}
-	if err := errors.Join(checkCarved(n.Subnet, all, standard), checkCarved(n.Subnet6, request.Range6, request.Default6)); err != nil {
+	if err := c.checkRoom(request, existing); err != nil {
 		return n, err
 	}
+
 	for _, other := range existing {
-		if n.clashes(other) {
-			return n, fmt.Errorf("the subnet overlaps network %s", other)
-		}
 		avoid = append(avoid, other.Subnet, other.Subnet6)
 	}
 	if !n.Subnet.IsValid() {
 		n.Subnet = c.place(from, avoid, silent)
 	}
 	if !n.Subnet.IsValid() {
-		return n, fmt.Errorf("found no unused subnet in %s among the ranges of reachable peers that support networks; specify a subnet", standard)
+		return n, fmt.Errorf("found no unused subnet in %s among the ranges of reachable peers that support networks; specify a subnet", c.ipam.DefaultSubnet())
 	}
 	if !n.Subnet6.IsValid() && request.Range6.Addr().Is6() {
 		n.Subnet6 = chooseSubnet6(request.Range6, n.Subnet, append(avoid, request.Default6))
 	}
 	return n, nil
+}
+
+// checkRoom returns an error if the requested network does not fit into the ranges beside the existing networks.
+func (c *creator) checkRoom(request createRequest, existing []Network) error {
+	if len(existing) >= maxNetworks {
+		return fmt.Errorf("the cluster has %d networks, which is the limit", maxNetworks)
+	}
+
+	n := request.Want
+	err4 := checkCarved(n.Subnet, inspect.Of(c.ipam).Universe(), c.ipam.DefaultSubnet())
+	err6 := checkCarved(n.Subnet6, request.Range6, request.Default6)
+	if err := errors.Join(err4, err6); err != nil {
+		return err
+	}
+
+	for _, other := range existing {
+		if n.clashes(other) {
+			return fmt.Errorf("the subnet overlaps network %s", other)
+		}
+	}
+	return nil
 }
 
 // place chooses the IPv4 subnet for propose, or returns zero. It resorts to the ranges of silent

@@ -98,8 +98,8 @@ func (p Pools) AllocatePreferred(ctx context.Context, owner string, subnet netip
 
 // Claim records that owner uses an address. It does nothing if the family has no allocator.
 func (p Pools) Claim(ctx context.Context, owner string, addr netip.Prefix) error {
-	if IsSharedGateway6(addr.Addr()) {
-		return fmt.Errorf("%w: %s is reserved for the shared gateway", ipam.ErrConflict, addr.Addr())
+	if err := p.CheckClaim(addr.Addr()); err != nil {
+		return err
 	}
 	if a := p.of(addr.Addr()); a != nil {
 		return a.Claim(ctx, owner, addr)
@@ -177,4 +177,15 @@ func (p Pools) Range6() (all netip.Prefix) {
 		all, _ = p.V6.Prefixes()
 	}
 	return all
+}
+
+// CheckClaim returns an error if no owner can claim an address.
+func (p Pools) CheckClaim(addr netip.Addr) error {
+	if IsSharedGateway6(addr) {
+		return fmt.Errorf("%w: %s is reserved for the shared gateway", ipam.ErrConflict, addr)
+	}
+	if p.V6 != nil && addr.Is6() && !addr.IsGlobalUnicast() {
+		return fmt.Errorf("%w %s: want a unicast IPv6 address that is not link-local", ipam.ErrInvalidSubnet, addr)
+	}
+	return nil
 }

@@ -75,6 +75,20 @@ func (m *Manager) Declare(ctx context.Context, want workload.Record, isMovable b
 	})
 }
 
+// CheckDeclare returns the error with which Declare would refuse a workload before it claims the
+// addresses. It changes nothing.
+func (m *Manager) CheckDeclare(want workload.Record, isMovable bool) (err error) {
+	c := &change{m: m, prev: m.record(want.ID), intent: m.restoreIntent(want, isMovable)}
+	if c.prev.IsPlaceholder() || c.prev.Phase == workload.Departed { // Declare removes such a record first
+		c.prev = workload.Record{ID: want.ID}
+	}
+
+	if c.next, err = workload.Next(c.prev, c.intent); err != nil {
+		return err
+	}
+	return c.check()
+}
+
 func (m *Manager) restoreIntent(want workload.Record, isMovable bool) workload.Restore {
 	intent := workload.Restore{
 		Source: workload.Source{Identity: want.Identity, GuestOptions: want.GuestOptions},

@@ -175,7 +175,7 @@ func (r *run) addressObstacle(p netip.Prefix, owner string) error {
 	if held && !isOwn && !h.Exited {
 		return h.conflict()
 	}
-	return cmp.Or(r.familyObstacle(addr), r.rangeObstacle(addr))
+	return cmp.Or(r.familyObstacle(addr), r.cfg.Pools.CheckClaim(addr), r.rangeObstacle(addr))
 }
 
 func (r *run) familyObstacle(addr netip.Addr) error {
@@ -183,6 +183,18 @@ func (r *run) familyObstacle(addr netip.Addr) error {
 		return overlayip.Disabled(addr, r.cfg.Terms)
 	}
 	return nil
+}
+
+// subnetObstacle is like rangeObstacle for all addresses of a subnet.
+func (r *run) subnetObstacle(subnet netip.Prefix) error {
+	err := r.rangeObstacle(subnet.Addr())
+	for _, entry := range r.ring {
+		first, _ := netip.ParseAddr(entry.Token) // the allocator has formatted it
+		if subnet.Contains(first) {
+			err = cmp.Or(err, r.rangeObstacle(first))
+		}
+	}
+	return err
 }
 
 // rangeObstacle returns an error if an address lies in the range of an unreachable peer, such as

@@ -30,6 +30,16 @@ type run struct {
 	results  []backup.Result
 
 	unrestricted error // why the host must not get its addresses and routes, or nil
+
+	planned planned
+}
+
+// planned holds the items that a dry run would have created so far, because they decide about later
+// items. It stays empty in a real run, in which the node has those items.
+type planned struct {
+	networks []network.Network
+	routes   []network.Offer
+	subnets  []netip.Prefix // the host would have an address in each, in the default network
 }
 
 // Apply implements node.Node.Apply.
@@ -101,9 +111,7 @@ func (r *run) applyPart(ctx context.Context, part backup.Host) error {
 		r.applyRoute(ctx, route, present.Routes)
 	}
 
-	for _, n := range part.Names {
-		r.applyName(ctx, n, present.Names)
-	}
+	r.applyNames(ctx, part.Names, present.Names)
 	for _, w := range part.Workloads {
 		r.applyWorkload(ctx, w, present.Workloads)
 	}

@@ -4,8 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"sort"
 	"strings"
 
+	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/fastdp/node/backup"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/internal/compose/nodeext"
@@ -59,17 +61,12 @@ func (m *Manager) checkSettings(c backup.Cluster) error {
 }
 
 func (m *Manager) checkPart(path string, h backup.Host) error {
-	for i, r := range h.Routes {
-		if m.cfg.Networks == nil {
-			break
-		}
-		if err := m.cfg.Networks.CheckOffers([]network.Offer{offerOf(r)}); err != nil {
-			return invalid(fmt.Sprintf("%s.routes[%d]", path, i), "%v", err)
-		}
+	if err := m.checkRoutes(path+".routes", h.Routes); err != nil {
+		return err
 	}
 
 	for i, n := range h.Names {
-		if err := m.checkDomain(n.Name); err != nil {
+		if err := m.checkName(n); err != nil {
 			return invalid(fmt.Sprintf("%s.names[%d].name", path, i), "%v", err)
 		}
 	}
@@ -80,6 +77,39 @@ func (m *Manager) checkPart(path string, h backup.Host) error {
 		}
 	}
 	return nil
+}
+
+// checkRoutes returns an error for the first route that a gateway without other routes would refuse.
+func (m *Manager) checkRoutes(path string, routes []backup.Route) error {
+	if m.cfg.Networks == nil {
+		return nil
+	}
+
+	var offers []network.Offer
+	for _, r := range routes {
+		offers = append(offers, offerOf(r, r.Network)) // the network may have no ID yet
+	}
+
+	// Once a route is refused, so is every longer list.
+	checkUpTo := func(i int) error { return m.cfg.Networks.CheckOffers(offers[:i+1]) }
+	first := sort.Search(len(offers), func(i int) bool { return checkUpTo(i) != nil })
+	if first < len(offers) {
+		return invalid(fmt.Sprintf("%s[%d]", path, first), "%v", checkUpTo(first))
+	}
+	return nil
+}
+
+func (m *Manager) checkName(n backup.Name) error {
+	if err := m.checkDomain(n.Name); err != nil || m.cfg.DNS.Table == nil {
+		return err
+	}
+
+	// An IPv6 address that only this host cannot register is no mistake, because it may be in another part.
+	err := m.cfg.DNS.Table.Check(m.fullName(n.Name), n.Owner, n.Address)
+	if errors.Is(err, dns.ErrNotIPv4) {
+		return nil
+	}
+	return err
 }
 
 func (m *Manager) checkDomain(name string) error {
@@ -114,6 +144,6 @@ func (m *Manager) checkWorkload(w backup.Workload) (key string, err error) {
 	return "", nil
 }
 
-func offerOf(r backup.Route) network.Offer {
-	return network.Offer{Prefix: r.Prefix, NoMasquerade: r.NoMasquerade, Inbound: r.Inbound}
+func offerOf(r backup.Route, networkID string) network.Offer {
+	return network.Offer{Prefix: r.Prefix, NetworkID: networkID, NoMasquerade: r.NoMasquerade, Inbound: r.Inbound}
 }

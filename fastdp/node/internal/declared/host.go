@@ -4,15 +4,15 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"net/netip"
 	"slices"
 
 	"github.com/overweave/overweave/fastdp/node/backup"
 	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/ipam/network"
 )
 
-// This file applies the items that belong to the host itself.
+// This file applies the host's own restrictions, addresses and routes.
 
 // applyRestrictions gives the host the saved restrictions, or sets r.unrestricted.
 func (r *run) applyRestrictions(ctx context.Context, saved, present backup.Host) {
@@ -82,6 +82,8 @@ func (r *run) applyExposure(ctx context.Context, saved backup.Exposure, present 
 	})
 	if !created {
 		r.unjoined = append(r.unjoined, saved.Network)
+	} else if r.dryRun && saved.Network == "" {
+		r.planned.subnets = append(r.planned.subnets, saved.Address)
 	}
 }
 
@@ -108,102 +110,46 @@ func (r *run) applyRoute(ctx context.Context, saved backup.Route, present []back
 		plan.obstacle = cmp.Or(plan.obstacle, errors.New("the host lacks its address in that network"))
 	}
 
-	r.create(ctx, plan, func(ctx context.Context) error {
+	// A network that a dry run has not created has no ID, so its name tells its routes apart.
+	offer := offerOf(saved, cmp.Or(n.ID, n.Name))
+	if plan.obstacle == nil {
+		plan.obstacle = r.cfg.Routes.CheckAdd(offer, r.planned.routes...)
+	}
+
+	created := r.create(ctx, plan, func(ctx context.Context) error {
 		if err := r.cfg.Routes.RestrictExits(n.ID, saved.Closed); err != nil {
 			return err
 		}
-
-		offer := offerOf(saved)
-		offer.NetworkID = n.ID
 		_, err := r.cfg.Routes.Add(ctx, offer)
 		return err
 	})
+	if created && r.dryRun {
+		r.planRoute(offer)
+	}
 }
 
-func (r *run) applyName(ctx context.Context, saved backup.Name, present []backup.Name) {
-	saved = canonicalName(saved)
-	saved.Name = r.fullName(saved.Name)
-	if saved.Owner == overlayip.HostID {
-		saved.Address = r.ownAddress(saved.Address)
-	}
+// planRoute records a route of a dry run. A gateway that has no address of the route's IP version
+// allocates one in the default subnet.
+func (r *run) planRoute(o network.Offer) {
+	r.planned.routes = append(r.planned.routes, o)
 
-	item := fmt.Sprintf("name %s for %s", saved.Name, saved.Address)
-	if slices.Contains(present, saved) {
-		r.report(item, backup.Unchanged, "")
+	is4 := o.Prefix.Addr().Is4()
+	hasAddress := slices.ContainsFunc(r.ownSubnets(), func(p netip.Prefix) bool { return p.Addr().Is4() == is4 })
+	if o.NetworkID != "" || hasAddress {
 		return
 	}
 
-	// Access lists refer to names. If the name has been pointed elsewhere since the export, its
-	// old address would widen those lists.
-	if addr := r.newAddressOf(saved.Name); addr.IsValid() {
-		r.report(item, backup.Differs, "the name now has the address "+addr.String())
-		return
+	if is4 {
+		r.planned.subnets = append(r.planned.subnets, r.cfg.Pools.V4.DefaultSubnet())
+	} else {
+		_, subnet := r.cfg.Pools.V6.Prefixes()
+		r.planned.subnets = append(r.planned.subnets, subnet)
 	}
-
-	r.create(ctx, creation{item: item, obstacle: r.nameObstacle(saved)}, func(context.Context) error {
-		return r.cfg.DNS.Add(saved.Name, cmp.Or(saved.Owner, externOwner), saved.Address)
-	})
 }
 
-func (r *run) nameObstacle(n backup.Name) error {
-	if r.cfg.DNS.Table == nil {
-		return errors.New("DNS is disabled on this host")
-	}
-
-	// A dry run has not given the host its addresses.
-	isExposed := r.dryRun || overlayip.Has(r.cfg.HostAddrs.Addresses(), n.Address)
-	if n.Owner == overlayip.HostID && !isExposed {
-		return errors.New("it names the host, which has no address in the default network")
-	}
-	return r.familyObstacle(n.Address)
-}
-
-// newAddressOf returns an address that has a name in the cluster but not in the backup, or zero.
-func (r *run) newAddressOf(name string) netip.Addr {
-	if r.cfg.DNS.Table == nil {
-		return netip.Addr{}
-	}
-	if _, exists := r.cfg.DNS.Table.Lookup(name); !exists { // the usual case, which must not copy the table
-		return netip.Addr{}
-	}
-
-	listed, namesHost := r.savedAddressesOf(name)
-	for _, e := range r.cfg.DNS.Table.Entries() {
-		if !e.Live() || r.fullName(e.Hostname) != name || listed[e.Addr] {
-			continue
-		}
-
-		// The name of a host follows it to its new address.
-		if e.Owner != overlayip.HostID || !namesHost {
-			return e.Addr
-		}
-	}
-	return netip.Addr{}
-}
-
-// savedAddressesOf returns the addresses that have a name in the backup, and whether any belongs to a host.
-func (r *run) savedAddressesOf(name string) (listed map[netip.Addr]bool, namesHost bool) {
-	listed = map[netip.Addr]bool{}
-	isName := func(other string) bool { return r.fullName(other) == name }
-
-	for _, h := range r.saved.Hosts {
-		for _, n := range h.Names {
-			if isName(n.Name) {
-				listed[n.Address] = true
-				namesHost = namesHost || n.Owner == overlayip.HostID
-			}
-		}
-
-		for _, w := range h.Workloads {
-			if !slices.ContainsFunc(w.Names, isName) {
-				continue
-			}
-			for _, p := range w.Addresses {
-				listed[p.Addr()] = true
-			}
-		}
-	}
-	return listed, namesHost
+// ownSubnets returns the subnets of the default network in which the host has or would have an address.
+func (r *run) ownSubnets() []netip.Prefix {
+	return slices.Concat(r.cfg.HostAddrs.Addresses(), r.planned.subnets)
 }
 
 // ownAddress returns the host's address in the subnet of its former address. If there is no such

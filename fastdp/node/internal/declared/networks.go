@@ -10,7 +10,6 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/fastdp/node/backup"
-	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/ipam/network"
 )
 
@@ -72,38 +71,40 @@ func (r *run) applyNetwork(ctx context.Context, saved backup.Network) {
 func (r *run) createNetwork(ctx context.Context, item string, saved backup.Network) {
 	n := network.Network{Name: saved.Name, Subnet: saved.Subnet, Subnet6: saved.Subnet6}
 
-	// The registry decides in a real run, because another host may be creating the network too.
-	plan := creation{item: item}
+	plan := creation{item: item, obstacle: r.networkObstacle(n)}
+
+	// A real run asks the owners of the subnet instead. The survey may show the members of this very
+	// network, if another host is applying the backup too.
 	if r.dryRun {
-		plan.obstacle = r.networkObstacle(n)
+		plan.obstacle = cmp.Or(plan.obstacle, r.ownersObstacle(n))
 	}
 
 	created := r.create(ctx, plan, func(ctx context.Context) (err error) {
 		n, err = r.cfg.Networks.Create(ctx, n)
 		return err
 	})
-	if created {
-		r.networks[n.Name] = n
+	if !created {
+		return
+	}
+
+	r.networks[n.Name] = n
+	if r.dryRun {
+		r.planned.networks = append(r.planned.networks, n)
 	}
 }
 
-// networkObstacle predicts why the registry would refuse a network.
+// networkObstacle returns why the registry refuses a network without asking other hosts.
 func (r *run) networkObstacle(n network.Network) error {
-	if n.Subnet6.IsValid() && r.cfg.Pools.V6 == nil {
-		return overlayip.Disabled(n.Subnet6.Addr(), r.cfg.Terms)
-	}
+	return cmp.Or(r.familyObstacle(n.Subnet6.Addr()), r.cfg.Networks.CheckCreate(n, r.planned.networks...))
+}
 
-	for _, other := range r.cfg.Networks.List() {
-		if n.Subnet.Overlaps(other.Subnet) || n.Subnet6.Overlaps(other.Subnet6) {
-			return fmt.Errorf("the subnet overlaps network %s", other)
-		}
-	}
-
+// ownersObstacle predicts why the owners of a subnet would not agree to a network.
+func (r *run) ownersObstacle(n network.Network) error {
 	inUse := filter(slices.Collect(maps.Keys(r.holders)), n.Contains)
 	if len(inUse) > 0 {
 		return r.holders[slices.MinFunc(inUse, netip.Addr.Compare)].conflict()
 	}
-	return nil
+	return r.subnetObstacle(n.Subnet)
 }
 
 // join returns the network for an item with some addresses. The default network is zero.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/overweave/overweave/fastdp/node/backup"
 	"github.com/overweave/overweave/fastdp/node/internal/movable"
@@ -13,13 +14,15 @@ import (
 	"github.com/overweave/overweave/internal/compose/nodeext"
 )
 
+// applyWorkload restores a workload unless it is in present, which is sorted by ID.
 func (r *run) applyWorkload(ctx context.Context, saved backup.Workload, present []backup.Workload) {
 	item := "workload " + saved.ID
 	att := r.attachmentOf(saved)
 	want := workloadOf(att)
 	want.Movable = saved.Movable
 
-	if i := slices.IndexFunc(present, func(w backup.Workload) bool { return w.ID == want.ID }); i >= 0 {
+	byID := func(w backup.Workload, id string) int { return strings.Compare(w.ID, id) }
+	if i, found := slices.BinarySearchFunc(present, want.ID, byID); found {
 		r.compare(item, workloadDifferences(present[i], want))
 		return
 	}
@@ -61,7 +64,7 @@ func (r *run) createWorkload(ctx context.Context, item string, att workload.Reco
 	n, err := r.join(att.Network, att.Addresses...)
 	att.NetworkID = n.ID
 
-	plan := creation{item: item, detail: "parked", obstacle: cmp.Or(err, r.cfg.Rules.Check(att))}
+	plan := creation{item: item, detail: "parked", obstacle: cmp.Or(err, r.cfg.Rules.Check(att), r.cfg.Attachments.CheckDeclare(att, isMovable))}
 	for _, p := range att.Addresses {
 		plan.obstacle = cmp.Or(plan.obstacle, r.addressObstacle(p, att.ID))
 	}

@@ -267,5 +267,10 @@ func (d *Directory) insert(e entry) {
 	for _, p := range e.Addresses {
 		d.byAddr[p.Addr()] = append(d.byAddr[p.Addr()], e.ID)
 	}
-	chans.Wake(d.holdDue)
+
+	// A pass of hold reads all records, so a pass for each restored workload would take quadratic time.
+	urgent := func(p netip.Prefix) bool { return !d.canWaitForHold(p.Addr(), e.Host) }
+	if len(before) > 0 || e.isGateway() || slices.ContainsFunc(e.Addresses, urgent) {
+		chans.Wake(d.holdDue)
+	}
 }

@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 // The hosts of a cluster apply a backup one after another. An expected address is an address in
@@ -51,6 +53,17 @@ func (d *Directory) announceExpected(addrs []netip.Addr) (err error) {
 func (d *Directory) IsExpected(addr netip.Addr) bool {
 	_, expected := d.shared.Get(expectedKey + addr.String())
 	return expected
+}
+
+// canWaitForHold reports whether an address of a new record on host is safe until the next pass of
+// hold. An expected address is excluded already, and the end of the expectation causes a pass.
+func (d *Directory) canWaitForHold(addr netip.Addr, host peer.Name) bool {
+	// The IPv6 allocator has no exclusions, so the owner of a block must claim for other hosts.
+	self := d.cfg.Bus.Self().Name
+	if ipam.BlockOwner(addr) == self && host != self {
+		return false
+	}
+	return d.IsExpected(addr)
 }
 
 // StopExpecting reverses Expect for an address that has been restored.

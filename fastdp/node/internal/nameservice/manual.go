@@ -182,7 +182,7 @@ func (m *manualNames) adopt(value []byte) (err error) {
 		err = n.cfg.Store.DeleteNames([]store.Name{record})
 	} else {
 		n.registerStored(record)
-		err = n.cfg.Store.PutName(record)
+		err = n.cfg.Store.PutNames(record)
 	}
 
 	if err == nil {

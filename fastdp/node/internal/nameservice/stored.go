@@ -1,6 +1,7 @@
 package nameservice
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -17,16 +18,36 @@ import (
 // Add registers a DNS record on behalf of a client, and stores it so that it survives a restart.
 // The names that a container gets when it is attached are stored with the attachment instead.
 func (n *Service) Add(name, id string, addr netip.Addr) error {
-	if err := n.Table.Register(name, id, addr); err != nil {
-		return err
+	return n.AddAll([]store.Name{{Name: name, Owner: id, Addr: addr}})[0]
+}
+
+// AddAll is like Add for several records, and returns the error of each. It ignores their field Attached.
+//
+// Each change of the manual names costs a disk write and a pass over all of them, so a loop that
+// calls Add would take quadratic time.
+func (n *Service) AddAll(records []store.Name) []error {
+	errs := make([]error, len(records))
+	var registered []store.Name
+	for i, record := range records {
+		errs[i] = n.Table.Register(record.Name, record.Owner, record.Addr)
+		if errs[i] != nil {
+			continue
+		}
+
+		record.Addr = record.Addr.Unmap()
+		record.Attached = n.attachments != nil && n.isAttached(record.Owner)
+		registered = append(registered, record)
 	}
-	attached := n.attachments != nil && n.isAttached(id)
-	if err := n.cfg.Store.PutName(store.Name{Name: name, Owner: id, Addr: addr.Unmap(), Attached: attached}); err != nil {
-		return fmt.Errorf("store name %s: %w", name, err)
+
+	if err := n.cfg.Store.PutNames(registered...); err != nil {
+		for i, record := range records {
+			errs[i] = cmp.Or(errs[i], fmt.Errorf("store name %s: %w", record.Name, err))
+		}
+		return errs
 	}
 
 	chans.Wake(n.manualDue)
-	return nil
+	return errs
 }
 
 // isAttached reports whether id is the ID or the container of an attachment.
@@ -44,7 +65,7 @@ func (n *Service) syncStoredNames(changed []dns.Entry) {
 		if !e.Live() {
 			removed = append(removed, record)
 		} else if overlayip.ParseOwner(e.Owner).Kind == overlayip.Host {
-			if err := n.cfg.Store.PutName(record); err != nil {
+			if err := n.cfg.Store.PutNames(record); err != nil {
 				n.cfg.Log.Warn("cannot store DNS name", "name", record.Name, "err", err)
 			}
 		}

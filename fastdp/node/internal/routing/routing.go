@@ -87,7 +87,7 @@ func Open(c Config) (*Manager, error) {
 
 // Add makes the host a gateway, or changes the options of a route. It returns the offer as it is announced.
 func (m *Manager) Add(ctx context.Context, o network.Offer) (network.Offer, error) {
-	if err := m.cfg.Registry.CheckOffers([]network.Offer{o}); err != nil {
+	if err := m.CheckAdd(o); err != nil {
 		return o, err
 	}
 	if err := m.join(ctx, o); err != nil {
@@ -102,6 +102,27 @@ func (m *Manager) Add(ctx context.Context, o network.Offer) (network.Offer, erro
 		return o, errors.Join(err, undo())
 	}
 	return o, nil
+}
+
+// CheckAdd returns the error with which Add would refuse a route after the planned routes. It changes nothing.
+func (m *Manager) CheckAdd(o network.Offer, planned ...network.Offer) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	if err := m.checkRoom(o, planned...); err != nil {
+		return err
+	}
+	if !m.cfg.Pools.Handles(o.Prefix.Addr()) {
+		return overlayip.Disabled(o.Prefix.Addr(), m.cfg.Pools.Terms)
+	}
+	return nil
+}
+
+// checkRoom returns an error unless the registry accepts a route beside the present and the planned
+// routes. The caller holds mu.
+func (m *Manager) checkRoom(o network.Offer, planned ...network.Offer) error {
+	others := slices.DeleteFunc(slices.Concat(m.offers, planned), func(old network.Offer) bool { return sameRoute(old, o) })
+	return m.cfg.Registry.CheckOffers(append(others, o))
 }
 
 // undoer returns a function that restores the present record of a route, or its absence.
@@ -120,9 +141,7 @@ func (m *Manager) add(o network.Offer) (network.Offer, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	records := append(m.without(o), record{Offer: o})
-	offers := slices.DeleteFunc(slices.Clone(m.offers), func(old network.Offer) bool { return sameRoute(old, o) })
-	offers = append(offers, o)
-	if err := m.cfg.Registry.CheckOffers(offers); err != nil {
+	if err := m.checkRoom(o); err != nil {
 		return o, err
 	}
 	if err := m.replace(records); err != nil {
@@ -136,9 +155,6 @@ func (m *Manager) add(o network.Offer) (network.Offer, error) {
 
 // join gives the host an address in the network of an offer.
 func (m *Manager) join(ctx context.Context, o network.Offer) error {
-	if !m.cfg.Pools.Handles(o.Prefix.Addr()) {
-		return overlayip.Disabled(o.Prefix.Addr(), m.cfg.Pools.Terms)
-	}
 	if err := m.cfg.Registry.WaitSync(ctx); err != nil {
 		return err
 	}

@@ -126,7 +126,7 @@ func (s *Store) BringBack() error {
 	}
 
 	for _, n := range p.Names {
-		if err := s.PutName(n); err != nil {
+		if err := s.PutNames(n); err != nil {
 			return err
 		}
 	}

@@ -61,7 +61,7 @@ func openWithGuest(t *testing.T) *Store {
 	s, _ := openWithDisk(t)
 	require.NoError(t, s.SetName(1))
 	require.NoError(t, s.PutAttachments(keptGuest))
-	require.NoError(t, s.PutName(dbName))
+	require.NoError(t, s.PutNames(dbName))
 	allocateAs(t, s, ipam.Holding{Owner: "vm", Addr: keptAddr})
 	return s
 }

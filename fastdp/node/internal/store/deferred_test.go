@@ -41,9 +41,9 @@ func TestUnstoredNamesNeedNoDisk(t *testing.T) {
 	require.NoError(t, err)
 	defer s.Close()
 	stored := Name{Name: "db.weave.local", Owner: "db", Addr: netip.MustParseAddr("10.32.0.1")}
-	require.NoError(t, s.PutName(stored))
+	require.NoError(t, s.PutNames(stored))
 	require.NoError(t, s.update(func(*bolt.Tx) error {
-		return errors.Join(s.PutName(stored), s.DeleteNames([]Name{{Name: "web.weave.local"}}))
+		return errors.Join(s.PutNames(stored), s.DeleteNames([]Name{{Name: "web.weave.local"}}))
 	}))
 	s.Intercept(func() error { return syscall.ENOSPC })
 	require.ErrorIs(t, s.DeleteNames([]Name{stored}), syscall.ENOSPC)

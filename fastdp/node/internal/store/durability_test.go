@@ -37,7 +37,7 @@ func TestFailedWriteIsReportedAndCanBeRepeated(t *testing.T) {
 	archive, _, err := s.OpenArchive()
 	require.NoError(t, err)
 	writes := []func() error{
-		func() error { return s.PutName(dbName) },
+		func() error { return s.PutNames(dbName) },
 		func() error { return archive.Add([]byte("1")) },
 		func() error { _, err := s.IdentityKey(1); return err },
 	}
@@ -78,7 +78,7 @@ func TestCloneKeepsNothingOfItsOriginal(t *testing.T) {
 	s, _ := openWithDisk(t)
 	original, err := s.IdentityKey(1)
 	require.NoError(t, err)
-	require.NoError(t, s.PutName(dbName))
+	require.NoError(t, s.PutNames(dbName))
 	s.PutAttachmentLater(workload.Record{ID: "db", Phase: workload.Running})
 
 	require.NoError(t, s.StartOver(2))
@@ -91,7 +91,7 @@ func TestCloneKeepsNothingOfItsOriginal(t *testing.T) {
 	require.NoError(t, err)
 	require.NotEqual(t, original, key)
 
-	require.NoError(t, s.PutName(dbName))
+	require.NoError(t, s.PutNames(dbName))
 	names, err := s.Names()
 	require.NoError(t, err)
 	require.Len(t, names, 1, "the name no longer counts as stored")

@@ -3,9 +3,11 @@ package store
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/netip"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 
 	bolt "go.etcd.io/bbolt"
@@ -70,20 +72,44 @@ func (s *Store) indexNames() error {
 	})
 }
 
-// PutName stores a DNS record. It does not touch the disk if the record is stored already.
-func (s *Store) PutName(n Name) error {
-	value, err := json.Marshal(n)
-	if err != nil || s == nil {
-		return err
-	}
-	if old, _ := s.names.Load(n.Key()); old == string(value) {
+// PutNames stores DNS records in one transaction. It does not touch the disk if all are stored already.
+func (s *Store) PutNames(names ...Name) error {
+	if s == nil {
 		return nil
 	}
-	err = s.update(func(tx *bolt.Tx) error { return tx.Bucket(bucketNames).Put([]byte(n.Key()), value) })
-	if err == nil {
-		s.names.Store(n.Key(), string(value))
+
+	changed := map[string]string{}
+	for _, n := range names {
+		value, err := json.Marshal(n)
+		if err != nil {
+			return err
+		}
+		if old, _ := s.names.Load(n.Key()); old != string(value) {
+			changed[n.Key()] = string(value)
+		}
 	}
-	return err
+	if len(changed) == 0 {
+		return nil
+	}
+
+	// Bolt splits a page only when it commits, so unsorted keys would take quadratic time to insert.
+	keys := slices.Sorted(maps.Keys(changed))
+	err := s.update(func(tx *bolt.Tx) error {
+		for _, key := range keys {
+			if err := tx.Bucket(bucketNames).Put([]byte(key), []byte(changed[key])); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	for key, value := range changed {
+		s.names.Store(key, value)
+	}
+	return nil
 }
 
 // DeleteNames deletes DNS records. It does not touch the disk if none of them is stored.

@@ -84,12 +84,12 @@ func TestUnchangedNamesAreNotWritten(t *testing.T) {
 		return n
 	}
 	name := Name{Name: "web.weave.local.", Owner: "c1", Addr: netip.MustParseAddr("10.32.0.1")}
-	require.NoError(t, s.PutName(name))
+	require.NoError(t, s.PutNames(name))
 	before := transactions()
-	require.NoError(t, s.PutName(name))
+	require.NoError(t, s.PutNames(name))
 	require.NoError(t, s.DeleteNames([]Name{{Name: "other.weave.local.", Owner: "c1", Addr: name.Addr}}))
 	require.Equal(t, before, transactions())
 	name.Attached = true
-	require.NoError(t, s.PutName(name))
+	require.NoError(t, s.PutNames(name))
 	require.Equal(t, before+1, transactions())
 }
