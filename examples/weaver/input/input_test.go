@@ -96,7 +96,7 @@ func TestPeers(t *testing.T) {
 	requireAll(t, Target, itself, map[string]string{
 		"10.0.0.1": "10.0.0.1", " Host-1 ": "host-1", "HOST:6783": "host:6783", "[fd00::1]": "fd00::1", "[FD00::1]:6783": "[fd00::1]:6783",
 		"fe80::1%Eth0": "fe80::1%Eth0", "http://host": "!invalid peer address", "": "!invalid peer address", "0.0.0.0": "!not a unicast",
-		"224.0.0.1:6783": "!not a unicast", "a:b:c": "!invalid peer address",
+		"224.0.0.1:6783": "!not a unicast", "a:b:c": "!invalid peer address", "--min-security": "!looks like a flag",
 	})
 }
 

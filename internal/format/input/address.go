@@ -89,6 +89,12 @@ func Target(s string) (target string, err error) {
 
 // targetAddress is like Target for host or host:port.
 func targetAddress(target string) (string, error) {
+	// No host name starts with a hyphen. This is a flag that a quote or a comma has joined to a peer.
+	if strings.HasPrefix(target, "-") {
+		flag, _, _ := strings.Cut(target, "=") // the value may be a password
+		return "", fmt.Errorf("invalid peer address %q: it looks like a flag; separate flags with ordinary spaces, outside quotes", flag)
+	}
+
 	if !strings.Contains(target, "%") { // an IPv6 zone is an interface name, which is case-sensitive
 		target = strings.ToLower(target)
 	}

@@ -48,12 +48,41 @@ func parseLaunchFlags(args []string) (*launchFlags, error) {
 
 // config returns the daemon's configuration. The error lists every invalid value.
 func (f *launchFlags) config(peers []string) (launch.Config, error) {
+	errPasted := checkPasted(f.FlagSet, peers)
 	file, contents, errPassword := f.loadPassword()
 	c, err := f.values(peers)
 	if len(contents.Listed) > 0 {
 		c.UsePasswordFile(file, contents)
 	}
+
+	if errPasted != nil { // it causes the other errors, which might quote a password
+		return c, errPasted
+	}
 	return c, errors.Join(errPassword, err)
+}
+
+// checkPasted returns an error if a value or a peer has a character that only looks like a space, a hyphen or a quote.
+func checkPasted(flags *pflag.FlagSet, peers []string) error {
+	var errs []error
+	flags.Visit(func(flag *pflag.Flag) {
+		values := []string{flag.Value.String()}
+		if list, ok := flag.Value.(pflag.SliceValue); ok {
+			values = list.GetSlice()
+		}
+
+		for _, value := range values {
+			if err := userinput.CheckValue(flag.Name, value); err != nil {
+				errs = append(errs, fmt.Errorf("--%s: %w", flag.Name, err))
+			}
+		}
+	})
+
+	for _, word := range peers {
+		if err := userinput.CheckPeers(word); err != nil {
+			errs = append(errs, fmt.Errorf("peers: %w", err))
+		}
+	}
+	return errors.Join(errs...)
 }
 
 // values is like config, but does not read the password file.

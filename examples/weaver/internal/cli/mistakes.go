@@ -44,8 +44,16 @@ func explainUsageErrors(cmd *cobra.Command) {
 			if letters := unknown.GetSpecifiedShortnames(); letters != "" { // a long flag with one dash
 				name, _, _ = strings.Cut(letters, "=")
 			}
+			if what := userinput.Lookalike(name); what != "" {
+				return fmt.Errorf("the name of a flag contains %s; type it again", what) // a password may follow in the same word
+			}
 			if match := userinput.Closest(name, flagNames(cmd.Flags())); match != "" {
 				return fmt.Errorf("%w; did you mean --%s?", err, match)
+			}
+		}
+		if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
+			if what := userinput.Lookalike(invalid.GetValue()); what != "" {
+				return fmt.Errorf("the value of --%s contains %s; type it again", invalid.GetFlag().Name, what)
 			}
 		}
 		return seeHelp(err)

@@ -118,6 +118,8 @@ func passwordSurplus(password string) string {
 		return "white space around it"
 	case len(password) >= 2 && strings.ContainsAny(password[:1], `"'`) && password[0] == password[len(password)-1]:
 		return "quotes around it"
+	case userinput.Lookalike(password) != "":
+		return "an invisible or typographic character, as in text that was pasted from a document"
 	}
 	return ""
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/internal/format/textfile"
 )
 
@@ -114,6 +115,8 @@ func checkAssignment(name, quoted, rest string, repeated bool) string {
 		return "systemd ignores a setting that follows a byte-order mark; save the file as UTF-8 without BOM"
 	case len(words) > 1 && words[0] == "export":
 		return `systemd ignores lines that start with "export"; remove that word`
+	case userinput.Lookalike(name) != "":
+		return "systemd ignores this line, because the text before = is not a variable name; it contains " + userinput.Lookalike(name)
 	case !variableName.MatchString(name):
 		return "systemd ignores this line, because the text before = is not a variable name"
 	case !known && lookalike.MatchString(name):
@@ -127,5 +130,26 @@ func checkAssignment(name, quoted, rest string, repeated bool) string {
 	case known && repeated:
 		return name + " is set twice, and only the last value would count"
 	}
+
+	if err := checkWords(name, splitWords(unquote(quoted, rest))); err != nil {
+		return fmt.Sprintf("in %s, %v", name, err)
+	}
 	return ""
+}
+
+// checkWords finds the characters of pasted text that keep systemd from splitting a variable as intended.
+func checkWords(name string, words []string) error {
+	if name != "WEAVER_FLAGS" && name != "PEERS" {
+		return nil
+	}
+	if err := userinput.CheckWords(words); err != nil {
+		return err
+	}
+
+	// PEERS may hold flags too. Only the daemon can tell their values from peers.
+	hasFlags := slices.ContainsFunc(words, func(word string) bool { return strings.HasPrefix(word, "-") })
+	if name == "PEERS" && !hasFlags {
+		return userinput.CheckPeers(strings.Join(words, " "))
+	}
+	return nil
 }
