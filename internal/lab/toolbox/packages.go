@@ -126,6 +126,12 @@ func Keepalived() Tool {
 	})
 }
 
+// Ansible has ansible-core, and OpenSSH's client and server. They expect their files at fixed paths, so
+// tests copy "root/usr" to the /usr of a throwaway machine.
+func Ansible() Tool {
+	return fromDebian("ansible", debian.Packages{Whole: []string{"ansible-core", "openssh-client", "openssh-server"}})
+}
+
 // OldNFT is the oldest nft that must be able to list and load our rules. It runs with this system's C
 // library, so its other libraries are listed one by one.
 func OldNFT() Tool {
