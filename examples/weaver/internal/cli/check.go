@@ -67,7 +67,11 @@ first start, pass the same flags and peers as to "weaver launch"; the password i
 // of the service, if that is installed.
 func runChecks(cmd *cobra.Command, f *launchFlags, peers []string, timeout time.Duration) ([]check.Result, error) {
 	ctx := cmd.Context()
-	hasFlags := len(givenOptions(f.FlagSet, nil).Flags) > 0
+	given, err := givenOptions(f.FlagSet, peers)
+	if err != nil {
+		return nil, err
+	}
+	hasFlags := len(given.Flags) > 0
 
 	d, err := f.config(peers)
 	if err != nil {

@@ -17,6 +17,7 @@ import (
 )
 
 const (
+	configFlag    = "config"
 	maxConfigFile = 64 << 10
 	// peersKey is the only key of a configuration file that is not the name of a flag.
 	peersKey = "peers"
@@ -33,32 +34,75 @@ type setting struct {
 // addConfigFlag adds --config to a command whose flags and RunE are already defined. The file is
 // always written for launch; a command with fewer flags ignores the keys it has no use for.
 func addConfigFlag(cmd *cobra.Command, usage string) {
-	path := cmd.Flags().String("config", "", usage)
+	path := cmd.Flags().String(configFlag, "", usage)
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if !cmd.Flags().Changed("config") {
+		if !cmd.Flags().Changed(configFlag) {
 			return run(cmd, args)
 		}
-		if strings.TrimSpace(*path) == "" {
-			return errors.New("--config: the file name is empty")
-		}
-		text, err := textfile.Read(*path, maxConfigFile)
+
+		peers, err := loadConfig(cmd.Flags(), *path, textfile.Read)
 		if err != nil {
-			return fmt.Errorf("--config: %w", err)
-		}
-		if len(bytes.TrimSpace(text)) == 0 && *path != os.DevNull {
-			// A full disk or a failed deployment leaves such a file, and the defaults have no password.
-			return fmt.Errorf("--config %s: the file is empty; restore it, or write a comment into it to use the defaults", *path)
-		}
-		peers, err := applyConfig(cmd.Flags(), text)
-		if err != nil {
-			return fmt.Errorf("--config %s: %w", *path, err)
+			return err
 		}
 		if len(args) == 0 {
 			args = peers
 		}
 		return run(cmd, args)
 	}
+}
+
+// A fileReader is [textfile.Read], or a function that takes its place.
+type fileReader func(path string, limit int) ([]byte, error)
+
+// loadConfig is like applyConfig for the file at path.
+func loadConfig(flags *pflag.FlagSet, path string, read fileReader) (peers []string, err error) {
+	err = readConfig(path, read, func(text []byte) (err error) {
+		peers, err = applyConfig(flags, text)
+		return err
+	})
+	return peers, err
+}
+
+// readConfig passes the text of the file of --config to parse, and adds the path to its error.
+func readConfig(path string, read fileReader, parse func([]byte) error) error {
+	if strings.TrimSpace(path) == "" {
+		return errors.New("--config: the file name is empty")
+	}
+	text, err := read(path, maxConfigFile)
+	if err != nil {
+		return fmt.Errorf("--config: %w", err)
+	}
+
+	// A full disk or a failed deployment leaves such a file, and the defaults have no password.
+	if len(bytes.TrimSpace(text)) == 0 && path != os.DevNull {
+		return fmt.Errorf("--config %s: the file is empty; restore it, or write a comment into it to use the defaults", path)
+	}
+
+	if err := parse(text); err != nil {
+		return fmt.Errorf("--config %s: %w%s", path, err, pastedHint(string(text), err))
+	}
+	return nil
+}
+
+// pastedHint points to a likely cause of an error in text that was pasted from a document, or returns "".
+func pastedHint(text string, err error) string {
+	for i, line := range strings.Split(text, "\n") {
+		if strings.HasPrefix(line, "```") {
+			return fmt.Sprintf("; remove the Markdown fence on line %d", i+1)
+		}
+
+		what := userinput.Lookalike(line)
+		if what == "" || strings.HasPrefix(strings.TrimLeft(line, " \t"), "#") {
+			continue
+		}
+
+		if strings.Contains(err.Error(), what) {
+			return "" // the error has named the cause
+		}
+		return fmt.Sprintf("; line %d contains %s", i+1, what)
+	}
+	return ""
 }
 
 // applyConfig sets the flags that a configuration file contains and the command line does not, and
@@ -115,20 +159,11 @@ func (s setting) apply(flags *pflag.FlagSet) error {
 // parseConfig parses a YAML mapping from keys to scalars or lists of scalars. Values keep the text
 // that they were written with: YAML's implicit types would turn the password 007 into 7.
 func parseConfig(text []byte) (settings []setting, err error) {
-	decoder := yaml.NewDecoder(bytes.NewReader(text))
-	var document yaml.Node
-	if err := decoder.Decode(&document); errors.Is(err, io.EOF) {
-		return nil, nil // only comments
-	} else if err != nil {
-		return nil, fmt.Errorf("invalid YAML: %s", strings.TrimPrefix(err.Error(), "yaml: "))
+	root, err := parseMapping(text)
+	if err != nil || root == nil {
+		return nil, err
 	}
-	if err := decoder.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
-		return nil, errors.New("the file must contain a single YAML document")
-	}
-	root := document.Content[0]
-	if root.Kind != yaml.MappingNode {
-		return nil, errors.New(`the file must be YAML with one "key: value" pair per line`)
-	}
+
 	lines := map[string]int{}
 	for i := 0; i < len(root.Content); i += 2 {
 		key, value := root.Content[i], root.Content[i+1]
@@ -154,4 +189,43 @@ func parseConfig(text []byte) (settings []setting, err error) {
 		settings = append(settings, s)
 	}
 	return settings, nil
+}
+
+// parseMapping parses a YAML document that is a mapping. It returns nil if there are only comments.
+func parseMapping(text []byte) (*yaml.Node, error) {
+	decoder := yaml.NewDecoder(bytes.NewReader(text))
+	var document yaml.Node
+	if err := decoder.Decode(&document); errors.Is(err, io.EOF) {
+		return nil, nil // only comments
+	} else if err != nil {
+		return nil, yamlError(err)
+	}
+
+	if err := decoder.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
+		return nil, errors.New("the file must contain a single YAML document")
+	}
+
+	root := document.Content[0]
+	if root.Kind != yaml.MappingNode {
+		return nil, errors.New(`the file must be YAML with one "key: value" pair per line`)
+	}
+	return root, checkComments(root)
+}
+
+// checkComments finds the comments that have become part of a value.
+func checkComments(node *yaml.Node) error {
+	if err := userinput.CheckUnquoted(node.Value); err != nil && node.Style == 0 {
+		return fmt.Errorf("line %d: %w", node.Line, err)
+	}
+
+	for _, child := range node.Content {
+		if err := checkComments(child); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func yamlError(err error) error {
+	return fmt.Errorf("invalid YAML: %s", strings.TrimPrefix(err.Error(), "yaml: "))
 }

@@ -15,7 +15,7 @@ import (
 // launchFlagGroups sorts the flags of launch into the sections of its help. A flag belongs to the
 // first group with a matching pattern.
 var launchFlagGroups = []struct{ title, patterns string }{
-	{"General", "unset remove-peer force json config log-level db-prefix name nickname"},
+	{"General", "unset remove-peer force dry-run json config log-level db-prefix name nickname"},
 	{"Peer", "host port advertise no-discovery port-mapping conn-limit full-mesh resume min-protocol-version"},
 	{"Distance", "leaf uplink-rate prefer-near"},
 	{"Encryption", "password* min-security operator-key trusted-subnets"},

@@ -2,22 +2,18 @@ package cli
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
-	"io"
+	"maps"
 	"os"
 	"slices"
 
 	"github.com/spf13/cobra"
 
-	"github.com/overweave/overweave/examples/weaver/docker/plugin"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
-	"github.com/overweave/overweave/examples/weaver/internal/feature/docker"
 	"github.com/overweave/overweave/examples/weaver/internal/install"
-	"github.com/overweave/overweave/examples/weaver/internal/launch"
 	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
-	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/internal/format/textfile"
 )
 
 func newInstall() *cobra.Command {
@@ -29,77 +25,162 @@ command takes the peers and flags of "weaver launch", but requires a password. I
 ` + install.PasswordFile + `, unless its file is below /etc.
 
 On an installed host, the command upgrades the program if it has no arguments. With arguments, it replaces
-all settings; "weaver set" changes only some. It refuses or undoes a change that cuts the host off.`,
+all settings; "weaver set" changes only some. It refuses or undoes a change that cuts the host off.
+The daemon restarts only if it runs another executable or has other settings.`,
 		Example: `  weaver install --password-file weaver-password --plugin host2
-  weaver install    # upgrade to this executable, and keep the settings`,
+  weaver install    # upgrade to this executable, and keep the settings
+  weaver install --config weaver.yaml --dry-run --json`,
 	}
-	force := addServiceFlags(cmd)
+	mode := addServiceFlags(cmd, "print the result as JSON")
+	cmd.Flags().String(configFlag, "", `copy flags and peers from the YAML file that launch uses, or from the output of "weaver set"`)
 
 	cmd.RunE = func(cmd *cobra.Command, peers []string) error {
-		return installService(cmd.Context(), cmd.OutOrStdout(), givenOptions(cmd.Flags(), peers), *force)
+		i, err := installationOf(cmd, peers)
+		if err != nil {
+			return err
+		}
+
+		err = changeService(cmd, *mode, i.choose)
+		if errors.Is(err, systemdunit.ErrNoSystemd) {
+			return i.explainNoSystemd()
+		}
+		return err
 	}
-	addConfigFlag(cmd, "copy flags and peers from the YAML file that launch uses")
 	addHelpAll(cmd)
 
 	return cmd
 }
 
-// addServiceFlags defines the flags of launch, and --force.
-func addServiceFlags(cmd *cobra.Command) (force *bool) {
-	f := addLaunchFlags(cmd.Flags())
-	f.Lookup("password-file").Usage = "take the passwords from this file, one per line; the first is used for dialling"
+// An installation is the input of "weaver install".
+type installation struct {
+	password    string // from the environment
+	config      layer
+	commandLine layer
 
-	security := f.Lookup("min-security")
-	security.DefValue = string(mesh.SecurityPAKE) // for the help; requirePAKE sets the value
-	security.Usage = "weakest handshake to accept: pake, legacy (admits older peers) or none (needs no password)"
-
-	return f.Bool("force", false, "keep the change even if it drops something that is in use, or cuts the host off")
+	// These fields describe a file of --config that "weaver set" has printed.
+	shown       bool
+	hadPassword bool
 }
 
-func installService(ctx context.Context, out io.Writer, given install.Options, force bool) error {
-	unlock, err := install.Lock()
-	if errors.Is(err, systemdunit.ErrNoSystemd) {
-		return explainNoSystemd(given)
-	}
-	if err != nil {
-		return err
-	}
-	defer unlock()
+func installationOf(cmd *cobra.Command, peers []string) (i installation, err error) {
+	i.password = os.Getenv(core.PasswordVariable)
 
-	c, err := beginChange(ctx, out, force)
+	i.commandLine.origin = fromCommandLine
+	i.commandLine.options, err = givenOptions(cmd.Flags(), peers)
+	if err != nil {
+		return i, err
+	}
+	if i.commandLine.options.Value("password") == "" {
+		delete(i.commandLine.options.Flags, "password")
+	}
+
+	if flag := cmd.Flags().Lookup(configFlag); flag.Changed {
+		i.config.origin = origin(flag.Value.String())
+		err = readConfig(flag.Value.String(), textfile.Read, i.parseConfig)
+	}
+	return i, err
+}
+
+// parseConfig takes the options from the file of --config, which has one of two forms.
+func (i *installation) parseConfig(text []byte) (err error) {
+	root, err := parseMapping(text)
 	if err != nil {
 		return err
 	}
+
+	if i.shown = isShown(root); i.shown {
+		i.config.options, i.hadPassword, err = parseShown(root)
+		return err
+	}
+
+	flags := newLaunchFlags().FlagSet
+	peers, err := applyConfig(flags, text)
+	if err != nil {
+		return err
+	}
+	i.config.options, err = givenOptions(flags, peers)
+	return err
+}
+
+// choose sets the next configuration of a change.
+func (i installation) choose(c *serviceChange) (err error) {
 	c.program = true
+	installed := isInstalled(c.service, c.old)
 
-	bare := len(given.Flags) == 0 && len(given.Peers) == 0
-	if bare && isInstalled(c.service, c.old) {
+	if installed && !i.shown && i.config.options.IsEmpty() && i.commandLine.options.IsEmpty() {
 		// A password in the environment may be a setting, or a leftover from an earlier command.
-		password := os.Getenv(core.PasswordVariable)
-		if password == "" || slices.Contains(c.old.passwords(), password) {
-			return c.upgrade(ctx)
+		if i.password == "" || slices.Contains(c.old.passwords(), i.password) {
+			return c.keepSettings()
 		}
-		if !force && c.old.hasMoreThanPassword() {
+		if !c.force && c.old.hasMoreThanPassword() {
 			return fmt.Errorf("$%s differs from the service's password, so this command would replace all settings; "+
 				`unset the variable to upgrade, use "weaver set --password-file" to change the password, or pass --force`, core.PasswordVariable)
 		}
 	}
 
-	c.next, err = newServiceConfig(c.old, given)
+	// "weaver set" prints the peers after connect and forget, which is no reason to rewrite the file.
+	keepsPeers := i.shown && len(i.commandLine.options.Peers) == 0 && samePeers(i.config.options.Peers, c.currentPeers(), c.old.daemon.Port)
+	if keepsPeers {
+		i.config.options.Peers = c.old.options.Peers
+	}
+
+	c.next, err = i.replace(c.old)
 	if err != nil {
 		return err
 	}
 	c.newSettings = true
-	c.newPeers = !c.next.daemon.Resume
+	c.newPeers = !c.next.daemon.Resume && !keepsPeers
 
-	if err := c.checkOmitted(); err != nil {
+	// An administrator who has set up the service by hand need not have asked for "--min-security none".
+	staysUnencrypted := i.shown && installed && !c.requiresPassword() && c.old.sameDaemon(c.next)
+	if err := c.next.checkPassword(); err != nil && !staysUnencrypted {
 		return err
 	}
-	return c.apply(ctx)
+	return c.checkOmitted()
 }
 
-// upgrade restarts the service with this executable and its present settings.
-func (c *serviceChange) upgrade(ctx context.Context) error {
+// replace returns the configuration that consists of the command's options alone. Of the settings file,
+// it keeps the comments and the other variables.
+func (i installation) replace(old serviceConfig) (serviceConfig, error) {
+	given := hasPasswordFlag(i.config.options) || hasPasswordFlag(i.commandLine.options)
+
+	// The output of "weaver set" omits a password that has no file of its own.
+	keepsPassword := i.hadPassword && !given && len(old.passwords()) > 0
+
+	unset := append(slices.Collect(maps.Keys(old.options.Flags)), "password")
+	if keepsPassword {
+		unset = slices.DeleteFunc(unset, isPasswordFlag)
+	}
+	layers := []layer{{origin: fromDefault, unset: unset, setsPeers: true}}
+
+	if i.password != "" && !keepsPassword {
+		layers = append(layers, layer{origin: fromEnvironment, options: oneFlag("password", i.password)})
+		given = true
+	}
+	layers = append(layers, i.config, i.commandLine)
+	if given || keepsPassword {
+		layers = append(layers, pakeByDefault())
+	}
+
+	s := old.with(layers...)
+	if s.invalid != nil {
+		return s, s.invalid
+	}
+	if i.hadPassword && len(s.passwords()) == 0 {
+		return s, fmt.Errorf("the settings in %s need a password, which this host does not have; pass --password-file FILE", i.config.origin)
+	}
+
+	// The output of "weaver set" names the file that the service reads already, wherever that is.
+	path := s.daemon.Security.File.Path
+	inUse := i.shown && path != "" && path == old.daemon.Security.File.Path
+	if given && !inUse {
+		s.placePassword()
+	}
+	return s, nil
+}
+
+// keepSettings makes the present settings the next configuration.
+func (c *serviceChange) keepSettings() error {
 	if c.old.invalid != nil {
 		return fmt.Errorf("%w; nothing was changed", c.old.invalid)
 	}
@@ -109,7 +190,7 @@ func (c *serviceChange) upgrade(ctx context.Context) error {
 	if !c.next.overridden && c.requiresPassword() && c.next.checkPassword() != nil {
 		return errPasswordDropped
 	}
-	return c.apply(ctx)
+	return nil
 }
 
 // hasMoreThanPassword reports whether the options have anything that "weaver install" does not set by itself.
@@ -117,42 +198,28 @@ func (s serviceConfig) hasMoreThanPassword() bool {
 	o := s.options.Clone()
 	delete(o.Flags, "password-file")
 	delete(o.Flags, "min-security")
-	return len(o.Flags) > 0 || len(o.Peers) > 0
+	return !o.IsEmpty()
 }
 
-// newServiceConfig returns the configuration that consists of the given options alone. Of the
-// settings file, it keeps the comments and the other variables. It changes nothing on the host.
-func newServiceConfig(old serviceConfig, given install.Options) (serviceConfig, error) {
-	s := serviceConfig{file: old.file.WithoutPassword(), options: given.Clone(), unitEnv: old.unitEnv}
-
-	if password := os.Getenv(core.PasswordVariable); password != "" && !hasPasswordFlag(s.options) {
-		s.options.Flags["password"] = []string{"--password=" + password}
-	}
-	hasPassword := hasPasswordFlag(s.options)
-	if hasPassword {
-		s.requirePAKE()
-	} else {
-		delete(s.options.Flags, "password") // it is empty
-	}
-
-	s.evaluate()
-	if s.invalid != nil {
-		return s, s.invalid
-	}
-
-	if hasPassword {
-		s.placePassword()
-	}
-	return s, s.checkPassword()
-}
-
-func explainNoSystemd(given install.Options) error {
-	s, err := newServiceConfig(serviceConfig{}, given)
+// explainNoSystemd returns an error with the command that runs the daemon with the same settings.
+func (i installation) explainNoSystemd() error {
+	s, err := i.replace(serviceConfig{})
 	if err != nil {
 		return err
 	}
+	if err := s.checkPassword(); err != nil {
+		return err
+	}
+
+	// Nothing has been copied, so the password stays where the user has put it.
+	o := s.options.Clone()
+	if s.password != "" {
+		path := cmp.Or(s.effective.Value("password-file"), "FILE")
+		maps.Copy(o.Flags, oneFlag("password-file", path).Flags)
+	}
+
 	return fmt.Errorf("%w; have its init system run this command before Docker, and restart it when it exits: %s",
-		systemdunit.ErrNoSystemd, s.launchCommand())
+		systemdunit.ErrNoSystemd, shellWords(slices.Concat([]string{"weaver", "launch"}, o.Words(), o.Peers)))
 }
 
 // checkOmitted refuses settings that leave out a flag on which something depends. A user who copies a
@@ -165,7 +232,11 @@ func (c *serviceChange) checkOmitted() error {
 		return nil
 	}
 
-	dropped := install.DroppedInUse(c.old.effective, c.next.options, c.before)
+	// A flag that is given with its default value is not omitted.
+	next := c.next.effective.Clone()
+	maps.Copy(next.Flags, c.next.options.Flags)
+
+	dropped := install.DroppedInUse(c.old.effective, next, c.before)
 	if len(dropped) == 0 {
 		return nil
 	}
@@ -174,22 +245,3 @@ func (c *serviceChange) checkOmitted() error {
 
 // keepAdvice is the remedy for an omitted flag.
 const keepAdvice = `use "weaver set" to change only some settings, repeat the missing flags, or pass --force`
-
-// makeWay fails if this host has a daemon other than the service. Otherwise it stops the Docker relay
-// that such a daemon has left behind.
-func makeWay(ctx context.Context, service install.Service, c launch.Config) error {
-	weave, err := systemdunit.Show(ctx, "weave.service")
-	if err != nil {
-		return err
-	}
-	switch {
-	case weave.Running || weave.Enabled:
-		return errors.New(`weave.service runs a daemon on this host; stop it with "weave stop" or "systemctl disable --now weave" first`)
-	case service.PID != 0:
-		return nil
-	case c.IsRunning():
-		return fmt.Errorf(`a daemon that is not the service is running at %s; stop it first, with Ctrl-C or "weave stop"`, c.HTTPAddr)
-	}
-	// The service would adopt the relay, but it belongs to a login session and may be killed at logout.
-	return plugin.Relay{Socket: cmp.Or(c.Docker.PluginSocket, docker.DefaultPluginSocket), Control: c.HTTPAddr}.End(ctx)
-}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/overweave/overweave/examples/weaver/internal/install"
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 )
@@ -19,6 +20,18 @@ func newLaunch() *cobra.Command {
 		// "weave launch", which sets the launch ID, learns of a wrong password from the daemon's exit.
 		c.Supervised = c.Systemd.Socket != "" && c.LaunchID == ""
 		c.Handover = c.Systemd.Handover(c.Log)
+
+		// "weaver install" and "weaver set" compare these files to find out whether the daemon has to restart.
+		if c.Supervised {
+			tls := c.Docker.TLS
+			snapshot := install.TakeSnapshot(f.Lookup(configFlag).Value.String(), c.Security.File.Path, tls.CA, tls.Cert, tls.Key)
+
+			if kept, err := snapshot.Keep(); err != nil {
+				c.Log.Warn("settings not recorded; weaver install and weaver set will always restart the daemon", "err", err)
+			} else {
+				defer kept.Close()
+			}
+		}
 
 		surviveHangups(cmd.Context(), c.Log)
 		return launch.Run(cmd.Context(), c)

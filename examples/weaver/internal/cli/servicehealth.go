@@ -111,6 +111,11 @@ func (h hostService) pendingEdits() []string {
 	if !found || h.unread != nil || h.config.overridden {
 		return nil
 	}
+
+	// "weaver install" does not restart the daemon for another spelling.
+	if snapshot := h.Snapshot(); snapshot != nil && h.config.startedWith(snapshot).runsAs(h.config) {
+		return nil
+	}
 	return running.Diff(h.config.options)
 }
 

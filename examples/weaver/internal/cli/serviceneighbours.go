@@ -15,8 +15,7 @@ func (c *serviceChange) checkNeighbours(ctx context.Context) error {
 	}
 
 	// An undo would return to the flags of the running daemon, even if the file has been edited since.
-	running := serviceConfig{file: c.old.file, options: c.running, unitEnv: c.old.unitEnv}
-	running.evaluate()
+	running := c.old.withOptions(c.running)
 
 	if err := c.checkCredentials(ctx, running); err != nil {
 		return err

@@ -2,9 +2,11 @@ package cli
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"text/tabwriter"
 	"time"
 
@@ -28,15 +30,69 @@ import (
 
 // This file prints the plan and the result of a serviceChange.
 
-// printChanges lists the differences from the installed service.
-func (c *serviceChange) printChanges() {
-	if !isInstalled(c.service, c.old) || c.old.overridden {
+// changeResult is the output of "weaver install --json", and of "weaver set --json" with a change.
+type changeResult struct {
+	Changed  bool          `json:"changed"`
+	Restart  bool          `json:"restart"` // also for the first start
+	DryRun   bool          `json:"dryRun"`
+	Changes  []string      `json:"changes"`
+	Settings shownSettings `json:"settings"`
+}
+
+// printResult prints the part of the output that scripts may rely on.
+func (c *serviceChange) printResult(out io.Writer, p plan) error {
+	if c.asJSON {
+		return json.NewEncoder(out).Encode(changeResult{
+			Changed:  !p.isEmpty(),
+			Restart:  p.start != "",
+			DryRun:   c.dryRun,
+			Changes:  append([]string{}, slices.Concat(c.changedSettings(p), c.steps(p))...),
+			Settings: c.next.shown(),
+		})
+	}
+
+	result := "changed"
+	if p.isEmpty() {
+		result = "unchanged"
+	}
+	_, _ = fmt.Fprintln(out, "Result:", result) // the user may have closed the output
+	return nil
+}
+
+// printPlan lists the differences from the installed service.
+func (c *serviceChange) printPlan(p plan) {
+	if c.dryRun {
+		fmt.Fprintln(c.out, "Dry run: the host stays as it is.")
+	} else if !isInstalled(c.service, c.old) {
 		return
 	}
 
+	settings := c.changedSettings(p)
+	if len(settings) == 0 && !c.old.overridden {
+		fmt.Fprintln(c.out, "The settings stay as they are.")
+	}
+	if !p.isEmpty() {
+		fmt.Fprint(c.out, "Changes:\n  ", strings.Join(slices.Concat(settings, c.steps(p)), "\n  "), "\n")
+	}
+}
+
+// changedSettings describes how the next configuration differs from the present configuration.
+func (c *serviceChange) changedSettings(p plan) []string {
+	if p.isEmpty() || c.old.overridden {
+		return nil
+	}
+
+	// Without a restart, only the file changes.
 	old, next := c.running, c.next.options
+	if p.start == "" {
+		old = c.old.options
+	}
+	if p.start == "" && !c.rewritesSettings() {
+		next = old
+	}
+
 	old.Peers, next.Peers = nil, nil
-	if c.newPeers {
+	if c.newPeers && !samePeers(c.currentPeers(), c.next.daemon.Peers, c.next.daemon.Port) {
 		old.Peers, next.Peers = c.currentPeers(), c.next.daemon.Peers
 	}
 	lines := old.Diff(next)
@@ -53,29 +109,55 @@ func (c *serviceChange) printChanges() {
 			lines = append(lines, fmt.Sprintf("the daemon may keep its present %s; pass --%[1]s to change that", name))
 		}
 	}
-
-	if len(lines) == 0 {
-		fmt.Fprintln(c.out, "The settings stay as they are.")
-		return
-	}
-	fmt.Fprint(c.out, "Changes:\n", indented(lines))
+	return lines
 }
 
-func (c *serviceChange) printOutcome(o install.Outcome) {
-	if c.program {
-		fmt.Fprintln(c.out, install.Unit, "is running, and starts at boot.")
-		fmt.Fprintln(c.out, "  Program:  ", o.Program)
-		fmt.Fprintln(c.out, "  Settings: ", systemdunit.EnvironmentFile)
-		fmt.Fprintln(c.out, "  Password: ", c.next.passwordSource())
-	} else {
-		fmt.Fprintln(c.out, install.Unit, "has restarted.")
+// steps describes what a plan does to the files and to the unit.
+func (c *serviceChange) steps(p plan) (lines []string) {
+	for _, f := range p.Files {
+		verb := "write "
+		if len(f.Content) == 0 {
+			verb = "delete "
+		}
+		lines = append(lines, verb+f.Path)
 	}
 
-	for _, err := range o.Skipped {
+	if p.Enable {
+		lines = append(lines, "enable "+install.Unit)
+	}
+
+	switch {
+	case p.start != "" && c.service.PID == 0:
+		lines = append(lines, "start the daemon")
+	case p.start != "":
+		lines = append(lines, "restart the daemon, because "+p.start)
+	}
+	return lines
+}
+
+func (c *serviceChange) printOutcome(p plan) {
+	switch {
+	case c.program:
+		fmt.Fprintln(c.out, install.Unit, "is running, and starts at boot.")
+		fmt.Fprintln(c.out, "  Program:  ", p.Program)
+		fmt.Fprintln(c.out, "  Settings: ", systemdunit.EnvironmentFile)
+		fmt.Fprintln(c.out, "  Password: ", c.next.passwordSource())
+	case c.staysStopped():
+		if c.newPeers && !p.isEmpty() {
+			fmt.Fprintln(c.out, `The new list of peers ends the effects of any "weaver connect" and "weaver forget".`)
+		}
+		fmt.Fprintln(c.out, install.Unit, `is stopped, so the settings are saved but not tried. Start it with "systemctl start weaver".`)
+	case p.start != "":
+		fmt.Fprintln(c.out, install.Unit, "has restarted.")
+	default:
+		fmt.Fprintln(c.out, install.Unit, "keeps running.")
+	}
+
+	for _, err := range p.Skipped {
 		fmt.Fprintln(c.out, "Left out:", err)
 	}
-	if c.passwordBackup != "" {
-		fmt.Fprintf(c.out, "The password has changed. The previous password is kept in %s.\n", c.passwordBackup)
+	if p.passwordBackup != "" {
+		fmt.Fprintf(c.out, "The password has changed. The previous password is kept in %s.\n", p.passwordBackup)
 	}
 }
 
@@ -125,12 +207,12 @@ var transientProblems = []problem.Code{
 	problems.DockerUnreachable.Code, // settleDocker reports it
 }
 
-// printHealth lists the peers and the problems of the new daemon.
-func (c *serviceChange) printHealth(ctx context.Context) {
-	if c.after != nil {
+// printHealth lists the peers and the problems of the daemon. last is its latest report, if it has responded.
+func (c *serviceChange) printHealth(ctx context.Context, last *api.Report) {
+	if last != nil {
 		r, err := reportOf(ctx, c.next.daemon) // time has passed since the trial
 		if err != nil {
-			r = *c.after
+			r = *last
 		}
 		writeHealth(c.out, escape.Strings(r))
 		writeManagers(c.out, escape.Strings(netmanager.Inspect(r.Bridge.Name)))

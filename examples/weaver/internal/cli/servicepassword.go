@@ -1,14 +1,20 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/internal/install"
 	"github.com/overweave/overweave/internal/format/passwordfile"
+	"github.com/overweave/overweave/mesh"
 )
 
-// This file keeps a serviceChange from losing the password.
+// This file finds a place for the service's password, and keeps a serviceChange from losing it.
 
 // errPasswordDropped does not name the flag that turns encryption off, because the cause is usually a mistake.
 var errPasswordDropped = errors.New(`the service would have no password; restore it with "weaver set --password-file FILE" ` +
@@ -54,4 +60,79 @@ func (c *serviceChange) replacedPasswords() []string {
 		}
 	}
 	return nil
+}
+
+// checkPassword returns an error if the daemon would have no password although nobody has asked for that.
+func (s serviceConfig) checkPassword() error {
+	if len(s.daemon.Password) > 0 || s.daemon.MinSecurity == mesh.SecurityNone {
+		return nil
+	}
+	if _, err := os.Stat(install.PasswordFile); err == nil {
+		return fmt.Errorf("the service needs a password; pass --password-file %s to keep this host's password", install.PasswordFile)
+	}
+	return errors.New("the service needs a password; pass --password-file FILE, or --min-security none to let anyone join and read the traffic")
+}
+
+// placePassword decides where the service finds a password from the command line. A file below /etc is
+// used in place, because the administrator or a configuration tool may go on editing it. Any other file
+// might be deleted, or be unavailable at boot.
+func (s *serviceConfig) placePassword() {
+	source := s.daemon.Security
+	path := filepath.Clean(source.File.Path)
+
+	switch {
+	case source.File.Path == "":
+		s.password = passwordfile.Format([]string{string(s.daemon.Password)})
+	case strings.HasPrefix(path, "/etc/") || path == install.PasswordFile:
+	case len(source.Contents.Former) > 0: // this is the whole text, which older peers take as one password
+		s.password = source.Contents.Former[0] + "\n"
+	default:
+		s.password = passwordfile.Format(source.Contents.Listed)
+	}
+
+	if s.password != "" {
+		path = install.PasswordFile
+
+		// This is how the daemon is going to see the password.
+		if contents, err := passwordfile.Parse(s.password); err == nil {
+			s.daemon.UsePasswordFile(passwordfile.File{Path: path}, contents)
+		}
+	}
+
+	s.origins["password-file"] = cmp.Or(s.origins["password-file"], s.origins["password"])
+	delete(s.origins, "password")
+	delete(s.options.Flags, "password")
+	s.options.Flags["password-file"] = []string{"--password-file=" + path}
+}
+
+// passwords returns the passwords that the daemon accepts, beginning with the password that it dials with.
+func (s serviceConfig) passwords() []string {
+	if listed := s.daemon.Security.Contents.Listed; len(listed) > 0 {
+		return listed
+	}
+	if len(s.daemon.Password) > 0 {
+		return []string{string(s.daemon.Password)}
+	}
+	return nil
+}
+
+func (s serviceConfig) credentials() install.Credentials {
+	c := install.Credentials{MinSecurity: s.daemon.MinSecurity}
+	if len(s.daemon.Password) > 0 {
+		c.Passwords = append([][]byte{s.daemon.Password}, s.daemon.MorePasswords...)
+	}
+	return c
+}
+
+// passwordSource says where the daemon finds its password.
+func (s serviceConfig) passwordSource() string {
+	switch {
+	case s.daemon.Security.File.Path != "":
+		return s.daemon.Security.File.Path
+	case len(s.daemon.Password) > 0:
+		return "part of the settings (" + string(s.origins["password"]) + ")"
+	case s.invalid != nil:
+		return "unknown"
+	}
+	return "none; traffic is unencrypted"
 }

@@ -1,11 +1,8 @@
 package cli
 
 import (
-	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"slices"
 	"strconv"
@@ -26,29 +23,35 @@ func newSet() *cobra.Command {
 		Use:   "set [PEER...]",
 		Short: "Show or change the settings of the service",
 		Long: `Change the named flags of the service, add the named peers, and keep everything else. The command
-takes the flags of "weaver launch". Without arguments, it shows the settings.
+takes the flags of "weaver launch". Without arguments, it shows the settings and their sources, in a form
+that "weaver install --config" accepts.
 
-It restarts the daemon while containers stay attached, and refuses or undoes a change that cuts the host off.
-If the service is stopped, it only saves the settings.`,
+If the settings or the executable differ from the running daemon's, it restarts the daemon while containers
+stay attached. It refuses or undoes a change that cuts the host off. If the service is stopped, it only
+saves the settings.`,
 		Example: `  weaver set
   weaver set --spoof-guard --expose
-  weaver set --unset expose
+  weaver set --unset expose --dry-run
   weaver set host3 --remove-peer host2`,
 	}
-	force := addServiceFlags(cmd)
+	mode := addServiceFlags(cmd, "show the settings, or the result of a change, as JSON")
 	cmd.Flags().StringSlice("unset", nil, "remove the flags with these names from the settings")
 	cmd.Flags().StringSlice("remove-peer", nil, "remove these peers")
-	asJSON := cmd.Flags().Bool("json", false, "show the settings as JSON")
 
 	cmd.RunE = func(cmd *cobra.Command, peers []string) error {
-		e := editOf(cmd.Flags(), peers)
+		e, err := editOf(cmd.Flags(), peers)
+		if err != nil {
+			return err
+		}
 		if e.isEmpty() {
-			return showSettings(cmd.Context(), cmd.OutOrStdout(), *asJSON)
+			return showSettings(cmd.Context(), cmd.OutOrStdout(), mode.asJSON)
 		}
-		if *asJSON {
-			return errors.New("--json shows the settings, and cannot be combined with a change")
+
+		err = changeService(cmd, *mode, e.choose)
+		if errors.Is(err, systemdunit.ErrNoSystemd) {
+			return fmt.Errorf(`%w; change the flags of "weaver launch" instead`, err)
 		}
-		return setService(cmd.Context(), cmd.OutOrStdout(), e, *force)
+		return err
 	}
 	addHelpAll(cmd)
 
@@ -62,113 +65,78 @@ type edit struct {
 	removePeers []string
 }
 
-func editOf(flags *pflag.FlagSet, peers []string) edit {
+func editOf(flags *pflag.FlagSet, peers []string) (e edit, err error) {
 	// newSet defines both flags.
-	unset, _ := flags.GetStringSlice("unset")
-	removePeers, _ := flags.GetStringSlice("remove-peer")
+	e.unset, _ = flags.GetStringSlice("unset")
+	e.removePeers, _ = flags.GetStringSlice("remove-peer")
 
-	return edit{given: givenOptions(flags, peers), unset: unset, removePeers: removePeers}
+	e.given, err = givenOptions(flags, peers)
+	return e, err
 }
 
-func (e edit) changesPeers() bool { return len(e.given.Peers) > 0 || len(e.removePeers) > 0 }
-
 func (e edit) isEmpty() bool {
-	return len(e.given.Flags) == 0 && len(e.unset) == 0 && !e.changesPeers()
+	return e.given.IsEmpty() && len(e.unset) == 0 && len(e.removePeers) == 0
 }
 
 var errNotInstalled = errors.New(`the service is not installed; run "weaver install" first`)
 
-func setService(ctx context.Context, out io.Writer, e edit, force bool) error {
-	unlock, err := install.Lock()
-	if errors.Is(err, systemdunit.ErrNoSystemd) {
-		return fmt.Errorf(`%w; change the flags of "weaver launch" instead`, err)
-	}
-	if err != nil {
-		return err
-	}
-	defer unlock()
-
-	c, err := beginChange(ctx, out, force)
-	if err != nil {
-		return err
-	}
-	if !isInstalled(c.service, c.old) {
-		return errNotInstalled
-	}
-
-	if c.old.malformed { // rewriting the file would lose whatever was misread
-		return fmt.Errorf("%w; correct the file with an editor first", c.old.invalid)
-	}
-
-	c.next, err = e.apply(c)
-	if err != nil {
-		return err
-	}
-	c.newSettings = true
-	c.newPeers = e.changesPeers()
-
-	if !c.service.Running && !c.service.Failed {
-		return c.saveOnly(ctx)
-	}
-	return c.apply(ctx)
-}
-
-// apply returns the old configuration of a change with the edit.
-func (e edit) apply(c *serviceChange) (s serviceConfig, err error) {
+// choose sets the next configuration of a change to the old configuration with the edit.
+func (e edit) choose(c *serviceChange) (err error) {
 	old := c.old
-	s = serviceConfig{file: old.file, options: old.options.Clone(), unitEnv: old.unitEnv}
+	switch {
+	case !isInstalled(c.service, old):
+		return errNotInstalled
+	case old.malformed: // rewriting the file would lose whatever was misread
+		return fmt.Errorf("%w; correct the file with an editor first", old.invalid)
+	case e.given.Has("password") && !hasPasswordFlag(e.given):
+		return errors.New("--password is empty")
+	}
 
-	unset, err := e.unsetNames(old.options)
+	command := layer{origin: fromCommandLine, options: install.Options{Flags: e.given.Flags}}
+	command.unset, err = e.unsetNames(old.options)
 	if err != nil {
-		return s, err
+		return err
 	}
-	for _, name := range unset {
-		delete(s.options.Flags, name)
-	}
-
-	// The password has three sources, and a change of any of them replaces all three.
-	newPassword := hasPasswordFlag(e.given)
-	if e.given.Has("password") && !newPassword {
-		return s, errors.New("--password is empty")
-	}
-	if newPassword || slices.Contains(unset, "password") || slices.Contains(unset, "password-file") {
-		s.file = s.file.WithoutPassword()
-		delete(s.options.Flags, "password")
-		delete(s.options.Flags, "password-file")
-	}
-
-	for name, words := range e.given.Flags {
-		s.options.Flags[name] = words
-	}
-
-	// As in "weaver install", the default is pake. A password that was set by hand keeps the default of launch.
-	hadPassword := len(old.passwords()) > 0
-	if (newPassword && !hadPassword) || (hadPassword && slices.Contains(unset, "min-security")) {
-		s.requirePAKE()
-	}
-
-	if e.changesPeers() {
-		s.options.Peers, err = e.editPeers(c.currentPeers(), old.options.Peers, old.daemon.Port)
+	if e.changesPeers(c.currentPeers(), old.daemon.Port) || e.changesPeers(old.effective.Peers, old.daemon.Port) {
+		command.setsPeers = true
+		command.options.Peers, err = e.editPeers(c.currentPeers(), old.options.Peers, old.daemon.Port)
 		if err != nil {
-			return s, err
+			return err
 		}
 	}
+	layers := []layer{command}
 
-	s.evaluate()
-	if s.invalid != nil && old.invalid != nil {
-		return s, fmt.Errorf("%w; %s already has a mistake, which --unset can remove", s.invalid, systemdunit.EnvironmentFile)
+	// As in "weaver install", the default is pake. A password that was set by hand keeps the default of launch.
+	newPassword := hasPasswordFlag(e.given)
+	hadPassword := len(old.passwords()) > 0
+	if (newPassword && !hadPassword) || (hadPassword && slices.Contains(command.unset, "min-security")) {
+		layers = append(layers, pakeByDefault())
 	}
-	if s.invalid != nil {
-		return s, s.invalid
+
+	c.next = old.with(layers...)
+	c.newSettings = true
+	c.editsFile = slices.ContainsFunc(command.unset, old.options.Has)
+	c.newPeers = command.setsPeers
+
+	if c.next.invalid != nil && old.invalid != nil {
+		return fmt.Errorf("%w; %s already has a mistake, which --unset can remove", c.next.invalid, systemdunit.EnvironmentFile)
+	}
+	if c.next.invalid != nil {
+		return c.next.invalid
 	}
 
 	if newPassword {
-		s.placePassword()
+		c.next.placePassword()
 	}
-	if c.requiresPassword() && s.checkPassword() != nil {
-		return s, errPasswordDropped
+	if c.requiresPassword() && c.next.checkPassword() != nil {
+		return errPasswordDropped
 	}
-	return s, nil
+	return nil
+}
+
+// changesPeers reports whether the edit removes any peer, or adds a peer that a list lacks.
+func (e edit) changesPeers(peers []string, port uint16) bool {
+	return len(e.removePeers) > 0 || !samePeers(peers, slices.Concat(peers, e.given.Peers), port)
 }
 
 // unsetNames returns the names in --unset. A name may be unknown if the settings have it, as after a typo.
@@ -241,48 +209,4 @@ func canonicalPeers(peers []string) (list []string) {
 		list = append(list, text)
 	}
 	return list
-}
-
-// shownSettings is the output of "weaver set --json".
-type shownSettings struct {
-	Flags        []string `json:"flags"`
-	Peers        []string `json:"peers"`
-	Password     bool     `json:"password"`
-	PasswordFile string   `json:"passwordFile,omitempty"`
-}
-
-// showSettings prints the installed settings. It fails afterwards if they are not in effect.
-func showSettings(ctx context.Context, out io.Writer, asJSON bool) error {
-	c, err := beginChange(ctx, out, false)
-	if err != nil {
-		return err
-	}
-	if !isInstalled(c.service, c.old) {
-		return errNotInstalled
-	}
-
-	shown := shownSettings{
-		Flags:        append([]string{}, c.old.options.Shown()...),
-		Peers:        append([]string{}, c.currentPeers()...),
-		Password:     len(c.old.passwords()) > 0,
-		PasswordFile: c.old.daemon.Security.File.Path,
-	}
-	if asJSON {
-		err = json.NewEncoder(out).Encode(shown)
-	} else {
-		_, err = fmt.Fprintf(out, "Flags:\n%sPeers:\n%sPassword: %s\n", indented(shown.Flags), indented(shown.Peers), c.old.passwordSource())
-	}
-
-	if c.old.overridden {
-		return errOverridden
-	}
-	return errors.Join(err, c.old.invalid)
-}
-
-// indented puts each item on a line of its own.
-func indented(items []string) string {
-	if len(items) == 0 {
-		return "  none\n"
-	}
-	return "  " + strings.Join(items, "\n  ") + "\n"
 }

@@ -58,13 +58,17 @@ func TestEdit(t *testing.T) {
 		require.NoError(t, os.WriteFile("settings", []byte(c.file), 0o600))
 		file, err := systemd.ReadSettings("settings")
 		require.NoError(t, err)
-		old := configOf(file, nil)
+		change := serviceChange{service: enabledService, old: merge(sources{file: file})}
 
 		cmd := newSet()
 		acceptYesAndNo(cmd.Flags())
 		require.NoError(t, cmd.ParseFlags(strings.Fields(c.line)))
 
-		next, err := editOf(cmd.Flags(), cmd.Flags().Args()).apply(&serviceChange{old: old})
+		e, err := editOf(cmd.Flags(), cmd.Flags().Args())
+		require.NoError(t, err, c.line)
+
+		err = e.choose(&change)
+		next := change.next
 		if c.err != "" {
 			require.ErrorContains(t, err, c.err, c.line)
 			continue

@@ -89,8 +89,7 @@ func (r *removal) load() (err error) {
 	}
 
 	if r.record.Removed && !isInstalled(r.service, r.config) {
-		r.config.options = parseOptions(r.record.Flags)
-		r.config.evaluate()
+		r.config = r.config.withOptions(parseOptions(r.record.Flags))
 	}
 	return nil
 }
@@ -138,9 +137,7 @@ func (s serviceConfig) locatingFlags() (words []string) {
 // cleanUp removes the devices, rules and Docker networks of the stopped daemon.
 func (r *removal) cleanUp(ctx context.Context, purge bool) error {
 	// Other flags may be invalid, or name files that are gone, which must not prevent the cleanup.
-	located := serviceConfig{file: r.config.file, options: parseOptions(r.config.locatingFlags())}
-	located.evaluate()
-	daemon := located.daemon
+	daemon := r.config.withOptions(parseOptions(r.config.locatingFlags())).daemon
 
 	if r.service.File == "" && daemon.IsRunning() {
 		if purge {

@@ -74,7 +74,7 @@ func (hosts inventory) refuse(command, want string) {
 // invocations returns an ID for each daemon, which changes with every restart.
 func (hosts inventory) invocations() (ids []string) {
 	for _, m := range hosts {
-		ids = append(ids, m.sh("systemctl show --value --property InvocationID weaver"))
+		ids = append(ids, m.invocation())
 	}
 	return ids
 }
@@ -138,9 +138,8 @@ func TestOrdinaryDayAutomation(t *testing.T) {
 	// The restarts are a case of their own, so that they cannot excuse a failed command or request.
 	work := ordinary.Begin(t, ordinary.Automation, "commands and containers")
 	restarts := ordinary.Begin(t, ordinary.Automation, "nothing restarts")
-	restarts.KnownFailure("install and set restart the daemon although nothing has changed", ordinary.FailedCalls)
 
-	for _, command := range []string{installEverywhere, "Downloads/weaver install", "weaver set --plugin"} {
+	for _, command := range []string{installEverywhere, "Downloads/weaver install", "weaver set --plugin", "weaver set | weaver install --config /dev/stdin"} {
 		before := hosts.invocations()
 		work.Call(command, func() error { return errors.Join(hosts.run(command)...) })
 		work.Call("fetch a page", func() error { return errors.Join(hosts.run(fetch)...) })

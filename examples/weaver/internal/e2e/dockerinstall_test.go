@@ -249,6 +249,9 @@ func installWithPackage(m *machine) {
 	m.sh("/usr/bin/weaver install; test ! -e /etc/systemd/network/00-weaver.network")
 	require.Equal(m.t, "/usr/bin/weaver|launch|--weave-addr|127.0.0.1:6784|--password-file=/etc/password|--min-security=pake|", m.daemonArgs())
 	require.Equal(m.t, "/usr/lib/systemd/system/weaver.service", m.sh("realpath /etc/systemd/system/multi-user.target.wants/weaver.service"))
+	m.expect(noChange, "/usr/bin/weaver install --password-file /etc/password")
+	m.expect(withRestart, "/usr/bin/weaver set --weave-addr 127.0.0.1:7784")
+	m.expect(withRestart, "/usr/bin/weaver set --unset weave-addr")
 	m.sh("/usr/bin/weaver uninstall --purge; test -s /etc/password; test -x /usr/local/bin/weaver")
 	require.Equal(m.t, "disabled", m.sh("systemctl is-enabled weaver || true"))
 }

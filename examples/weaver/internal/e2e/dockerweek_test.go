@@ -144,7 +144,7 @@ func (w week) install() {
 	arguments := b.daemonArgs()
 	require.Regexp(t, `192.0.2.1:6783 +connected`, b.sh("Downloads/weaver install"))
 	require.Equal(t, arguments, b.daemonArgs())
-	b.sh("cmp Downloads/weaver /usr/local/bin/weaver")
+	b.sh("cmp Downloads/weaver /usr/local/bin/weaver; cmp Downloads/weaver /proc/$(systemctl show --value --property MainPID weaver)/exe")
 	w.requireReachable()
 }
 
@@ -181,7 +181,7 @@ func (w week) followGuides() {
 	w.both("weaver set --ipv6")
 
 	for _, flag := range []string{"--plugin", "--spoof-guard", "--flow-records", "--ipv6", "--min-security=pake", "192.0.2.2"} {
-		require.Contains(w.t, w.a.sh("weaver set"), "\n  "+flag+"\n")
+		require.Contains(w.t, w.a.sh("weaver set"), "\n  - "+flag+" ")
 	}
 }
 

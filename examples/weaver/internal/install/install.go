@@ -1,8 +1,9 @@
 // Package install makes the daemon a systemd service that starts at boot, changes that service, and
 // removes it again.
 //
+// [Service.Plan] finds the files that differ, and [Snapshot] tells whether the daemon has to restart.
 // [Service.Apply] carries out every change in the same way: it replaces the files, restarts the
-// daemon, and restores the files unless the daemon works. [Trial] decides whether it works.
+// daemon if necessary, and restores the files unless the daemon works. [Trial] decides whether it works.
 package install
 
 import (
@@ -15,12 +16,11 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
 )
 
-// A Change is a new state of the service.
+// A Change is a plan, together with the restart that it may need.
 type Change struct {
-	Files []File
-	// Program makes the service run this executable, and start at boot. It also installs the unit and
-	// the other files that a package would bring.
-	Program bool
+	Plan
+	// Restart starts or restarts the daemon. Without it, the other fields are not used.
+	Restart bool
 	// Verify is called when the daemon has started. An error takes the change back.
 	Verify func(context.Context) error
 	// Undo is called if the change is taken back, while the daemon is stopped.
@@ -29,44 +29,33 @@ type Change struct {
 	Restoring []File
 }
 
-// Outcome describes a change that has succeeded.
-type Outcome struct {
-	Program string  // the path of the service's executable, if Change.Program is set
-	Skipped []error // why optional files were not installed
-}
-
-// Apply writes the files of a change, and starts or restarts the service. If the daemon does not
-// start, exits or fails the verification, Apply restores the files and the previous daemon.
-func (s Service) Apply(ctx context.Context, c Change) (o Outcome, err error) {
-	files := c.Files
-	if c.Program {
-		var own []File
-		o.Program, own, err = programAndUnit()
-		if err != nil {
-			return o, err
-		}
-		files = slices.Concat(files, own, extras(o.Program))
-	}
-
+// Apply carries out a change, and returns the reasons why optional files were left out. If the daemon does
+// not start, exits or fails the verification, Apply restores the files and the previous daemon.
+func (s Service) Apply(ctx context.Context, c Change) (skipped []error, err error) {
 	var changes transaction
-	if err := changes.apply(files); err != nil {
-		return o, errors.Join(err, changes.rollBack())
+	if err := changes.apply(c.Files); err != nil {
+		return nil, errors.Join(err, changes.rollBack())
 	}
-	o.Skipped = changes.skipped
 
 	// NetworkManager must know the exclusions before the daemon creates its devices.
-	o.Skipped = append(o.Skipped, reloadManagers(ctx, changes.created)...)
+	skipped = slices.Concat(changes.skipped, reloadManagers(ctx, changes.created))
 
-	if err := try(ctx, c.Verify); err != nil {
-		return o, s.restore(context.WithoutCancel(ctx), &changes, c, err)
+	if c.Restart {
+		if err := try(ctx, c.Verify); err != nil {
+			return skipped, s.restore(context.WithoutCancel(ctx), &changes, c, err)
+		}
 	}
 
-	err = errors.Join(changes.commit(), recordCreated(changes.created))
-	if c.Program {
+	err = changes.commit()
+	if c.Restart || len(changes.created) > 0 {
+		err = errors.Join(err, recordCreated(changes.created))
+	}
+	if c.Enable {
 		// Unlike "enable", this also corrects the link to a unit file that the package's unit has replaced.
+		// It makes systemd read the unit again, too.
 		err = errors.Join(err, systemdunit.Systemctl(context.WithoutCancel(ctx), "reenable", "--quiet", Unit))
 	}
-	return o, err
+	return skipped, err
 }
 
 // try restarts the daemon, and calls verify. If the daemon has exited by then, that is the error.
@@ -141,8 +130,8 @@ func (Service) Stop(ctx context.Context) error {
 	return systemdunit.Systemctl(ctx, "disable", "--quiet", "--now", Unit)
 }
 
-// Remove writes or removes the given files, and removes the files that [Change.Program] has
-// installed, apart from the executable. The service must be stopped. A package keeps its files.
+// Remove writes or removes the given files, and removes the files that come with the
+// program, apart from the executable. The service must be stopped. A package keeps its files.
 func (s Service) Remove(ctx context.Context, files ...File) error {
 	var removed []string
 	for _, f := range ownExtras() {

@@ -24,13 +24,33 @@ func Lock() (unlock func(), err error) {
 		return nil, err
 	}
 
-	err = unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
-	if errors.Is(err, unix.EWOULDBLOCK) {
-		err = errors.New(`another "weaver install", "set" or "uninstall" is running; wait until it has finished`)
-	}
-	if err != nil {
+	if err := tryLock(f, unix.LOCK_EX); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
-
 	return func() { _ = f.Close() }, nil
+}
+
+// CheckLock returns the error that [Lock] would return. It creates no file, and does not keep the lock, so
+// that a dry run does not get in the way of a real run.
+func CheckLock() error {
+	if err := systemdunit.Available(); err != nil {
+		return err
+	}
+
+	f, err := os.Open(lockFile)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return errors.Join(tryLock(f, unix.LOCK_SH), f.Close())
+}
+
+func tryLock(f *os.File, mode int) error {
+	err := unix.Flock(int(f.Fd()), mode|unix.LOCK_NB)
+	if errors.Is(err, unix.EWOULDBLOCK) {
+		return errors.New(`another "weaver install", "set" or "uninstall" is running; wait until it has finished`)
+	}
+	return err
 }

@@ -79,6 +79,9 @@ func longForm(word string, known *pflag.FlagSet) string {
 	return "--" + f.Name + "=" + value
 }
 
+// IsEmpty reports whether there are neither flags nor peers.
+func (o Options) IsEmpty() bool { return len(o.Flags) == 0 && len(o.Peers) == 0 }
+
 // Has reports whether the options include the named flag.
 func (o Options) Has(name string) bool { return len(o.Flags[name]) > 0 }
 
@@ -110,12 +113,15 @@ func (o Options) Words() []string {
 	return words
 }
 
+// Hidden stands for a password in the result of [Options.Shown].
+const Hidden = "(hidden)"
+
 // Shown is like Words, but hides a password, even if the name of its flag has a typo.
 func (o Options) Shown() []string {
 	o = o.Clone()
 	for name := range o.Flags {
 		if name == "password" || userinput.Resembles(name, "password") {
-			o.Flags[name] = []string{"--" + name + "=(hidden)"}
+			o.Flags[name] = []string{"--" + name + "=" + Hidden}
 		}
 	}
 	return o.Words()

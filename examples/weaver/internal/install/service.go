@@ -69,16 +69,6 @@ func (s Service) UsesSettings() bool {
 	return s.Command == "" || strings.Contains(s.Command, "$WEAVER_FLAGS")
 }
 
-// Arguments returns the flags and peers of the running daemon. It returns false if there is none.
-func (s Service) Arguments() (words []string, found bool) {
-	raw, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", s.PID)) // it fails if the daemon has exited
-	words = strings.Split(strings.TrimSuffix(string(raw), "\x00"), "\x00")
-	if len(words) < 2 || words[1] != "launch" {
-		return nil, false
-	}
-	return words[2:], true
-}
-
 // Failure returns the error with which the daemon has exited last during this boot, or "".
 func (s Service) Failure(ctx context.Context) string {
 	// systemd keeps the count of restarts after the daemon has recovered and has been stopped.

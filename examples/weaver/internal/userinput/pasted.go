@@ -23,11 +23,11 @@ const (
 
 // The first group of each expression is the character to blame.
 var (
-	lookalike    = regexp.MustCompile(`([` + invisible + spaces + dashes + quotes + `])`)
-	hiddenFlag   = regexp.MustCompile(`([` + invisible + spaces + `])["']?[-` + dashes + `]+\pL`)
-	hiddenRemark = regexp.MustCompile(`([` + spaces + `])#`)
-	falseHyphen  = regexp.MustCompile(`^-?([` + dashes + `])`)
-	falseQuote   = regexp.MustCompile(`^[` + invisible + spaces + `]*([` + quotes + `])`)
+	lookalike     = regexp.MustCompile(`([` + invisible + spaces + dashes + quotes + `])`)
+	hiddenFlag    = regexp.MustCompile(`([` + invisible + spaces + `])["']?[-` + dashes + `]+\pL`)
+	hiddenComment = regexp.MustCompile(`([` + spaces + `])#`)
+	falseHyphen   = regexp.MustCompile(`^-?([` + dashes + `])`)
+	falseQuote    = regexp.MustCompile(`^[` + invisible + spaces + `]*([` + quotes + `])`)
 
 	// Spaces separate peers, whichever kind they are. Invisible characters would do so too.
 	brokenPeer = regexp.MustCompile(`([` + dashes + quotes + `])`)
@@ -45,14 +45,19 @@ func CheckValue(flag, value string) error {
 		return nil
 	}
 
-	if r, found := find(hiddenRemark, value); found {
-		return fmt.Errorf("%s hides the comment after it; replace it with an ordinary space", describe(r))
-	}
 	if r, found := find(falseHyphen, value); found {
 		return fmt.Errorf(`%s does not start a flag; type "--"`, describe(r))
 	}
 	if r, found := find(falseQuote, value); found {
 		return fmt.Errorf(`%s does not quote a value; type " or '`, describe(r))
+	}
+	return nil
+}
+
+// CheckUnquoted returns an error if a value without quotes has swallowed the comment at the end of its line.
+func CheckUnquoted(value string) error {
+	if r, found := find(hiddenComment, value); found {
+		return fmt.Errorf("%s hides the comment after it; replace it with an ordinary space", describe(r))
 	}
 	return nil
 }

@@ -18,7 +18,6 @@ var pastedLines = map[string]string{
 	"--password hunter2\u202f--expose":          "a no-break space (U+202F) hides the flag",
 	"--nickname=a\u2003–expose":                 "an unusual space (U+2003) hides the flag",
 	"\u200b--expose":                            "an invisible character (U+200B) hides the flag",
-	"--nickname a\u00a0#hunter2":                "hides the comment",
 	"--password\u00a0hunter2":                   "the name of a flag contains a no-break space",
 	"--min\u2011security pake":                  "the name of a flag contains a typographic dash (U+2011)",
 	"–min-security pake":                        "a typographic dash (U+2013) does not start a flag",

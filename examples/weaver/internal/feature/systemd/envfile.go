@@ -32,6 +32,8 @@ var (
 	// assignment matches one statement in the syntax of EnvironmentFile=: quoted strings, which may span
 	// lines, followed by unquoted text in which a backslash escapes the next character.
 	assignment = regexp.MustCompile(`(?s)^([^=\n]*)=[ \t]*((?:(?:'[^']*'|"(?:[^"\\]|\\.)*")[ \t]*)*)((?:[^\\\n]|\\.)*)`)
+	// comment matches the beginning of a comment after other text.
+	comment = regexp.MustCompile(`[^\\][\t\pZ]#`)
 	// setting matches a line that sets one of the variables, inside the value of another variable.
 	setting = regexp.MustCompile(`\n[ \t]*(` + strings.Join(variables, "|") + `)[ \t]*=`)
 )
@@ -129,12 +131,24 @@ func checkAssignment(name, quoted, rest string, repeated bool) string {
 		return "systemd rejects the value of " + name + "; save the file as UTF-8"
 	case known && repeated:
 		return name + " is set twice, and only the last value would count"
+	case known && endsInComment(quoted, rest):
+		return "systemd takes the comment after " + name + " as part of the value; move it to a line of its own, or quote the whole value"
 	}
 
 	if err := checkWords(name, splitWords(unquote(quoted, rest))); err != nil {
 		return fmt.Sprintf("in %s, %v", name, err)
 	}
 	return ""
+}
+
+// endsInComment reports whether a shell would take the end of a value for a comment.
+func endsInComment(quoted, rest string) bool {
+	// The expression for an assignment has consumed the spaces before the unquoted rest.
+	afterSpace := strings.TrimRight(quoted, " \t") != quoted
+	if strings.HasPrefix(rest, "# ") || (afterSpace && strings.HasPrefix(rest, "#")) {
+		return true
+	}
+	return comment.MatchString(quotedString.ReplaceAllString(rest, "''"))
 }
 
 // checkWords finds the characters of pasted text that keep systemd from splitting a variable as intended.

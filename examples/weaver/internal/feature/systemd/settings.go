@@ -40,10 +40,11 @@ func ReadSettings(path string) (Settings, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return Settings{}, err
 	}
-	return parseSettings(string(text)), nil
+	return ParseSettings(string(text)), nil
 }
 
-func parseSettings(text string) (s Settings) {
+// ParseSettings parses the text of an environment file. It skips the lines that systemd would skip.
+func ParseSettings(text string) (s Settings) {
 	for text != "" {
 		statement, _ := checkStatement(text, map[string]bool{})
 		text = text[min(len(statement)+1, len(text)):]
@@ -108,6 +109,16 @@ func (s Settings) WithoutPassword() Settings {
 	s.Password = ""
 	s.Env = slices.DeleteFunc(slices.Clone(s.Env), func(v string) bool { return strings.HasPrefix(v, passwordVariable+"=") })
 	return s
+}
+
+// Variables returns the values of the variables that have no counterpart among the daemon's flags.
+func (s Settings) Variables() map[string]string {
+	values := map[string]string{}
+	for _, variable := range s.WithoutPassword().Env {
+		name, value, _ := strings.Cut(variable, "=")
+		values[name] = value
+	}
+	return values
 }
 
 // With returns the text of an environment file that has the given flags and peers.

@@ -23,12 +23,12 @@ func TestParseSettings(t *testing.T) {
 		`WEAVE_PASSWORD=a\  `:                    {Env: []string{"WEAVE_PASSWORD=a "}, Password: `WEAVE_PASSWORD=a\  ` + "\n"},
 		formerHeading + "\n":                     {},
 	} {
-		require.Equal(t, want, parseSettings(text), text)
+		require.Equal(t, want, ParseSettings(text), text)
 	}
 }
 
 func TestSettingsWith(t *testing.T) {
-	old := parseSettings("GOMAXPROCS=4\nWEAVE_PASSWORD=old\nPEERS=a\n")
+	old := ParseSettings("GOMAXPROCS=4\nWEAVE_PASSWORD=old\nPEERS=a\n")
 	text, err := old.With(nil, nil)
 	require.NoError(t, err)
 	require.Contains(t, text, "\nWEAVE_PASSWORD=old\n")
@@ -38,7 +38,7 @@ func TestSettingsWith(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "GOMAXPROCS=4\n"+heading+"\nWEAVER_FLAGS=\"--plugin '--db-prefix=/a b/'\"\nPEERS=\"b c\"\n", text)
 
-	_, err = parseSettings("export WEAVE_PASSWORD=hunter2\n").With(nil, nil)
+	_, err = ParseSettings("export WEAVE_PASSWORD=hunter2\n").With(nil, nil)
 	require.ErrorContains(t, err, `"export"`)
 	require.NotContains(t, err.Error(), "hunter2")
 	_, err = Settings{}.With([]string{"--nickname=a\nPEERS=b"}, nil)
@@ -57,7 +57,7 @@ func TestFlagsSurvive(t *testing.T) {
 		}
 		text, err := Settings{Rest: "# mine\n"}.With(flags, []string{"peer"})
 		require.NoError(t, err)
-		require.Equal(t, Settings{Flags: flags, Peers: []string{"peer"}, Rest: "# mine\n"}, parseSettings(text), text)
+		require.Equal(t, Settings{Flags: flags, Peers: []string{"peer"}, Rest: "# mine\n"}, ParseSettings(text), text)
 	}
 }
 
@@ -67,8 +67,8 @@ func FuzzSettings(f *testing.F) {
 		f.Add(text, "--a='b c'")
 	}
 	f.Fuzz(func(t *testing.T, old, flag string) {
-		if text, err := parseSettings(old).With([]string{flag}, nil); err == nil {
-			require.Equal(t, []string{flag}, parseSettings(text).Flags)
+		if text, err := ParseSettings(old).With([]string{flag}, nil); err == nil {
+			require.Equal(t, []string{flag}, ParseSettings(text).Flags)
 		}
 	})
 }

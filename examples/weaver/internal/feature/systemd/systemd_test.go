@@ -44,12 +44,17 @@ var environments = map[string]string{
 	"WEAVE_PASSWORD=hunter2\xe9":                                   "save the file as UTF-8",
 	"WEAVE_PASSWORD=hunter2\n# from the template\nWEAVE_PASSWORD=": ":3: WEAVE_PASSWORD is set twice",
 
-	"PEERS=\"a\u00a0b\"\nWEAVE_PASSWORD=“hunter2”":  "",
-	"#\nPEERS=\"a\u00a0--min-security pake\"":       ":2: in PEERS, a no-break space (U+00A0) hides the flag",
-	"WEAVER_FLAGS=--password hunter2\u00a0--expose": "in WEAVER_FLAGS, a no-break space",
-	"WEAVER_FLAGS=“--expose --ipv6”":                "typographic quote",
-	"PEERS=host\u20112":                             "typographic dash",
-	"\u200bPEERS=a":                                 "contains an invisible character (U+200B)",
+	"PEERS=\"a\u00a0b\"\nWEAVE_PASSWORD=“hunter2”":             "",
+	"#\nPEERS=\"a\u00a0--min-security pake\"":                  ":2: in PEERS, a no-break space (U+00A0) hides the flag",
+	"WEAVER_FLAGS=--password hunter2\u00a0--expose":            "in WEAVER_FLAGS, a no-break space",
+	"WEAVER_FLAGS=“--expose --ipv6”":                           "typographic quote",
+	"WEAVE_PASSWORD=#hunter2#\nWEAVER_FLAGS=--nickname 'a #1'": "",
+	"WEAVE_PASSWORD='hunter2 # mine'":                          "",
+	"WEAVE_PASSWORD=hunter2  # checked":                        "takes the comment after WEAVE_PASSWORD",
+	"WEAVE_PASSWORD= # to do":                                  "takes the comment",
+	"WEAVER_FLAGS=\"--nickname a\" #b":                         "takes the comment",
+	"PEERS=host\u20112":                                        "typographic dash",
+	"\u200bPEERS=a":                                            "contains an invisible character (U+200B)",
 }
 
 func TestCheckEnvironmentFile(t *testing.T) {
