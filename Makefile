@@ -140,7 +140,7 @@ test-oldest-kernel: ## on Linux 5.10, flush the firewall, and run the quick scen
 ##@ The nightly tier
 
 # test-extra-guest passes without doing anything unless there is such a guest.
-STAGES ?= cross test-all test-qemu test-extra-guest test-instructions test-docker ordinary-days test-kubernetes \
+STAGES ?= cross test-all test-qemu test-extra-guest test-instructions test-docker test-ansible ordinary-days test-kubernetes \
           test-package test-minimum test-importers test-race soak-fresh fuzz
 
 nightly: ## run the stages below, or those in STAGES, as root; it continues after a failure
@@ -193,6 +193,10 @@ test-instructions: ## count the instructions of kernel forwarding in qemu, and f
 test-docker: ## test the network driver and the proxy with three Docker engines, and Podman; needs root
 	@$(FETCH) nft keepalived $(DOCKER_TOOLS) weaver-33b41f34 weaver-13f03ddf weaver-$(PREVIOUS)
 	@$(NAMED) -tags=docker -timeout=25m -parallel=16 -run='^(TestDocker|TestEngine|TestPodman)' ./internal/lab/docker $(E2E)
+
+test-ansible: ## run the manual's playbook with Ansible and OpenSSH on two machines with systemd; needs root
+	@$(FETCH) nft docker ansible
+	@$(NAMED) -tags=docker -timeout=25m -run='^TestAnsible$$' $(E2E)
 
 # One package runs at a time, so that the simulations take no CPU time from the real hosts.
 ordinary-days: ## play all twelve ordinary days, also those on real hosts, and print what each costs a user; needs root
@@ -307,7 +311,7 @@ bench: ## run the Go benchmarks, and then the measurements that MEASURE names; n
 
 ##@ Maintenance
 
-TOOLS ?= $(LAB_TOOLS) uml $(DOCKER_TOOLS) kubernetes helm nomad spin $(RELEASES:%=weaver-%)
+TOOLS ?= $(LAB_TOOLS) uml $(DOCKER_TOOLS) kubernetes helm nomad spin ansible $(RELEASES:%=weaver-%)
 
 tools: ## put TOOLS, by default those of all tests, into the user's cache; nothing is installed
 	@$(FETCH) $(TOOLS)
