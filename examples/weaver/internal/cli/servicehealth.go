@@ -112,11 +112,16 @@ func (h hostService) pendingEdits() []string {
 		return nil
 	}
 
+	edits := running.Diff(h.config.options)
+	if len(edits) == 0 {
+		return nil
+	}
+
 	// "weaver install" does not restart the daemon for another spelling.
 	if snapshot := h.Snapshot(); snapshot != nil && h.config.startedWith(snapshot).runsAs(h.config) {
 		return nil
 	}
-	return running.Diff(h.config.options)
+	return edits
 }
 
 // serviceProblems returns the problems of the service that a command is aimed at, if there is one.
