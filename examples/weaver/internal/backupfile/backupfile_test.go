@@ -48,6 +48,11 @@ func TestSample(t *testing.T) {
 	require.Equal(t, c, parse(t, "---\n"+byHand.Replace(sample(t))+"---\n"))
 }
 
+func TestFullWidthIDSurvivesAnExport(t *testing.T) {
+	c := parse(t, strings.Replace(sample(t), "id: db", `id: "ｄｂ"`, 1))
+	require.Equal(t, "ｄｂ", parse(t, format(t, c)).Hosts[0].Workloads[0].ID)
+}
+
 func TestMistakesNameTheirLine(t *testing.T) {
 	for _, c := range []struct{ old, next, want string }{
 		{"version: 1", "policies: []\nversion: 2", `line 3: unknown format version "2"`},
@@ -83,7 +88,11 @@ func TestMistakesNameTheirLine(t *testing.T) {
 		{"[10.32.0.9/12]", "[]", "line 29: a workload needs an address"},
 		{"[10.32.0.9/12]", "", "line 29: addresses: want a list"},
 		{"        labels", "       labels", "line 30: "},
-		{"        labels", "\tlabels", "line 30: "},
+		{"        labels", "\tlabels", "line 30: invalid YAML: a tab"},
+		{"version: 1", "version:\u00a01", "line 2: invalid YAML: a no-break"},
+		{"# An", "```yaml\n# An", "line 1: invalid YAML: a Markdown code fence"},
+		{"# An", "// An", "line 1: invalid YAML: a comment must start with #"},
+		{"id: db", "id: ｄｂ", `line 20: id: "ｄｂ" has full-width characters`},
 		{"9/12]", "9/12", "line 29: "},
 		{"ü", "\xfc", "line 31: invalid character"},
 		{"hosts:\n", "---\nhosts:\n", "line 9: a second YAML document"},

@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"sort"
 	"strings"
+	"unicode"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -40,5 +41,37 @@ func locateSyntaxError(text []byte, cause error) error {
 	if startsEarlier || i == len(ends) {
 		return fmt.Errorf("%.400s; %s", strings.TrimPrefix(cause.Error(), "yaml: "), remedy)
 	}
+
+	// Some mistakes show only in the next line.
+	lines := bytes.Split(text[:ends[i]], []byte("\n"))
+	for number := skipped + i + 1; number >= max(1, skipped+i); number-- {
+		if mistake := pastingMistake(string(lines[number-1])); mistake != "" {
+			return errorAt(number, "invalid YAML: %s", mistake)
+		}
+	}
 	return errorAt(skipped+i+1, "invalid YAML: %s; %s", errorPrefix.ReplaceAllString(cause.Error(), ""), remedy)
+}
+
+// pastingMistake describes what an editor or a web page has left in a line, or returns "".
+func pastingMistake(line string) string {
+	content := strings.TrimLeft(line, " ")
+	switch {
+	case strings.HasPrefix(content, "```"):
+		return "a Markdown code fence; remove the lines with ```"
+	case strings.HasPrefix(content, "//"):
+		return "a comment must start with # instead of //"
+	case strings.HasPrefix(content, "\t"):
+		return "a tab in the indentation; use spaces"
+	}
+
+	// Any character may occur in quotes and in comments.
+	if end := strings.IndexAny(content, `"'#`); end >= 0 {
+		content = content[:end]
+	}
+	for _, r := range content {
+		if r != ' ' && unicode.Is(unicode.Zs, r) {
+			return fmt.Sprintf("a no-break or other special space (%U); use an ordinary space", r)
+		}
+	}
+	return ""
 }
