@@ -67,8 +67,9 @@ func (c *serviceChange) printPlan(p plan) {
 		return
 	}
 
+	// The list omits edits of the variables and of the file of --config.
 	settings := c.changedSettings(p)
-	if len(settings) == 0 && !c.old.overridden {
+	if len(settings) == 0 && !c.old.overridden && p.start != otherSettings {
 		fmt.Fprintln(c.out, "The settings stay as they are.")
 	}
 	if !p.isEmpty() {

@@ -25,6 +25,9 @@ type plan struct {
 	passwordBackup string // where the old passwords go, if any are replaced
 }
 
+// otherSettings is the reason for a restart if a flag, a peer, the password or a variable differs.
+const otherSettings = "it has other settings"
+
 func (p plan) isEmpty() bool {
 	return len(p.Files) == 0 && !p.Enable && p.start == "" && !p.replacePeers
 }
@@ -112,7 +115,7 @@ func (c *serviceChange) whyStart(p install.Plan) string {
 	if !c.old.overridden {
 		started := c.old.startedWith(snapshot)
 		if !started.runsAs(c.next) || !maps.Equal(started.file.Variables(), c.next.file.Variables()) {
-			return "it has other settings"
+			return otherSettings
 		}
 		changed = slices.DeleteFunc(changed, func(path string) bool { return c.isHarmlessEdit(path, started) })
 	}
