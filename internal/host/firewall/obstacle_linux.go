@@ -54,17 +54,26 @@ func hostObstacles(f Rules) (list []Trouble, cutOff map[TrafficKind]string) {
 		list = append(list, Trouble{Subject: SubjectUndecided, Text: fmt.Sprintf("%s%s: %v", Undecided, Bridged, err)})
 	}
 
-	subnets := slices.Clone(f.Exposed)
-	for _, n := range f.Networks {
-		subnets = append(subnets, n.Addresses...)
+	return append(list, f.forwardingTrouble()...), cutOff
+}
+
+// forwardingTrouble describes the kernel settings that keep an exposed host from routing.
+func (f Rules) forwardingTrouble() (list []Trouble) {
+	for _, v6 := range []bool{false, true} {
+		t, setting := Trouble{Subject: SubjectForwarding4, Text: ForwardingDisabled}, "ipv4/ip_forward"
+		if v6 {
+			t, setting = Trouble{Subject: SubjectForwarding6, Text: ForwardingDisabled6}, "ipv6/conf/all/forwarding"
+		}
+
+		ofVersion := func(p netip.Prefix) bool { return is6(p) == v6 }
+		inDefault := slices.ContainsFunc(f.Exposed, ofVersion)
+		inNamed := slices.ContainsFunc(f.Networks, func(n Network) bool { return slices.ContainsFunc(n.Addresses, ofVersion) })
+		if (inDefault || inNamed) && device.Sysctl(setting) == "0" {
+			t.Named = !inDefault
+			list = append(list, t)
+		}
 	}
-	if slices.ContainsFunc(subnets, func(p netip.Prefix) bool { return !is6(p) }) && device.Sysctl("ipv4/ip_forward") == "0" {
-		list = append(list, Trouble{Subject: SubjectForwarding4, Text: ForwardingDisabled})
-	}
-	if slices.ContainsFunc(subnets, is6) && device.Sysctl("ipv6/conf/all/forwarding") == "0" {
-		list = append(list, Trouble{Subject: SubjectForwarding6, Text: ForwardingDisabled6})
-	}
-	return list, cutOff
+	return list
 }
 
 // maxNetworks limits the named networks for which each inspection evaluates the rules. Firewalls

@@ -4,7 +4,7 @@ package firewall
 type Trouble struct {
 	Subject Subject
 	Text    string // says how to remove the cause, if that is known
-	Named   bool   // the routed traffic or the DNS queries come from named networks, not from the default network
+	Named   bool   // it concerns the host's interfaces in named networks, and not the default network
 }
 
 // A Subject says what a [Trouble] is about. It becomes the subject of a node's problem, and other
@@ -62,6 +62,15 @@ type Routing struct{ IPv4, IPv6 bool }
 func Triage(list []Trouble, needs Needs) (problems, warnings []Trouble) {
 	for _, t := range list {
 		if t.Subject == SubjectDNS && !needs.DNS {
+			continue
+		}
+
+		// Hosts join named networks just to serve DNS, and the members often have a default route
+		// just to reach the host. Disabled forwarding is therefore at most a warning there.
+		if t.Named && (t.Subject == SubjectForwarding4 || t.Subject == SubjectForwarding6) {
+			if needs.affectedBy(t) {
+				warnings = append(warnings, t)
+			}
 			continue
 		}
 

@@ -31,4 +31,10 @@ func TestTriage(t *testing.T) {
 	require.Equal(t, []Trouble{routed}, problems)
 	problems, _ = Triage(all, Needs{Named: Routing{IPv6: true}})
 	require.Equal(t, []Trouble{named, forwarding6}, problems)
+
+	// A host that is exposed only in named networks need not forward.
+	all = []Trouble{{Subject: SubjectForwarding4, Named: true}, {Subject: SubjectForwarding6, Named: true}}
+	problems, warnings = Triage(all, Needs{Named: Routing{IPv4: true}})
+	require.Empty(t, problems)
+	require.Equal(t, all[:1], warnings)
 }

@@ -7,9 +7,18 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/examples/weaver/internal/stall"
+	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/mesh"
 )
+
+// forwards reports whether the host forwards packets in the IP version of an address.
+func forwards(to netip.Addr) bool {
+	if to.Is6() {
+		return device.Sysctl("ipv6/conf/all/forwarding") != "0"
+	}
+	return device.Sysctl("ipv4/ip_forward") != "0"
+}
 
 // testRoute connects via this host to a neighbour's peer port, which is the only server outside the
 // overlay that is known to exist. Without masquerading, the neighbour may have no route back.
@@ -28,6 +37,9 @@ func (r *run) testRoute(ctx context.Context, conn mesh.ConnStatus) {
 		return p.Addr().Is6() == to.Addr().Is6() && !p.Contains(to.Addr()) && slices.ContainsFunc(r.own, p.Overlaps)
 	})
 	if i < 0 || !masquerades || !to.Addr().IsGlobalUnicast() {
+		return
+	}
+	if r.network.ID != "" && !forwards(to.Addr()) { // the status warns if a member has a route via the host
 		return
 	}
 	if r.report.Bridge.Firewall.Restricted { // it forwards only for its routes and its attachments, and a probe is neither
