@@ -29,9 +29,16 @@ func checkKernelUse(ctx context.Context, report api.Report) []Result {
 func inspectKernel(ctx context.Context, used usage, report api.Report) []Result {
 	found := prereq.Survey(ctx, prereq.Features()...)
 
+	var withoutNFTables []Result
+	if slices.ContainsFunc(found[prereq.Firewall], func(f *prereq.Finding) bool { return f.Requirement == prereq.NFTables && !f.Unknown }) {
+		delete(used, prereq.Services) // DNS returns the backends' addresses instead
+		withoutNFTables = []Result{describeWithoutNFTables()}
+	}
+
 	return slices.Concat(
 		[]Result{describeForwarding(found, report)},
 		unavailableFeatures(found, used),
+		withoutNFTables,
 		untestedFeatures(found),
 		conntrackWarning(conntrack.Usage()),
 	)
@@ -68,6 +75,15 @@ func describeForwarding(found findings, report api.Report) Result {
 	default:
 		r.Text += "; frames are forwarded in user space (mode " + b.Mode + ")"
 	}
+	return r
+}
+
+// describeWithoutNFTables says what remains on a kernel without nftables, because the list of the
+// unavailable features is long. TestWithoutNFTables holds the daemon to this text.
+func describeWithoutNFTables() Result {
+	r := note("kernel", "without nftables, these still work: the default network, encryption, DNS, exposing the host, virtual machines, Docker's plugin")
+	r.Detail = "The name of a service resolves to its backends. An exposed host needs --no-masquerade. " +
+		"Containers on Docker's default bridge cannot be kept away from the overlay; --allow-docker-bridge accepts that."
 	return r
 }
 

@@ -43,7 +43,8 @@ func Dump(netNS int, f func(page []Entry)) error {
 }
 
 func dumpError(err error) error {
-	if errors.Is(err, unix.EINVAL) {
+	// The kernel lacks nf_conntrack_netlink, or has no netfilter sockets at all.
+	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.EPROTONOSUPPORT) {
 		err = errors.ErrUnsupported
 	}
 	if err != nil {

@@ -24,6 +24,9 @@ func DeleteByReply(replies []Tuple, unwanted func(*Entry) bool) (missing []Tuple
 		return nil, nil
 	}
 	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, nil)
+	if errors.Is(err, unix.EPROTONOSUPPORT) { // the kernel has no netfilter sockets at all
+		err = errors.ErrUnsupported
+	}
 	if err != nil {
 		return nil, fmt.Errorf("look up conntrack entries: %w", err)
 	}

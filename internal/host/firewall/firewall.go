@@ -3,8 +3,10 @@
 package firewall
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/overweave/overweave/internal/host/tunnelguard"
 )
@@ -57,8 +59,9 @@ type Rules struct {
 	// Tunnels is the guard of encrypted tunnels. Equal ignores it.
 	Tunnels tunnelguard.Rules
 
-	only6  bool // set by family
-	lapsed bool // the filters were missing recently; see lapseTime
+	only6       bool // set by family
+	bridgedOnly bool // FORWARD accepts only the traffic within the bridge
+	lapsed      bool // the filters were missing recently; see lapseTime
 }
 
 // family returns the part of f that concerns IPv4, or IPv6. The kernel has separate tables for them.
@@ -106,6 +109,21 @@ func (f Rules) filterTable() table {
 		chain{"input", inputHook, []rule{{in: in, verdict: goTo, chain: toHost}}},
 	)
 	return t
+}
+
+// tasks says what the rules need nftables for, in words that follow "cannot".
+func (f Rules) tasks() string {
+	var list []string
+	if f.Isolated != "" {
+		list = append(list, "keep the containers on "+f.Isolated+" away from the overlay and the peer ports")
+	}
+	if len(f.natTable(false).chains)+len(f.natTable(true).chains) > 0 {
+		list = append(list, "masquerade the containers' traffic")
+	}
+	if f.restricted() || len(f.networksTable().chains) > 0 {
+		list = append(list, "restrict what the host routes")
+	}
+	return cmp.Or(strings.Join(list, ", or "), "write the rules")
 }
 
 // Result is the result of [Ensure].
@@ -171,7 +189,7 @@ func (f Rules) allSubnets() []netip.Prefix {
 func (f Rules) forwarding() []rule {
 	bridge := named(f.Bridge)
 	rules := []rule{{in: bridge, out: bridge}}
-	if f.only6 && !f.IPv6 {
+	if f.bridgedOnly || (f.only6 && !f.IPv6) {
 		return rules
 	}
 	for _, p := range f.subnets() {

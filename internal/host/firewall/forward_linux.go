@@ -43,6 +43,9 @@ func openForward(bridge string, v6 bool, wanted []rule) (done Result, err error)
 			break
 		}
 	}
+	if errors.Is(err, nft.ErrMissing) { // such a kernel can only have the chain of iptables-legacy
+		return Result{}, nil
+	}
 	if err != nil {
 		return Result{}, err
 	}

@@ -200,16 +200,27 @@ func (k *Keeper) apply(want Rules) (done Result, err error) {
 	if k.inspected.IsZero() {
 		k.applyBridged()
 	}
+	missing := errors.Is(err, nft.ErrMissing)
+	if missing {
+		err = fmt.Errorf("cannot %s: %w", want.tasks(), nft.ErrMissing)
+	}
 	err = k.explainer.Explain(err, prereq.Firewall, prereq.Routes)
 	done, k.done, k.inspected = k.done, Result{}, time.Now()
 	k.locked = nil
 	if err == nil {
 		err = k.openForward(want, &done)
+	} else if missing {
+		// The tables will never be written. Traffic within the bridge does not depend on them, and
+		// Docker's rules in iptables-legacy would drop it. Routed traffic stays closed.
+		err = errors.Join(err, k.openForward(Rules{Bridge: want.Bridge, bridgedOnly: true}, &done))
 	}
 	k.opened = k.opened || (err == nil && k.locked == nil)
 
 	var cutOff map[TrafficKind]string
 	done.Obstacles, cutOff = hostObstacles(want)
+	if missing { // a command that opens FORWARD would not bring the missing rules
+		done.Obstacles = slices.DeleteFunc(done.Obstacles, func(t Trouble) bool { return t.Subject == SubjectRouted })
+	}
 	done.Blocked = cutOff[Bridged]
 	done.stranded = cutOff[Routed]
 
@@ -400,7 +411,7 @@ func (k *Keeper) Status() Status {
 }
 
 // Ensure applies the rules once, as a new Keeper would, and leaves them in the kernel. Obstacles are also returned
-// with an error. The error wraps [errors.ErrUnsupported] if the kernel has no nftables.
+// with an error. The error wraps [errors.ErrUnsupported] if the rules need a table, and the kernel has no nftables.
 func Ensure(f Rules) (Result, error) {
 	log := slog.New(slog.DiscardHandler)
 	k := Keep(repair.NewLoop(log), f.Bridge, nil, log)

@@ -79,9 +79,7 @@ func Remove(bridge string) error {
 	var errs []error
 	for _, v6 := range []bool{false, true} {
 		_, err := openForward(bridge, v6, nil)
-		if !errors.Is(err, errors.ErrUnsupported) {
-			errs = append(errs, err)
-		}
+		errs = append(errs, err)
 	}
 	for _, v6 := range []bool{false, true} {
 		_, err := (&legacyForward{v6: v6, wait: xtLockTimeout}).open(bridge, nil)

@@ -115,6 +115,10 @@ func (s *Source) Prepare(subnets func() []netip.Prefix) error {
 	if s.filtering { // writers hold SourceConfig.Lock too
 		return nil
 	}
+	// Otherwise the error would ask for br_netfilter, which affects all bridges and would not help.
+	if err := prereq.MissingNFTables(); err != nil {
+		return err
+	}
 	if err := bridgenf.Load(); err != nil {
 		return err
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -28,6 +27,9 @@ const (
 	bufferSize = 64 << 20
 )
 
+// ErrMissing means that the kernel has no nftables at all. It wraps [errors.ErrUnsupported].
+var ErrMissing error = condensed{errors.ErrUnsupported, "this kernel has no nftables"}
+
 // conn is a connection to nftables that opens on demand.
 type conn struct {
 	netns  int
@@ -38,7 +40,7 @@ type conn struct {
 
 // Do calls f with a connection whose reads cannot hang, and then commits the changes that f has queued
 // in one transaction. netns is a file descriptor for the network namespace, or 0 for the calling
-// thread's namespace. The error wraps [errors.ErrUnsupported] if the kernel has no nftables.
+// thread's namespace. The error is [ErrMissing] if the kernel has no nftables.
 func Do(netns int, f func(*nftables.Conn) error) error {
 	c := conn{netns: netns}
 	defer c.close()
@@ -47,7 +49,7 @@ func Do(netns int, f func(*nftables.Conn) error) error {
 
 func (c *conn) do(f func(*nftables.Conn) error) (err error) {
 	if c.nft == nil {
-		c.nft, err = nftables.New(nftables.AsLasting(), nftables.WithNetNSFd(c.netns), nftables.WithSockOptions(c.configure))
+		err = c.open()
 	}
 	if err == nil {
 		err = interruptIfIdle(c.socket, checkInterval, func() error {
@@ -60,9 +62,6 @@ func (c *conn) do(f func(*nftables.Conn) error) (err error) {
 	if err != nil {
 		c.close() // responses may be left unread
 		err = condense(err)
-		if missing(c.netns, err) {
-			return fmt.Errorf("this kernel has no nftables: %w (%w)", errors.ErrUnsupported, err)
-		}
 	}
 	return err
 }
@@ -127,14 +126,23 @@ func interruptIfIdle(socket *netlink.Conn, interval time.Duration, f func() erro
 	return errors.Join(err, socket.SetReadDeadline(time.Time{}))
 }
 
-// missing reports whether an error was caused by a kernel without nftables. Such a kernel has no
-// netfilter sockets at all, or it rejects even a request for the list of tables.
-func missing(netns int, err error) bool {
-	if !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.EOPNOTSUPP) {
-		return errors.Is(err, unix.EPROTONOSUPPORT)
+// open opens the socket, and makes sure that nftables is behind it. A kernel without nftables has no
+// netfilter sockets at all, or it rejects every request. It rejects a batch as a whole, and the library
+// would then wait for acknowledgements until [interruptIfIdle] gives up.
+func (c *conn) open() (err error) {
+	c.nft, err = nftables.New(nftables.AsLasting(), nftables.WithNetNSFd(c.netns), nftables.WithSockOptions(c.configure))
+	if errors.Is(err, unix.EPROTONOSUPPORT) {
+		return ErrMissing
 	}
-	_, err = (&nftables.Conn{NetNS: netns}).ListTables()
-	return errors.Is(err, unix.EINVAL)
+	if err != nil {
+		return err
+	}
+
+	// The caller's own request reports other errors, such as a lack of privileges.
+	if _, err := c.generation(); errors.Is(err, unix.EINVAL) {
+		return ErrMissing
+	}
+	return nil
 }
 
 func (c *conn) configure(socket *netlink.Conn) error {

@@ -2,6 +2,7 @@ package nft
 
 import (
 	"context"
+	"errors"
 
 	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
@@ -15,13 +16,18 @@ import (
 func Generation(netns int) (generation uint32, err error) {
 	c := conn{netns: netns}
 	defer c.close()
-	err = c.do(func(*nftables.Conn) error {
-		replies, err := nlmsg.Request(c.socket, unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_GETGEN, 0, make([]byte, headerSize))
-		for _, m := range replies {
-			generation = generationIn(m.Data)
-		}
+	err = c.do(func(*nftables.Conn) (err error) {
+		generation, err = c.generation()
 		return err
 	})
+	return generation, err
+}
+
+func (c *conn) generation() (generation uint32, err error) {
+	replies, err := nlmsg.Request(c.socket, unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_GETGEN, 0, make([]byte, headerSize))
+	for _, m := range replies {
+		generation = generationIn(m.Data)
+	}
 	return generation, err
 }
 
@@ -49,10 +55,15 @@ type Change struct {
 }
 
 // Watch calls changed once it has subscribed, after changes of the ruleset that match, and after
-// notifications were lost. It returns nil when ctx is canceled.
+// notifications were lost. It returns nil when ctx is canceled, and [ErrMissing] if the kernel has no
+// netfilter sockets.
 func Watch(ctx context.Context, netns int, match func(Change) bool, changed func()) error {
 	subscription := nlwatch.Config{Protocol: unix.NETLINK_NETFILTER, Groups: []uint32{unix.NFNLGRP_NFTABLES}, NetNS: netns}
-	return nlwatch.Notify(ctx, subscription, func(m nlwatch.Message) bool { c, ok := ParseChange(m); return ok && match(c) }, changed)
+	err := nlwatch.Notify(ctx, subscription, func(m nlwatch.Message) bool { c, ok := ParseChange(m); return ok && match(c) }, changed)
+	if errors.Is(err, unix.EPROTONOSUPPORT) {
+		return ErrMissing
+	}
+	return err
 }
 
 // ParseChange decodes a notification. It returns false if the notification is not about a table.

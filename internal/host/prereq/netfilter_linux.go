@@ -1,6 +1,7 @@
 package prereq
 
 import (
+	"errors"
 	"fmt"
 
 	"github.com/google/nftables"
@@ -81,6 +82,15 @@ func netfilterProbe(r Requirement) func() error {
 		return bindLogGroup
 	case ConntrackNetlink:
 		return readConntrackStatistics
+	}
+	return nil
+}
+
+// MissingNFTables returns the cause and the remedy if the kernel has no nftables at all, and otherwise nil.
+// Unlike [Survey], it costs only one request.
+func MissingNFTables() error {
+	if errors.Is(nft.Do(0, func(*nftables.Conn) error { return nil }), nft.ErrMissing) {
+		return NFTables.Missing()
 	}
 	return nil
 }

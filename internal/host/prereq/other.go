@@ -7,6 +7,9 @@ import (
 	"errors"
 )
 
+// MissingNFTables returns nil, because this system fails earlier requirements.
+func MissingNFTables() error { return nil }
+
 type prober struct{}
 
 func startProber() prober { return prober{} }

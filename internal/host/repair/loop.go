@@ -3,6 +3,7 @@ package repair
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"maps"
 	"slices"
@@ -187,10 +188,18 @@ func (l *Loop) Run(ctx context.Context) error {
 	for _, watch := range l.watches {
 		watchers.Go(func() {
 			for ctx.Err() == nil {
-				if err := watch(ctx, l.Poke); err != nil {
-					l.log.Warn("kernel notifications unavailable, polling", "err", err, "interval", Interval)
-					backoff.Sleep(ctx, Interval)
+				err := watch(ctx, l.Poke)
+				if err == nil {
+					continue
 				}
+
+				// A kernel that lacks a subsystem has no objects in it either, so nothing is missed.
+				level := slog.LevelWarn
+				if errors.Is(err, errors.ErrUnsupported) {
+					level = slog.LevelDebug
+				}
+				l.log.Log(ctx, level, "kernel notifications unavailable, polling", "err", err, "interval", Interval)
+				backoff.Sleep(ctx, Interval)
 			}
 		})
 	}

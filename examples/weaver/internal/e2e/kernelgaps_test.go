@@ -67,11 +67,17 @@ set -o pipefail
 // runMachine runs a script in a virtual machine with the daemon, and returns the output of each step.
 func runMachine(t *testing.T, kernel toolbox.StockKernel, files map[string][]byte, script string) map[string]string {
 	t.Helper()
+	return runSteps(t, lab.Machine{Kernel: kernel, Modules: documentedModules(), Files: files, Memory: "1G", Script: script})
+}
+
+// runSteps is like runMachine for a machine with other modules or more memory.
+func runSteps(t *testing.T, m lab.Machine) map[string]string {
+	t.Helper()
 	weaver, err := os.ReadFile(weaverPath(t))
 	require.NoError(t, err)
-	files["/bin/weaver"] = weaver
+	m.Files["/bin/weaver"] = weaver
+	m.Script = machinePrelude + m.Script
 
-	m := lab.Machine{Kernel: kernel, Modules: documentedModules(), Files: files, Memory: "1G", Script: machinePrelude + script}
 	command, err := m.Prepare(t.TempDir())
 	if err != nil {
 		labtest.Unavailable(t, err)

@@ -13,6 +13,7 @@ import (
 	"github.com/overweave/overweave/fastdp/balancer"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/host/firewall"
+	"github.com/overweave/overweave/internal/host/prereq"
 	"github.com/overweave/overweave/internal/link/netmac"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
@@ -106,6 +107,10 @@ func (r run) testNetwork(ctx context.Context, n network.Network, host Exposure, 
 // in its subnets. The backend responds that the port is closed. A service without backends would do the
 // same, so it is not tested.
 func (r *run) testServices(ctx context.Context) {
+	if prereq.MissingNFTables() != nil { // the containers use the backends' addresses
+		return
+	}
+
 	services := sample(slices.DeleteFunc(slices.Clone(r.report.Services), func(s network.Service) bool {
 		return len(s.Addrs) == 0 || len(s.Backends) == 0 || !slices.ContainsFunc(r.own, func(p netip.Prefix) bool { return p.Masked() == s.Subnet })
 	}), maxServices)

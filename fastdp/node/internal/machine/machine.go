@@ -102,6 +102,8 @@ type Machine struct {
 	ESP      ipsec.Kernel    // nil on the real machine
 	Root     string          // the root of the file system that holds the machine's IDs
 	Entropy  string          // random text for the name of a new node; empty if tests need the same name in every run
+	// NoNFTables is the cause and the remedy if the kernel has no nftables at all, and otherwise nil.
+	NoNFTables error
 	// ServeDNS, if not nil, replaces the DNS server and its sockets. It receives the zone of each client, and the
 	// judge of the queries for outside names.
 	ServeDNS func(zoneOf func(client netip.Addr) dnsserver.Zone, screener dnsscreen.Screener)

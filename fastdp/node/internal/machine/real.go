@@ -18,6 +18,7 @@ import (
 	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/host/prereq"
 	"github.com/overweave/overweave/internal/host/tchook"
 	"github.com/overweave/overweave/internal/host/wiring"
 )
@@ -25,7 +26,14 @@ import (
 // Real returns the machine on which the process runs.
 func Real() *Machine {
 	links := new(wiring.LinkCache)
-	return &Machine{Root: "/", Entropy: rand.Text(), Kernel: linux{links}, Rules: &nsrules.Engine{TakeTurns: true}, links: links}
+	return &Machine{
+		Root:       "/",
+		Entropy:    rand.Text(),
+		Kernel:     linux{links},
+		Rules:      &nsrules.Engine{TakeTurns: true},
+		NoNFTables: prereq.MissingNFTables(),
+		links:      links,
+	}
 }
 
 // linux is the running kernel.

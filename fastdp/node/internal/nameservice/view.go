@@ -53,6 +53,9 @@ func (n *Service) view(client netip.Addr) dnsserver.Zone {
 	if siblings := n.attachments.Siblings(att); len(siblings) > 0 {
 		memberships, addrs, ids = combine(append(siblings, att))
 	}
+	if n.cfg.Machine.NoNFTables != nil { // like a guest, the client cannot translate virtual addresses
+		return clientView{n.networks.View(n.Table, memberships...), ids}
+	}
 	return clientView{n.networks.View(n.networks.WithServices(n.Table, addrs...), memberships...), ids}
 }
 

@@ -66,6 +66,8 @@ func (c checker) assess(r *record) (a assessment, err error) {
 	o := r.Offer
 	var iface string
 	switch o.Via, iface = c.address(o); {
+	case c.cfg.Machine.NoNFTables != nil: // the route was added under another kernel
+		o.Problem = "the kernel has no nftables"
 	case !o.Via.IsValid():
 		o.Problem = "no address in the network"
 	case o.Prefix.Addr().Is4() && !c.host.Forwarding:

@@ -106,6 +106,11 @@ func (m *Manager) Add(ctx context.Context, o network.Offer) (network.Offer, erro
 
 // CheckAdd returns the error with which Add would refuse a route after the planned routes. It changes nothing.
 func (m *Manager) CheckAdd(o network.Offer, planned ...network.Offer) error {
+	// Without its filter, a gateway would forward more than its routes permit.
+	if err := m.cfg.Machine.NoNFTables; err != nil {
+		return fmt.Errorf("%w: a gateway needs nftables: %w", machine.ErrUnsupported, err)
+	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 

@@ -207,6 +207,9 @@ func (s *Clients) apply(ns namespace.Identity) {
 			client.LAN = s.lan
 		}
 		for _, addr := range att.Addresses {
+			if s.cfg.Machine.NoNFTables != nil { // DNS returns the backends' addresses instead
+				break
+			}
 			chosen := s.choiceIn(addr.Masked())
 			maps.Copy(client.Services, chosen.used)
 			maps.Copy(client.Distant, chosen.distant)
