@@ -44,6 +44,8 @@ type bootOrders struct {
 	Modprobe []string // optional command that loads further modules, as arguments for env(1)
 	Preload  []string // modules that this command loads at boot
 	Shared   string   // directory in which the guest sees changes by the host immediately
+	Programs string   // optional root directory whose programs and libraries replace the host's
+	Output   string   // serial line for the command's output
 	Lifeline string   // optional serial line that hangs up when the guest's parent process exits
 	Scratch  string   // optional directory to remove at shutdown
 	Args     []string
@@ -134,6 +136,11 @@ func (orders bootOrders) run(end func()) (code int, err error) {
 	if err := enterRoot(root); err != nil {
 		return 0, err
 	}
+	if orders.Programs != "" {
+		if err := replacePrograms(orders.Programs); err != nil {
+			return 0, err
+		}
+	}
 	if orders.Lifeline != "" {
 		line, err := openOutput(orders.Lifeline)
 		if err != nil {
@@ -149,7 +156,7 @@ func (orders bootOrders) run(end func()) (code int, err error) {
 			return 0, err
 		}
 	}
-	out, err := openOutput("/dev/ttyS1")
+	out, err := openOutput(orders.Output)
 	if err != nil {
 		return 0, err
 	}
@@ -276,6 +283,16 @@ func enterRoot(root string) error {
 		return err
 	}
 	return loopbackUp()
+}
+
+// replacePrograms mounts the programs and libraries below root over the host's.
+func replacePrograms(root string) error {
+	for _, dir := range []string{"/usr/bin", "/usr/sbin", "/usr/lib", "/bin", "/sbin", "/lib"} {
+		if err := unix.Mount(filepath.Join(root, dir), dir, "", unix.MS_BIND, ""); err != nil {
+			return fmt.Errorf("mounting %s: %w", dir, err)
+		}
+	}
+	return nil
 }
 
 // openOutput opens a serial line in raw mode.

@@ -76,7 +76,7 @@ func (m Machine) Prepare(dir string) (command []string, err error) {
 		qemu, "-accel", qemuAccel, "-cpu", qemuModel, "-smp", qemuProcessors, "-m", m.Memory,
 		"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot", "-serial", "stdio",
 		"-kernel", filepath.Join(dir, "kernel"), "-initrd", filepath.Join(dir, "initramfs"),
-		"-append", strings.Join(slices.Concat(kernelArgs[:], []string{"PATH=/bin"}), " "),
+		"-append", strings.Join(slices.Concat(kernelArgs[:], pcArgs[:], []string{"PATH=/bin"}), " "),
 	}, err
 }
 

@@ -35,6 +35,7 @@ type Guest struct {
 // GuestCommand is a command to run in a guest.
 type GuestCommand struct {
 	// Args are the path of a program and its arguments. It runs as root, in the working directory of this process.
+	// On the [toolbox.ArmKernel], it must be a static program that calls [Boot], because it is also the init process.
 	Args []string
 	// Env is the command's environment. If it is nil, the command inherits this process's
 	// environment.
@@ -77,7 +78,7 @@ func InGuest() bool { return slices.Contains(os.Environ(), GuestMark) }
 // The error wraps [ErrNoGuest] if no guest is available.
 func Guests() ([]Guest, error) {
 	if kernel, ok := SelectedKernel(); ok {
-		guest, err := stockGuest(kernel, testMachine())
+		guest, err := stockGuest(kernel, testMachine(kernel.Arch))
 		if err != nil {
 			return nil, fmt.Errorf("%w (%w)", ErrNoGuest, err)
 		}
@@ -189,20 +190,28 @@ func ReexecOnKernel(features ...Feature) (code int, done bool, err error) {
 	if err != nil {
 		return 0, false, err
 	}
+	code, err = guests[0].For(features).Run(append([]string{self}, os.Args[1:]...))
+	return code, err == nil, err
+}
+
+// Run boots the guest, runs a command in it, and returns the command's exit code. The command writes to
+// this process's standard output.
+func (g Guest) Run(args []string) (code int, err error) {
 	from, to, err := os.Pipe() // a guest would change the settings of a terminal
 	if err != nil {
-		return 0, false, err
+		return 0, err
 	}
 	defer from.Close()
-	p, err := guests[0].For(features).Start(GuestCommand{Args: append([]string{self}, os.Args[1:]...), Stdout: to})
+
+	p, err := g.Start(GuestCommand{Args: args, Stdout: to})
 	_ = to.Close()
 	if err != nil {
-		return 0, false, err
+		return 0, err
 	}
+
 	_, copied := io.Copy(os.Stdout, from)
 	code, err = p.Wait()
-	err = errors.Join(err, copied)
-	return code, err == nil, err
+	return code, errors.Join(err, copied)
 }
 
 // Missing returns an error if the running kernel lacks one of the features.

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"net/netip"
 	"os/exec"
+
+	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
 // Other systems have no network namespaces. New fails there, so most of these stubs are never
@@ -31,7 +33,7 @@ func QemuGuest() (Guest, error)                     { return Guest{}, errors.Err
 func qemuWithKernel(string, machine) (Guest, error) { return Guest{}, errors.ErrUnsupported }
 func UMLGuest() (Guest, error)                      { return Guest{}, errors.ErrUnsupported }
 
-func testMachine() machine { return machine{} }
+func testMachine(toolbox.Arch) machine { return machine{} }
 
 func startPinned(cmd *exec.Cmd) error { return cmd.Start() }
 

@@ -16,8 +16,7 @@ import (
 )
 
 const (
-	qemuProgram = "qemu-system-x86_64"
-	qemuMemory  = "1G"
+	qemuMemory = "1G"
 	// Guests for tests have two CPUs, to exercise concurrency in the kernel.
 	qemuProcessors = "2"
 	// qemuAccel emulates all CPUs in one thread. With one thread per CPU, qemu 7.2 can keep a stale
@@ -30,6 +29,9 @@ const (
 	// qemuModel is a CPU with instructions for AES-GCM, and with RDRAND so that the kernel does not
 	// have to wait for entropy.
 	qemuModel = "qemu64,+aes,+pclmulqdq,+ssse3,+sse4.1,+rdrand"
+	// armModel is the CPU of a Raspberry Pi 5. It has 16 kB pages, runs 32-bit programs, and lacks pointer
+	// authentication, which is very slow in emulation.
+	armModel = "cortex-a76"
 	// bootFile is the file in the initramfs with the bootOrders.
 	bootFile = "/overweave.json"
 	// rootTag and sharedTag are the 9p mount tags of the host's directories.
@@ -42,18 +44,22 @@ const (
 // bootModules are the modules for mounting the files of the host. The kernel loads all other modules from there.
 var bootModules = [...]string{"virtio_pci", "9pnet_virtio", "9p"}
 
-// kernelArgs are the arguments of the guest's kernel.
+// kernelArgs are the arguments of the guest's kernel on every board.
 var kernelArgs = [...]string{
-	"console=ttyS0", "quiet", "panic=-1",
-	"no_timer_check",                  // otherwise the kernel may mistake a slow CPU for a broken timer
-	"tsc=reliable",                    // otherwise each clock read is a system call that accesses an emulated device
+	"quiet", "panic=-1",
 	"cryptomgr.notests", "nowatchdog", // they cost much time in emulation
 }
 
 // testMachine returns the machine for tests, which is as fast as emulation allows.
-func testMachine() machine {
+func testMachine(arch toolbox.Arch) machine {
+	board, model := pcBoard(), qemuModel
+	if arch == toolbox.ARM64 {
+		board, model = armBoard(), armModel
+	}
+
 	return machine{
-		options: []string{"-smp", qemuProcessors, "-cpu", qemuModel},
+		board:   board,
+		options: []string{"-smp", qemuProcessors, "-cpu", model},
 		// Hardening costs much time in emulation, and the guest runs only our tests.
 		kernelArgs: []string{"mitigations=off", "init_on_alloc=0", "hardened_usercopy=off", "lsm=capability"},
 		preload:    guestModules,
@@ -63,9 +69,10 @@ func testMachine() machine {
 // QemuGuest returns a guest that runs the [toolbox.DefaultKernel] in qemu. If that kernel has not been
 // downloaded, it uses a kernel that is installed on this machine.
 func QemuGuest() (Guest, error) {
-	guest, err := stockGuest(toolbox.DefaultKernel(), testMachine())
+	kernel := toolbox.DefaultKernel()
+	guest, err := stockGuest(kernel, testMachine(kernel.Arch))
 	if err != nil {
-		return qemuWithKernel("/", testMachine())
+		return qemuWithKernel("/", testMachine(kernel.Arch))
 	}
 	return guest, nil
 }
@@ -75,7 +82,7 @@ func qemuWithKernel(root string, m machine) (Guest, error) {
 	if runtime.GOARCH != "amd64" {
 		return Guest{}, fmt.Errorf("qemu guests require amd64: %w", errors.ErrUnsupported)
 	}
-	qemu, err := toolbox.FindProgram(qemuProgram)
+	qemu, err := toolbox.FindProgram(m.board.qemu)
 	if err != nil {
 		return Guest{}, err
 	}
@@ -138,18 +145,19 @@ func (v vm) launch(c GuestCommand) (p *GuestProcess, err error) {
 }
 
 func (v vm) options(c GuestCommand) []string {
+	args := slices.Concat(kernelArgs[:], v.machine.board.kernelArgs, v.machine.kernelArgs, c.kernelArgs)
 	return slices.Concat(v.machine.options, []string{
 		"-accel", qemuAccel, "-m", qemuMemory,
 		"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot",
 		"-kernel", v.kernel, "-initrd", "/proc/self/fd/3",
-		"-append", strings.Join(slices.Concat(kernelArgs[:], v.machine.kernelArgs, c.kernelArgs, []string{bootMark + "=" + bootFile, "--"}, c.BootArgs), " "),
+		"-append", strings.Join(slices.Concat(args, []string{bootMark + "=" + bootFile, "--"}, c.BootArgs), " "),
 		"-fsdev", "local,id=root,path=/,security_model=none,multidevs=remap",
 		"-device", "virtio-9p-pci,fsdev=root,mount_tag=" + rootTag,
 		"-fsdev", "local,id=shared,path=" + os.TempDir() + ",security_model=none,multidevs=remap",
 		"-device", "virtio-9p-pci,fsdev=shared,mount_tag=" + sharedTag,
-		"-serial", "file:/proc/self/fd/4", // ttyS0, the kernel's console
-		"-chardev", "stdio,id=out,signal=off", "-serial", "chardev:out", // ttyS1, the command's output
-	})
+		"-serial", "file:/proc/self/fd/4", // the kernel's console
+		"-chardev", "stdio,id=out,signal=off", // the command's output
+	}, v.machine.board.options)
 }
 
 // writeInitramfs writes the initramfs: this program as init, its libraries, the modules for booting, and bootFile.
@@ -162,32 +170,42 @@ func (v vm) writeInitramfs(w io.Writer, c GuestCommand) error {
 	if err != nil {
 		return err
 	}
+	orders := bootOrders{
+		Modprobe: modprobe(v.root), Preload: v.machine.preload, Output: v.machine.board.output,
+		Shared: os.TempDir(), Args: c.Args, Env: c.Env, Dir: dir,
+	}
+
+	// A guest with another architecture can run neither this program nor this machine's modprobe.
+	if v.machine.board.foreign {
+		self = c.Args[0]
+		orders.Programs = v.root
+		orders.Modprobe = []string{"/sbin/modprobe"}
+	}
+
 	libs, err := libraries(self)
 	if err != nil {
 		return err
 	}
-	files, err := modules(v.modules, bootModules[:]...)
+	orders.Modules, err = modules(v.modules, bootModules[:]...)
 	if err != nil {
 		return err
 	}
-	orders, err := json.Marshal(bootOrders{
-		Modules: files, Modprobe: modprobe(v.root), Preload: v.machine.preload,
-		Shared: os.TempDir(), Args: c.Args, Env: c.Env, Dir: dir,
-	})
+	encoded, err := json.Marshal(orders)
 	if err != nil {
 		return err
 	}
+
 	var a archive
 	a.copy("/init", self)
 	for _, lib := range libs {
 		a.copy(lib, lib)
 	}
-	for _, file := range files {
+	for _, file := range orders.Modules {
 		a.copy(filepath.Join("/", file), filepath.Join(v.modules, file))
 	}
 	a.mkdir("/dev")
 	a.mkdir(rootMount)
-	a.add(bootFile, orders)
+	a.add(bootFile, encoded)
 	return a.finish(w)
 }
 

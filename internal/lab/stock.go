@@ -7,11 +7,49 @@ import (
 	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
+const (
+	qemuProgram = "qemu-system-x86_64"
+	// secondSerial is the serial line for the command's output on a PC, and in User Mode Linux.
+	secondSerial = "/dev/ttyS1"
+)
+
+// pcArgs are the arguments of the kernel on a PC.
+var pcArgs = [...]string{
+	"console=ttyS0",
+	"no_timer_check", // otherwise the kernel may mistake a slow CPU for a broken timer
+	"tsc=reliable",   // otherwise each clock read is a system call that accesses an emulated device
+}
+
 // A machine holds the settings in which qemu's guests differ.
 type machine struct {
+	board      board
 	options    []string // for qemu
 	kernelArgs []string
 	preload    []string // the modules to load at boot
+}
+
+// A board holds the settings that depend on the guest's architecture.
+type board struct {
+	qemu       string   // the name of the emulator
+	options    []string // they must connect the character device "out" to the serial line for output
+	kernelArgs []string
+	output     string // the guest's serial line for the command's output
+	foreign    bool   // the guest cannot run this machine's programs
+}
+
+func pcBoard() board {
+	return board{qemu: qemuProgram, options: []string{"-serial", "chardev:out"}, kernelArgs: pcArgs[:], output: secondSerial}
+}
+
+// armBoard returns qemu's generic board for arm64. Its only serial line is the console, so the output needs a PCI card.
+func armBoard() board {
+	return board{
+		qemu:       "qemu-system-aarch64",
+		options:    []string{"-machine", "virt", "-device", "pci-serial,chardev=out"},
+		kernelArgs: []string{"console=ttyAMA0"},
+		output:     "/dev/ttyS0",
+		foreign:    true,
+	}
 }
 
 // SelectedKernel returns the stock kernel that OVERWEAVE_GUEST names, if any.
@@ -48,6 +86,7 @@ func CountingGuest(ctx context.Context) (Guest, error) {
 	}
 
 	return stockGuest(kernel, machine{
+		board: pcBoard(),
 		// With ERMS or FSRM, the kernel copies with "rep movsb", and qemu counts each byte as an instruction.
 		//
 		// The option sleep=off would skip idle time. But the guest is also idle while it waits for this

@@ -58,7 +58,7 @@ func (u uml) start(c GuestCommand, self, work string) (*GuestProcess, error) {
 		return nil, err
 	}
 	orders, err := json.Marshal(bootOrders{
-		Lifeline: umlLifeline, Scratch: c.Scratch, Args: c.Args, Env: c.Env, Dir: here,
+		Output: secondSerial, Lifeline: umlLifeline, Scratch: c.Scratch, Args: c.Args, Env: c.Env, Dir: here,
 	})
 	if err != nil {
 		return nil, err

@@ -34,6 +34,7 @@ const noHooks = `#clear APT::Update::Pre-Invoke;
 type Source struct {
 	dir  string
 	list string // sources.list for one release; empty means this system's sources
+	arch string // empty means this system's architecture
 }
 
 // Packages describes a download.
@@ -41,15 +42,18 @@ type Packages struct {
 	Release     string   // Debian's code name; empty means this system's sources
 	Whole, Bare []string // see [Source.Resolve]
 	Programs    []string // see [Set.Unpack]
+	Arch        string   // see [OpenFor]
 }
 
 // Recipe returns a text that changes whenever the description or the wrapper scripts do.
-func (p Packages) Recipe() string { return fmt.Sprint(p) + wrapper }
+func (p Packages) Recipe() string {
+	return fmt.Sprintf("{%s %s %s %s}", p.Release, p.Whole, p.Bare, p.Programs) + p.Arch + wrapper
+}
 
 // Download downloads and unpacks the packages below the directory scratch. It returns the directory that
 // [Set.Unpack] describes.
 func (p Packages) Download(ctx context.Context, scratch string) (string, error) {
-	source, err := Open(ctx, scratch, p.Release)
+	source, err := OpenFor(ctx, scratch, p.Release, p.Arch)
 	if err != nil {
 		return "", err
 	}
@@ -63,6 +67,12 @@ func (p Packages) Download(ctx context.Context, scratch string) (string, error) 
 // Open downloads the package lists of a release of Debian, or of this system's sources if release is "". All
 // files of the source are in dir, which the caller must remove.
 func Open(ctx context.Context, dir, release string) (Source, error) {
+	return OpenFor(ctx, dir, release, "")
+}
+
+// OpenFor is like [Open], for the packages of an architecture such as "arm64". An empty arch means this
+// system's architecture. Any other needs a release, because this system's sources may not have it.
+func OpenFor(ctx context.Context, dir, release, arch string) (Source, error) {
 	if _, err := exec.LookPath("apt-get"); err != nil {
 		return Source{}, ErrNoApt
 	}
@@ -71,6 +81,7 @@ func Open(ctx context.Context, dir, release string) (Source, error) {
 	if err != nil {
 		return Source{}, err
 	}
+	s.arch = arch
 	if release == "" {
 		return s, s.update(ctx)
 	}
@@ -265,6 +276,9 @@ func (s Source) run(ctx context.Context, program string, args ...string) (string
 	}
 	if s.list != "" && strings.HasPrefix(program, "apt") {
 		args = append([]string{"-o", "Dir::Etc::SourceList=" + s.list, "-o", "Dir::Etc::SourceParts=/dev/null"}, args...)
+	}
+	if s.arch != "" && strings.HasPrefix(program, "apt") {
+		args = append([]string{"-o", "APT::Architecture=" + s.arch, "-o", "APT::Architectures=" + s.arch}, args...)
 	}
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Dir = s.packages()

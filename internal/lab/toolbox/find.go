@@ -10,7 +10,7 @@ import (
 // programTools returns the tools that tests find by the name of a program or file, because an installed
 // version serves as well.
 func programTools() []Tool {
-	return []Tool{nft(), Qemu(), openVSwitch(), browser(), tshark(), curl(), ping(), unbound(), dnsmasq(), CNIPlugins()}
+	return []Tool{nft(), Qemu(), armQemu(), openVSwitch(), browser(), tshark(), curl(), ping(), unbound(), dnsmasq(), CNIPlugins()}
 }
 
 // FindProgram returns the path of a third-party program, which may be installed or in the cache.

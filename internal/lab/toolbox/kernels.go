@@ -18,21 +18,38 @@ import (
 type StockKernel struct {
 	Version string // such as "6.1"
 	Release string // Debian's code name
+	Arch    Arch   // empty means amd64
 }
 
-// StockKernels returns the kernels of Debian 11, 12 and 13.
+// StockKernels returns the kernels of Debian 11, 12 and 13, and the [ArmKernel].
 func StockKernels() []StockKernel {
-	return []StockKernel{{"5.10", "bullseye"}, DefaultKernel(), NewestKernel()}
+	return []StockKernel{{Version: "5.10", Release: "bullseye"}, DefaultKernel(), NewestKernel(), ArmKernel()}
 }
 
 // DefaultKernel returns the kernel that qemu runs unless a test names another kernel.
-func DefaultKernel() StockKernel { return StockKernel{"6.1", "bookworm"} }
+func DefaultKernel() StockKernel { return StockKernel{Version: "6.1", Release: "bookworm"} }
 
 // NewestKernel returns the kernel of Debian's current stable release.
-func NewestKernel() StockKernel { return StockKernel{"6.12", "trixie"} }
+func NewestKernel() StockKernel { return StockKernel{Version: "6.12", Release: "trixie"} }
 
-// Name returns the name of the kernel's tool, such as "linux-6.1".
-func (k StockKernel) Name() string { return "linux-" + k.Version }
+// ArmKernel returns the [NewestKernel] for arm64, with 16 kB pages as on a Raspberry Pi 5. A guest with this
+// kernel cannot run this machine's programs, so the kernel's tool also has a few programs in "usr".
+func ArmKernel() StockKernel {
+	k := NewestKernel()
+	k.Arch = ARM64
+	return k
+}
+
+// armPrograms are the packages with the programs that tests may run on the [ArmKernel].
+var armPrograms = []string{"dash", "coreutils", "kmod", "nftables", "iproute2"}
+
+// Name returns the name of the kernel's tool, such as "linux-6.1" or "linux-6.12-arm64".
+func (k StockKernel) Name() string {
+	if k.Arch == "" {
+		return "linux-" + k.Version
+	}
+	return "linux-" + k.Version + "-" + string(k.Arch)
+}
 
 // Tool returns a tool with the kernel in "boot", and its modules in "lib/modules".
 func (k StockKernel) Tool() Tool {
@@ -40,32 +57,42 @@ func (k StockKernel) Tool() Tool {
 	if k.hasSecurityUpdates() {
 		tool.recipe = "with security updates"
 	}
+	if k.Arch == ARM64 {
+		tool.recipe += fmt.Sprint(armPrograms)
+	}
 	return tool
 }
 
 // hasSecurityUpdates reports whether the kernel comes from the security archive, as on a maintained host. The
 // kernel of a point release can be months older, and Linux 6.12.114 to 6.12.120 cannot use GSO with the ESP offload.
 // The older releases stand for hosts that are not up to date.
-func (k StockKernel) hasSecurityUpdates() bool { return k == NewestKernel() }
+func (k StockKernel) hasSecurityUpdates() bool { return k.Release == NewestKernel().Release }
 
 func (k StockKernel) download(ctx context.Context, scratch string) (string, error) {
 	if err := Qemu().Fetch(ctx); err != nil {
 		return "", err
 	}
 
+	metapackage := "linux-image-amd64"
+	var programs []string
+	if k.Arch == ARM64 {
+		metapackage = "linux-image-arm64-16k"
+		programs = armPrograms
+	}
+
 	// The name of the kernel's package changes with each update, so ask the metapackage.
-	source, err := debian.Open(ctx, scratch, k.Release)
+	source, err := debian.OpenFor(ctx, scratch, k.Release, string(k.Arch))
 	if err == nil && k.hasSecurityUpdates() {
 		err = source.AddSecurityUpdates(ctx, k.Release)
 	}
 	if err != nil {
 		return "", err
 	}
-	current, err := source.Depends(ctx, "linux-image-amd64", "linux-image-")
+	current, err := source.Depends(ctx, metapackage, "linux-image-")
 	if err != nil {
 		return "", err
 	}
-	set, err := source.Resolve(ctx, nil, current)
+	set, err := source.Resolve(ctx, programs, current)
 	if err != nil {
 		return "", err
 	}

@@ -20,7 +20,7 @@ func fromDebian(name string, p debian.Packages, programs ...string) Tool {
 		version = systemRelease()
 	}
 
-	return Tool{name: name, version: version, recipe: p.Recipe(), programs: programs, build: p.Download}
+	return Tool{name: name, arch: Arch(p.Arch), version: version, recipe: p.Recipe(), programs: programs, build: p.Download}
 }
 
 // systemRelease returns the code name of this system's distribution, such as "bookworm".
@@ -134,9 +134,12 @@ func Ansible() Tool {
 
 // OldNFT is the oldest nft that must be able to list and load our rules. It runs with this system's C
 // library, so its other libraries are listed one by one.
-func OldNFT() Tool {
+func OldNFT() Tool { return oldNFT(nativeArch()) }
+
+func oldNFT(arch Arch) Tool {
 	return fromDebian("old-nft", debian.Packages{
 		Release: "bullseye",
+		Arch:    string(arch),
 		Bare: []string{
 			"nftables", "libnftables1", "libnftnl11", "libmnl0", "libjansson4", "libgmp10", "libedit2", "libbsd0", "libmd0",
 			"libxtables12", "iptables",

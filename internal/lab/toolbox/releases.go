@@ -59,14 +59,16 @@ const weaverScript = extractScript + `go build -trimpath -gcflags='work=-dwarf=f
 
 // Weaver has the weaver command of a release, as the program "weaver-COMMIT". It is built from the git
 // history of the checkout that contains the working directory.
-func Weaver(commit string) Tool {
+func Weaver(commit string) Tool { return weaver(commit, nativeArch()) }
+
+func weaver(commit string, arch Arch) Tool {
 	build := func(ctx context.Context, scratch string) (string, error) {
-		env := append(os.Environ(), "CGO_ENABLED=0")
+		env := append(os.Environ(), "CGO_ENABLED=0", "GOARCH="+string(arch))
 		if err := run(ctx, "", env, "sh", "-ec", weaverScript, commit, scratch); err != nil {
 			return "", fmt.Errorf("%w; in a shallow clone, run git fetch --unshallow", err)
 		}
 		return filepath.Join(scratch, "result"), nil
 	}
 
-	return Tool{name: "weaver-" + commit, version: "release", recipe: weaverScript, build: build}
+	return Tool{name: "weaver-" + commit, arch: arch, version: "release", recipe: weaverScript, build: build}
 }

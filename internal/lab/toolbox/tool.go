@@ -29,6 +29,7 @@ const (
 // A Tool is a directory of programs or files that tests need. Programs are in its subdirectory "bin".
 type Tool struct {
 	name    string
+	arch    Arch // empty unless the tool is for arm64
 	version string
 	recipe  string // everything else that determines the contents
 
@@ -49,9 +50,18 @@ func Root() (string, error) {
 	return filepath.Join(cache, "overweave"), nil
 }
 
+// Name returns the name that `make tools` knows the tool by. As in apt, the name of a tool for another
+// architecture has a suffix, such as ":arm64".
+func (t Tool) Name() string {
+	if t.arch == "" || t.arch == nativeArch() {
+		return t.name
+	}
+	return t.name + ":" + string(t.arch)
+}
+
 // Key returns the name of the tool's directory below [Root].
 func (t Tool) Key() string {
-	hash := sha256.Sum256([]byte(t.recipe))
+	hash := sha256.Sum256([]byte(t.recipe + string(t.arch)))
 	return fmt.Sprintf("%s@%s-%x", t.name, t.version, hash[:4])
 }
 
@@ -65,7 +75,7 @@ func (t Tool) Path(elem ...string) (string, error) {
 
 	dir := filepath.Join(root, t.Key())
 	if !exists(dir) {
-		return "", fmt.Errorf("tool %s is missing; `make tools TOOLS=%[1]s` gets it", t.name)
+		return "", fmt.Errorf("tool %s is missing; `make tools TOOLS=%[1]s` gets it", t.Name())
 	}
 
 	return filepath.Join(dir, filepath.Join(elem...)), nil
@@ -132,10 +142,10 @@ func (t Tool) create(ctx context.Context) (err error) {
 func Named(name string) (Tool, error) {
 	var names []string
 	for _, t := range all() {
-		if t.name == name {
+		if t.Name() == name {
 			return t, nil
 		}
-		names = append(names, t.name)
+		names = append(names, t.Name())
 	}
 
 	return Tool{}, fmt.Errorf("unknown tool %q (valid: %s)", name, strings.Join(names, ", "))
@@ -154,7 +164,7 @@ func all() []Tool {
 	for _, commit := range Releases() {
 		tools = append(tools, Weaver(commit))
 	}
-	return tools
+	return append(tools, armTools()...)
 }
 
 // run runs one step of a build in the directory dir. If env is nil, the step inherits the environment.
