@@ -35,7 +35,7 @@ type Guest struct {
 // GuestCommand is a command to run in a guest.
 type GuestCommand struct {
 	// Args are the path of a program and its arguments. It runs as root, in the working directory of this process.
-	// On the [toolbox.ArmKernel], it must be a static program that calls [Boot], because it is also the init process.
+	// On an arm64 kernel, it must be a static program that calls [Boot], because it is also the init process.
 	Args []string
 	// Env is the command's environment. If it is nil, the command inherits this process's
 	// environment.

@@ -52,14 +52,16 @@ var kernelArgs = [...]string{
 
 // testMachine returns the machine for tests, which is as fast as emulation allows.
 func testMachine(arch toolbox.Arch) machine {
-	board, model := pcBoard(), qemuModel
+	board := pcBoard()
+	options := []string{"-smp", qemuProcessors, "-cpu", qemuModel}
 	if arch == toolbox.ARM64 {
-		board, model = armBoard(), armModel
+		board = armBoard()
+		options = []string{"-smp", "1", "-cpu", armModel}
 	}
 
 	return machine{
 		board:   board,
-		options: []string{"-smp", qemuProcessors, "-cpu", model},
+		options: options,
 		// Hardening costs much time in emulation, and the guest runs only our tests.
 		kernelArgs: []string{"mitigations=off", "init_on_alloc=0", "hardened_usercopy=off", "lsm=capability"},
 		preload:    guestModules,

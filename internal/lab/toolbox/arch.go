@@ -22,7 +22,7 @@ func nativeArch() Arch {
 	return ""
 }
 
-// armTools returns the tools that tests can use on the [ArmKernel], besides the programs that come with it.
+// armTools returns the tools that tests can use on an arm64 kernel, besides the programs that come with the kernel.
 func armTools() []Tool {
 	tools := []Tool{oldNFT(ARM64)}
 	for _, commit := range Releases() {
@@ -31,7 +31,7 @@ func armTools() []Tool {
 	return tools
 }
 
-// armQemu is the emulator for the [ArmKernel].
+// armQemu is the emulator for the arm64 kernels.
 func armQemu() Tool {
 	p := debian.Packages{Whole: []string{"qemu-system-arm"}, Programs: []string{"usr/bin/qemu-system-aarch64"}}
 	return fromDebian("qemu-arm", p, "qemu-system-aarch64")

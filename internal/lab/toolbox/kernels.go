@@ -21,9 +21,9 @@ type StockKernel struct {
 	Arch    Arch   // empty means amd64
 }
 
-// StockKernels returns the kernels of Debian 11, 12 and 13, and the [ArmKernel].
+// StockKernels returns the kernels of Debian 11, 12 and 13 for amd64, and then two kernels for arm64.
 func StockKernels() []StockKernel {
-	return []StockKernel{{Version: "5.10", Release: "bullseye"}, DefaultKernel(), NewestKernel(), ArmKernel()}
+	return []StockKernel{oldestKernel(), DefaultKernel(), NewestKernel(), OldestArmKernel(), ArmKernel()}
 }
 
 // DefaultKernel returns the kernel that qemu runs unless a test names another kernel.
@@ -32,16 +32,34 @@ func DefaultKernel() StockKernel { return StockKernel{Version: "6.1", Release: "
 // NewestKernel returns the kernel of Debian's current stable release.
 func NewestKernel() StockKernel { return StockKernel{Version: "6.12", Release: "trixie"} }
 
-// ArmKernel returns the [NewestKernel] for arm64, with 16 kB pages as on a Raspberry Pi 5. A guest with this
-// kernel cannot run this machine's programs, so the kernel's tool also has a few programs in "usr".
-func ArmKernel() StockKernel {
-	k := NewestKernel()
+// ArmKernel returns the [NewestKernel] for arm64, with 16 kB pages as on a Raspberry Pi 5.
+func ArmKernel() StockKernel { return NewestKernel().forArm() }
+
+// OldestArmKernel returns the kernel of Debian 11 for arm64. It has 4 kB pages, and refuses the XFRM requests of
+// 32-bit programs, which the [ArmKernel] accepts.
+func OldestArmKernel() StockKernel { return oldestKernel().forArm() }
+
+func oldestKernel() StockKernel { return StockKernel{Version: "5.10", Release: "bullseye"} }
+
+func (k StockKernel) forArm() StockKernel {
 	k.Arch = ARM64
 	return k
 }
 
-// armPrograms are the packages with the programs that tests may run on the [ArmKernel].
-var armPrograms = []string{"dash", "coreutils", "kmod", "nftables", "iproute2"}
+// armPrograms are the packages that the tool of an arm64 kernel has in "usr", because its guest cannot run this
+// machine's programs.
+var armPrograms = []string{"dash", "coreutils", "kmod", "nftables"}
+
+// metapackage returns the package that depends on the kernel's package, whose name changes with each update.
+func (k StockKernel) metapackage() string {
+	switch {
+	case k == ArmKernel():
+		return "linux-image-arm64-16k"
+	case k.Arch == ARM64:
+		return "linux-image-arm64"
+	}
+	return "linux-image-amd64"
+}
 
 // Name returns the name of the kernel's tool, such as "linux-6.1" or "linux-6.12-arm64".
 func (k StockKernel) Name() string {
@@ -73,14 +91,11 @@ func (k StockKernel) download(ctx context.Context, scratch string) (string, erro
 		return "", err
 	}
 
-	metapackage := "linux-image-amd64"
 	var programs []string
 	if k.Arch == ARM64 {
-		metapackage = "linux-image-arm64-16k"
 		programs = armPrograms
 	}
 
-	// The name of the kernel's package changes with each update, so ask the metapackage.
 	source, err := debian.OpenFor(ctx, scratch, k.Release, string(k.Arch))
 	if err == nil && k.hasSecurityUpdates() {
 		err = source.AddSecurityUpdates(ctx, k.Release)
@@ -88,7 +103,7 @@ func (k StockKernel) download(ctx context.Context, scratch string) (string, erro
 	if err != nil {
 		return "", err
 	}
-	current, err := source.Depends(ctx, metapackage, "linux-image-")
+	current, err := source.Depends(ctx, k.metapackage(), "linux-image-")
 	if err != nil {
 		return "", err
 	}
