@@ -35,7 +35,7 @@ func Open(path string) (*Handle, error) {
 	if err != nil {
 		return nil, privilege.Wrap(err, "opening a network namespace")
 	}
-	if kind, err := unix.IoctlRetInt(int(f.Fd()), unix.NS_GET_NSTYPE); err != nil || kind != unix.CLONE_NEWNET {
+	if !isNetNS(f) {
 		defer f.Close()
 		if info, err := f.Stat(); err == nil && isMountPoint(f, info) {
 			return nil, fmt.Errorf("%q: %w: %w", path, ErrNotFound, errNotMounted)
@@ -43,6 +43,19 @@ func Open(path string) (*Handle, error) {
 		return nil, fmt.Errorf("%q: %w: %w", path, ErrNotFound, errOtherFile)
 	}
 	return &Handle{f: f}, nil
+}
+
+// isNetNS reports whether a file is a network namespace.
+func isNetNS(f *os.File) bool {
+	kind, err := unix.IoctlRetInt(int(f.Fd()), unix.NS_GET_NSTYPE)
+	if err == nil {
+		return kind == unix.CLONE_NEWNET
+	}
+
+	// Older 64-bit kernels, such as Linux 5.10, lack that ioctl for 32-bit programs. The request for a
+	// namespace's ID is slower, but it also fails for every other file.
+	_, err = netlink.GetNetNsIdByFd(int(f.Fd()))
+	return err == nil
 }
 
 var (
