@@ -41,7 +41,7 @@ func badRing(seeds int) *ring.Ring {
 	r := ring.Divide(addr.FromPrefix(netip.MustParsePrefix("10.32.0.0/24")), []peer.Name{9})
 	r.Seeds = make([]peer.Name, seeds)
 	for i := range r.Seeds {
-		r.Seeds[i] = peer.Name(0xaabbcc000000 + i)
+		r.Seeds[i] = 0xaabbcc000000 + peer.Name(i)
 	}
 	return r
 }

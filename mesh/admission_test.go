@@ -16,7 +16,7 @@ import (
 // invented are entries of peers that do not exist.
 func invented(from, count int) (entries []*topology.Entry) {
 	for i := range count {
-		entries = append(entries, &topology.Entry{Name: peer.Name(1<<32 + from + i), UID: 1})
+		entries = append(entries, &topology.Entry{Name: 1<<32 + peer.Name(from+i), UID: 1})
 	}
 	return entries
 }

@@ -131,7 +131,7 @@ func TestOnlyLinkIsAdvertisedImmediately(t *testing.T) {
 		n := r.view.Load().neighbours[name(2)]
 		<-r.loop.Do(func() {
 			for i := range topology.LargeMesh {
-				r.topo.Put(&topology.Entry{Name: peer.Name(1<<40 + i)})
+				r.topo.Put(&topology.Entry{Name: 1<<40 + peer.Name(i)})
 			}
 			n.established = false
 			r.routing.advertise(time.Now())

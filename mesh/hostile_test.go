@@ -98,9 +98,9 @@ func TestHostileFlood(t *testing.T) {
 			channel := string([]byte{'c', byte(i), byte(i >> 8), byte(i >> 16)})
 			return wire.EncodeMessage(wire.TagGossip, channel, name(9), 0, []byte{byte(i)})
 		},
-		"unicast to unknown peers": func(i int) []byte { return wire.EncodeMessage(wire.TagUnicast, "c", name(9), peer.Name(1<<40+i), nil) },
+		"unicast to unknown peers": func(i int) []byte { return wire.EncodeMessage(wire.TagUnicast, "c", name(9), 1<<40+peer.Name(i), nil) },
 		"broadcast of invented sources": func(i int) []byte {
-			return wire.EncodeMessage(wire.TagBroadcast, "c", peer.Name(1<<40+i), 0, []byte{1})
+			return wire.EncodeMessage(wire.TagBroadcast, "c", 1<<40+peer.Name(i), 0, []byte{1})
 		},
 	}
 	for what, message := range floods {

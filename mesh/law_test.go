@@ -191,7 +191,7 @@ func TestHostile(t *testing.T) {
 		}
 		invented := map[peer.Name][]peer.Name{}
 		for i := range 100_000 {
-			invented[peer.Name(1<<32+i)] = nil
+			invented[1<<32+peer.Name(i)] = nil
 		}
 		c := join(t, n, name(99), 1)
 		done := make(chan struct{})

@@ -63,7 +63,7 @@ func eventually(t testing.TB, what string, ok func() bool) {
 	require.Eventually(t, ok, time.Minute, 2*time.Millisecond, what)
 }
 
-func name(i int) peer.Name { return peer.Name(0x0a0000000000 + i) }
+func name(i int) peer.Name { return 0x0a0000000000 + peer.Name(i) }
 
 func loopback(i int, targets ...string) Config {
 	return Config{

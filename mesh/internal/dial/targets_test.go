@@ -231,7 +231,7 @@ func TestTargetWithTakenName(t *testing.T) {
 	require.ErrorIs(t, reason.ErrOurName, reason.ErrNameTaken)
 }
 
-func name(i int) peer.Name { return peer.Name(0x0a0000000000 + i) }
+func name(i int) peer.Name { return 0x0a0000000000 + peer.Name(i) }
 
 // An entry point lists a peer whose own entry has not arrived.
 func TestLocateWithoutEntry(t *testing.T) {

@@ -66,9 +66,9 @@ func TestConnectionListsAreBounded(t *testing.T) {
 	}
 	require.NoError(t, ConnList(list).Check())
 	for i := range 50 {
-		topo.Merge([]*Entry{{Name: peer.Name(1<<32 + i), UID: 1, Version: 1, Conns: ConnList(list)}}, 2)
-		topo.Merge([]*Entry{{Name: peer.Name(1<<33 + i), UID: 1, Version: 1, Conns: ConnList(list[:shortList/263*263])}}, 2)
-		require.NotNil(t, topo.Entry(peer.Name(1<<33+i)))
+		topo.Merge([]*Entry{{Name: 1<<32 + peer.Name(i), UID: 1, Version: 1, Conns: ConnList(list)}}, 2)
+		topo.Merge([]*Entry{{Name: 1<<33 + peer.Name(i), UID: 1, Version: 1, Conns: ConnList(list[:shortList/263*263])}}, 2)
+		require.NotNil(t, topo.Entry(1<<33+peer.Name(i)))
 	}
 	require.LessOrEqual(t, topo.listBytes, maxListBytes)
 	require.Greater(t, topo.listBytes, maxListBytes/2)
@@ -79,7 +79,7 @@ func TestConnectionListsAreBounded(t *testing.T) {
 // invented are entries of peers that do not exist.
 func invented(from, count int) (entries []*Entry) {
 	for i := range count {
-		entries = append(entries, &Entry{Name: peer.Name(1<<32 + from + i), UID: 1})
+		entries = append(entries, &Entry{Name: 1<<32 + peer.Name(from+i), UID: 1})
 	}
 	return entries
 }

@@ -104,7 +104,7 @@ func TestAddressForms(t *testing.T) {
 	require.Error(t, err)
 }
 
-func name(i int) peer.Name { return peer.Name(0x0a0000000000 + i) }
+func name(i int) peer.Name { return 0x0a0000000000 + peer.Name(i) }
 
 // requireDigest requires that the digest is that of the entries.
 func requireDigest(t *testing.T, topo *Topology) {

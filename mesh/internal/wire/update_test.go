@@ -21,7 +21,7 @@ import (
 func TestLongestEntryFits(t *testing.T) {
 	var list []byte
 	for i := range topology.MaxPeers {
-		list = topology.AppendConn(list, topology.Conn{Remote: peer.Name(1<<47 + i), Outbound: true, Established: true,
+		list = topology.AppendConn(list, topology.Conn{Remote: 1<<47 + peer.Name(i), Outbound: true, Established: true,
 			Address: textAddress(t, string(make([]byte, topology.MaxAddrText)))})
 	}
 	e := &topology.Entry{Name: 7, UID: 1<<64 - 1, Version: topology.MaxVersion, Nickname: string(make([]byte, topology.MaxNickname)), Conns: topology.ConnList(list)}
@@ -297,7 +297,7 @@ func namesOf(entries []*topology.Entry) (names []peer.Name) {
 // invented are entries of peers that do not exist.
 func invented(from, count int) (entries []*topology.Entry) {
 	for i := range count {
-		entries = append(entries, &topology.Entry{Name: peer.Name(1<<32 + from + i), UID: 1})
+		entries = append(entries, &topology.Entry{Name: 1<<32 + peer.Name(from+i), UID: 1})
 	}
 	return entries
 }

@@ -93,7 +93,7 @@ func newSimulation(t *testing.T, l layout) *simulation {
 func (s *simulation) addHost(name string, l hostLayout) *host {
 	h := &host{
 		Host:    s.network.AddHost(simhost.HostConfig{Name: name, Mode: l.mode, Handover: l.handover}),
-		peer:    peer.Name(0x020000000000 | l.rank<<8 | (0xa + len(s.hosts))),
+		peer:    0x020000000000 | peer.Name(l.rank<<8|(0xa+len(s.hosts))),
 		turn:    newTurn(),
 		noticed: make(chan struct{}, 1),
 	}
