@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/internal/link"
+	"github.com/overweave/overweave/fastdp/internal/noprotector"
 	"github.com/overweave/overweave/fastdp/internal/simkernel"
 	"github.com/overweave/overweave/internal/engine/fdstore"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -105,11 +106,13 @@ type Config struct {
 
 	filesField  // set only by package hostnet
 	kernelField // set only by simulations
+	causeField  // set only by package node
 }
 
 type (
 	filesField  = fdstore.Carrier
 	kernelField = simkernel.Carrier
+	causeField  = noprotector.Carrier
 )
 
 // withDefaults returns the configuration with the defaults filled in.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/overweave/overweave/fastdp/internal/noprotector"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -104,6 +105,9 @@ func (o *tunnels) check(p overlay.Params, outer translate.Outer) error {
 	case o.d.cfg.Bridge != "" && (outer.Src == outer.Dst || outer.Dst.IsLoopback()):
 		return fmt.Errorf("%w: %s is this host", ErrNoAddress, outer.Dst)
 	case p.Key != nil && o.d.cfg.Protector == nil:
+		if cause := noprotector.Cause(&o.d.cfg.causeField); cause != nil {
+			return fmt.Errorf("%w: %w", ErrNoProtector, cause)
+		}
 		return ErrNoProtector
 	case outer.Src.Is6() && o.name == Name:
 		return fmt.Errorf("%w: %s: IPv4 only", ErrNoAddress, outer.Src)

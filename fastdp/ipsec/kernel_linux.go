@@ -38,8 +38,13 @@ type XFRM struct {
 }
 
 // OpenKernel opens the IPsec subsystem in the calling thread's network namespace, which requires
-// CAP_NET_ADMIN. The error wraps [errors.ErrUnsupported] if the kernel does not support IPsec.
+// CAP_NET_ADMIN. The error wraps [errors.ErrUnsupported] if the kernel does not support IPsec, or
+// if this is a 32-bit program that runs on x86, or on a 64-bit kernel that refuses such programs.
 func OpenKernel() (*XFRM, error) {
+	if err := prereq.CheckXFRMABI(); err != nil {
+		return nil, fmt.Errorf("ipsec: %w: %w", errors.ErrUnsupported, err)
+	}
+
 	requests, err := netlink.NewHandle(unix.NETLINK_XFRM)
 	if errors.Is(err, unix.EPROTONOSUPPORT) {
 		return nil, fmt.Errorf("ipsec: %w: %w", errors.ErrUnsupported, prereq.XFRM.Missing())

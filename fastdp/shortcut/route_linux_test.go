@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/internal/host/prereq"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/overlay"
 )
@@ -125,7 +126,22 @@ func TestUplinkQueueSeesDirectPackets(t *testing.T) {
 	}
 }
 
+// Test32BitProgramUsesTheStack runs in `make test-386`. A program that cannot list the IPsec policies must not bypass them.
+func Test32BitProgramUsesTheStack(t *testing.T) {
+	if prereq.CheckXFRMABI() == nil {
+		t.Skip("this program can list the IPsec policies")
+	}
+
+	a, b := newHosts(t, Config{})
+	require.Equal(t, "ebpf", a.currentPath(t, b))
+	require.Contains(t, a.LinkReason(b.name()), "64-bit build")
+}
+
 func TestOnlySendingIsDirect(t *testing.T) {
+	if err := prereq.CheckXFRMABI(); err != nil {
+		t.Skip("no direction bypasses the IP stack: ", err)
+	}
+
 	a, b := newHosts(t, Config{})
 	requireStack := func(reason string) {
 		t.Helper()

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/internal/host/nlmsg"
+	"github.com/overweave/overweave/internal/host/prereq"
 	"github.com/overweave/overweave/internal/host/ruleset"
 
 	"github.com/overweave/overweave/internal/host/tchook"
@@ -150,6 +151,10 @@ func (s *stack) checkIPsec(t ruleset.Tunnel) error {
 
 // readPolicies returns the IPsec policies for IPv4. It fails if packets without a policy are blocked.
 func readPolicies() ([]netlink.XfrmPolicy, error) {
+	if err := prereq.CheckXFRMABI(); err != nil { // other programs may have policies that this program cannot see
+		return nil, fmt.Errorf("list IPsec policies: %w", err)
+	}
+
 	const getDefault, block = 0x28, 1 // XFRM_MSG_GETDEFAULT, XFRM_USERPOLICY_BLOCK
 	const in, out = 0, 2              // offsets in struct xfrm_userpolicy_default
 	request := nl.NewNetlinkRequest(getDefault, 0)

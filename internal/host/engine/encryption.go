@@ -8,6 +8,7 @@ import (
 	"github.com/overweave/overweave/fastdp/ipsec"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/firewall"
+	"github.com/overweave/overweave/internal/host/prereq"
 	"github.com/overweave/overweave/internal/host/tunnelguard"
 	"github.com/overweave/overweave/internal/host/wiring"
 )
@@ -35,6 +36,9 @@ func (h *Host) setEncryption(c fastdp.Config) (err error) {
 	case observedProtector:
 		return h.guardTunnels(p, append(guarded, c.Port))
 	case nil:
+		if err := prereq.CheckXFRMABI(); err != nil && len(guarded) > 0 {
+			h.cfg.Log.Warn("IPsec state of a previous run not removed; it blocks kernel tunnels until the host reboots", "err", err)
+		}
 		if c.Bridge != "" {
 			err = wiring.EndVXLANEncryption(c.Bridge, c.Port, guarded...)
 		} else {

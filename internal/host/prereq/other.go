@@ -10,6 +10,9 @@ import (
 // MissingNFTables returns nil, because this system fails earlier requirements.
 func MissingNFTables() error { return nil }
 
+// CheckXFRMABI returns nil, because only Linux has XFRM.
+func CheckXFRMABI() error { return nil }
+
 type prober struct{}
 
 func startProber() prober { return prober{} }

@@ -30,8 +30,9 @@ func startProber() prober {
 // close makes the goroutine exit after its current probe.
 func (p prober) close() { close(p.requests) }
 
-// probe returns nil if the kernel meets a requirement, and an error for which isRefusal is true if it
-// does not. Any other error says why the requirement was not tested. All calls must have the same context.
+// probe returns nil if the kernel meets a requirement, and a [*Finding] or an error for which isRefusal
+// is true if it does not. Any other error says why the requirement was not tested.
+// All calls must have the same context.
 func (p prober) probe(ctx context.Context, r Requirement) error {
 	if look, ok := passiveProbes[r]; ok {
 		return untestedIfDenied(look())

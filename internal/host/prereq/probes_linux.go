@@ -53,7 +53,7 @@ func activeProbe(r Requirement) func() error {
 	case PacketSockets:
 		return func() error { return trySocket(unix.AF_PACKET, unix.SOCK_RAW, 0) }
 	case XFRM:
-		return func() error { return trySocket(unix.AF_NETLINK, unix.SOCK_RAW, unix.NETLINK_XFRM) }
+		return tryXFRM
 	case ESP4:
 		return func() error { return tryESP(net.ParseIP("192.0.2.1")) }
 	case ESP6:
@@ -111,7 +111,18 @@ func trySocket(family, kind, protocol int) error {
 	return unix.Close(fd)
 }
 
+func tryXFRM() error {
+	if err := trySocket(unix.AF_NETLINK, unix.SOCK_RAW, unix.NETLINK_XFRM); err != nil {
+		return err
+	}
+	return CheckXFRMABI()
+}
+
 func tryESP(addr net.IP) error {
+	if err := CheckXFRMABI(); err != nil {
+		return err
+	}
+
 	const keyAndSalt, tagBits = 36, 128
 	return vishvananda.XfrmStateAdd(&vishvananda.XfrmState{
 		Src:   addr,

@@ -109,6 +109,9 @@ func (s *surveyor) judge(r Requirement, result error) *Finding {
 	if result == nil {
 		return nil
 	}
+	if f, ok := errors.AsType[*Finding](result); ok { // the probe knows the cause
+		return f
+	}
 	if isRefusal(result) {
 		return s.host.missing(r)
 	}

@@ -89,7 +89,7 @@ func ResetEncryption(udp ...uint16) (err error) {
 	return err
 }
 
-// withIPsec calls f with a temporary connection to the kernel, unless the kernel lacks IPsec.
+// withIPsec calls f with a temporary connection to the kernel, unless this program cannot use IPsec there.
 func withIPsec(f func(ipsec.Kernel) error) error {
 	kernel, err := ipsec.OpenKernel()
 	if errors.Is(err, errors.ErrUnsupported) {

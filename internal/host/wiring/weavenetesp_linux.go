@@ -10,6 +10,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/internal/host/prereq"
 	"github.com/overweave/overweave/odp"
 )
 
@@ -26,6 +27,10 @@ const (
 // takingOver says that the devices are still Weave Net's. Its tunnels are then removed first, because their flows would
 // otherwise send unencrypted frames. Without takingOver, only a policy of Weave Net proves that it has run here.
 func endWeaveNetEncryption(takingOver bool) error {
+	if prereq.CheckXFRMABI() != nil {
+		return nil // this program can neither see nor remove the state
+	}
+
 	xfrm, err := netlink.NewHandle(unix.NETLINK_XFRM)
 	if errors.Is(err, unix.EPROTONOSUPPORT) {
 		return nil
