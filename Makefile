@@ -61,6 +61,8 @@ BASEFLAGS  := $(shell go env GOFLAGS) -trimpath -vet=off '-toolexec=$(TOOLEXEC)'
 CHECKFLAGS := $(BASEFLAGS) '-gcflags=all=-dwarf=false -l' $(INLINED:%=-gcflags=%=-dwarf=false)
 demo test lint apidiff tools gate-tools cross ordinary-days: export GOFLAGS = $(CHECKFLAGS)
 test-%: export GOFLAGS = $(CHECKFLAGS)
+# An emulated CPU repays the inlining.
+test-arm: export GOFLAGS = $(BASEFLAGS) -gcflags=all=-dwarf=false
 test-race test-race-core: export GOFLAGS = $(CHECKFLAGS) -gcflags=work=-dwarf=false
 # These targets run for long enough to repay the inlining.
 soak soak-fresh soak-kernels fuzz: export GOFLAGS = $(BASEFLAGS) -gcflags=all=-dwarf=false
@@ -140,8 +142,8 @@ test-oldest-kernel: ## on Linux 5.10, flush the firewall, and run the quick scen
 ##@ The nightly tier
 
 # test-extra-guest passes without doing anything unless there is such a guest.
-STAGES ?= cross test-all test-qemu test-extra-guest test-instructions test-docker test-ansible ordinary-days test-kubernetes \
-          test-package test-minimum test-importers test-race soak-fresh fuzz
+STAGES ?= cross test-all test-qemu test-arm test-386 test-extra-guest test-instructions test-docker test-ansible ordinary-days \
+          test-kubernetes test-package test-minimum test-importers test-race soak-fresh fuzz
 
 nightly: ## run the stages below, or those in STAGES, as root; it continues after a failure
 	@.ci/stages --keep-going $(STAGES)
@@ -176,6 +178,26 @@ test-qemu: ## run some tests on Debian's stock kernel, with two emulated CPUs an
 	@OVERWEAVE_GUEST=qemu $(NAMED) -timeout=25m -parallel=4 -run='^($(QEMU))$$' \
 	  $$(grep -rlE --include='*_test.go' '^func ($(QEMU))\(' . | xargs -n1 dirname | sort -u)
 	@OVERWEAVE_GUEST=qemu $(NAMED) -timeout=40m -run='^TestKernelESPOffload$$' $(E2E)
+
+# These compile the tests for another architecture, and the programs that start them for this machine.
+RUNTESTS_FOR = go run -exec='env GOARCH=$(1)' ./internal/lab/runtests -count=1
+IN_GUEST    := -exec='env -u GOARCH go run $(CURDIR)/internal/lab/guestexec'
+ARM_TESTS    = OVERWEAVE_TIER=all $(call RUNTESTS_FOR,arm64) $(IN_GUEST) -tags=soak
+ARM_PACKAGE := $(E2E) -args -weaver32=$(CURDIR)/bin/weaver-arm
+
+# Linux 6.12 lets a 32-bit daemon use ESP, and Linux 5.10 makes it fall back.
+test-arm: ## run the data path suite on Debian's arm64 kernels in qemu, with 64-bit and with 32-bit daemons
+	@$(FETCH) qemu-arm linux-6.12-arm64 linux-5.10-arm64 old-nft:arm64 weaver-13f03ddf:arm64
+	GOARCH=arm GOARM=6 go build -o bin/weaver-arm ./examples/weaver
+	@OVERWEAVE_GUEST=linux-5.10-arm64 $(ARM_TESTS) -timeout=25m -run='^Test32BitFallback' $(ARM_PACKAGE)
+	@OVERWEAVE_GUEST=linux-6.12-arm64 $(ARM_TESTS) -timeout=75m -run='^TestStockKernel$$/^ovs-esp$$|^Test32BitDaemons$$' $(ARM_PACKAGE)
+
+# The packages that deal with the kernel's structures, with large numbers, or with atomic operations.
+WORD_SIZE := ./fastdp/... ./sleeve/... ./mesh/... ./ipam/... ./dns/... ./odp/... ./crypto/... ./internal/host/... ./internal/link/... \
+             ./internal/engine/... ./internal/format/...
+
+test-386: ## run the SDK's quick tests as 32-bit programs
+	@OVERWEAVE_TIER=quick GOGC=400 $(call RUNTESTS_FOR,386) -timeout=20m -cpu=1 -p=4 -parallel=8 $(WORD_SIZE)
 
 test-extra-guest: ## check the protections of a port, which depend on the kernel's version, in OVERWEAVE_EXTRA_GUEST
 ifeq ($(OVERWEAVE_EXTRA_GUEST),)

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"os"
@@ -124,6 +125,7 @@ func scenarioGate(t *testing.T, c *pathCluster) {
 	released := weaverAt(t, gateRelease)
 	h := c.newPublicHost("gate")
 	c.launch(h, "--spoof-guard", "--network-policies", h.writeFile("policies.yaml", gatePolicies))
+	current := cmp.Or(h.program, weaverPath(t))
 	c.a.says("network", "create", "bank")
 	waitFor(t, func() bool { return h.report().Networks != nil })
 
@@ -179,14 +181,14 @@ func scenarioGate(t *testing.T, c *pathCluster) {
 	h.run(released)
 	changeList("queue,192.0.2.1")
 	s.observe(rolledBack)
-	h.run(weaverPath(t))
+	h.run(current)
 	changeList("queue,192.0.2.2")
 	s.observe(upgraded)
 
 	stop()
 	nfttest.Run(t, h.Namespace, "flush ruleset")
 	s.observe(stoppedAndFlush)
-	h.run(weaverPath(t))
+	h.run(current)
 	changeList("queue")
 	s.observe(startedAgain)
 

@@ -111,6 +111,7 @@ func (c *pathCluster) launch(h *pathHost, flags ...string) *pathHost {
 	}
 	if c.hub != nil {
 		h.peers = append(h.peers, c.hub.public.String())
+		h.program = c.path.weaver32
 	}
 	h.startDaemon()
 	h.container = h.host.container(h.nickname)

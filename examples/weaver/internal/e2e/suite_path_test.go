@@ -237,7 +237,7 @@ func (c *pathCluster) awaitRelaying(from, relay, to *pathHost) {
 	c.t.Helper()
 	echo, payload := c.echoBetween(from, to), markedPayload(distinctSize)
 	c.awaitHops(echo, payload, c.path.wire, from, relay, to)
-	if c.path.mode != "bridged_fastdp" {
+	if c.path.mode != "bridged_fastdp" || !c.path.inKernel() {
 		return
 	}
 	var flows int

@@ -14,9 +14,14 @@ import (
 
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
 var oneScenario = flag.Int("scenario", -1, "makes TestStockKernel run only the quick scenario with this number, modulo their count")
+
+func quickScenarios() []scenario {
+	return slices.DeleteFunc(slices.Clone(scenarios), func(s scenario) bool { return !s.quick })
+}
 
 // TestStockKernel runs the scenarios without --mode, on the Debian kernel that OVERWEAVE_GUEST names.
 // All of Debian's kernels have Open vSwitch and ESP, so the daemons must choose them. The encrypted path
@@ -30,7 +35,7 @@ func TestStockKernel(t *testing.T) {
 	// On a slow machine, other scenarios take up to five minutes in the emulator, which the gate cannot afford.
 	chosen := scenarios
 	if *oneScenario >= 0 {
-		quick := slices.DeleteFunc(slices.Clone(scenarios), func(s scenario) bool { return !s.quick })
+		quick := quickScenarios()
 		chosen = []scenario{quick[*oneScenario%len(quick)]}
 	}
 
@@ -49,6 +54,9 @@ func TestStockKernel(t *testing.T) {
 			require.NoError(t, err)
 			t.Logf("Linux %s", release)
 			require.True(t, strings.HasPrefix(string(release), kernel.Version+"."), "want Linux %s", kernel.Version)
+			if kernel == toolbox.ArmKernel() {
+				require.Equal(t, 16<<10, os.Getpagesize())
+			}
 			if path.espOffload {
 				removeModuleAfterwards(t, path.offloadModule())
 			}

@@ -56,6 +56,7 @@ type dataPath struct {
 	overIPv6    bool          // the underlay has only IPv6, which scenarios with routers or outside hosts do not support
 	gro         bool          // the hosts receive through GRO
 	espOffload  bool          // the kernel's ESP offload is loaded before the daemons start
+	weaver32    string        // if not empty, all hosts except the hub run this 32-bit daemon
 	needs       []lab.Feature // if the host's kernel lacks a feature, the cluster runs in a guest
 }
 
