@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/overweave/overweave/internal/lab/toolbox"
 )
@@ -72,12 +71,11 @@ func (m Machine) Prepare(dir string) (command []string, err error) {
 		path := filepath.Join(dir, name)
 		err = errors.Join(err, os.WriteFile(path, data, 0o600), os.Chmod(path, 0o644)) // override the umask
 	}
-	return []string{
-		qemu, "-accel", qemuAccel, "-cpu", qemuModel, "-smp", qemuProcessors, "-m", m.Memory,
-		"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot", "-serial", "stdio",
+
+	return slices.Concat([]string{qemu}, EmulatorOptions("PATH=/bin"), []string{
+		"-m", m.Memory, "-no-reboot", "-serial", "stdio",
 		"-kernel", filepath.Join(dir, "kernel"), "-initrd", filepath.Join(dir, "initramfs"),
-		"-append", strings.Join(slices.Concat(kernelArgs[:], pcArgs[:], []string{"PATH=/bin"}), " "),
-	}, err
+	}), err
 }
 
 func (m Machine) initramfs(v vm) ([]byte, error) {

@@ -156,7 +156,7 @@ func all() []Tool {
 	tools = append(tools, Busybox(), OldNFT(), Resolved(), Firewalls(), Libvirt(), Spin(), NATS(), Keepalived())
 	tools = append(tools, Docker20(), Docker28(), Docker29(), Compose(), Podman(), Nomad(), Kubernetes(), Helm(), Ansible())
 
-	tools = append(tools, UML())
+	tools = append(tools, UML(), Server())
 	for _, k := range StockKernels() {
 		tools = append(tools, k.Tool())
 	}
