@@ -25,12 +25,6 @@ func (f *File) decode(n *yaml.Node, path string, v reflect.Value) error {
 		return err
 	}
 
-	// An ID in such letters looks like the intended ID, which would then be attached without its lists.
-	// Exports put these values in quotes.
-	if n.Style == 0 && strings.ContainsFunc(n.Value, isFullWidth) {
-		return f.explain(path, fmt.Errorf("%.64q has full-width characters; type it in ASCII, or put it in quotes to keep them", n.Value))
-	}
-
 	switch target := v.Addr().Interface().(type) {
 	case **allow.List:
 		return f.explain(path, decodeList(n, target))
@@ -148,9 +142,6 @@ func textOf(n *yaml.Node) (string, error) {
 	}
 	return n.Value, nil
 }
-
-// isFullWidth reports whether r is the form of an ASCII character that East Asian input methods produce.
-func isFullWidth(r rune) bool { return '\uff01' <= r && r <= '\uff5e' }
 
 func decodeScalar(n *yaml.Node, v reflect.Value) error {
 	text, err := textOf(n)
