@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -106,6 +107,9 @@ func covers(subnets []netip.Prefix, p netip.Prefix) bool {
 	return covers(subnets, netip.PrefixFrom(p.Addr(), p.Bits()+1)) && covers(subnets, netip.PrefixFrom(upperHalf, p.Bits()+1))
 }
 
+// comment matches the beginning of a comment, which systemd keeps in the value of a variable.
+var comment = regexp.MustCompile(`^#\s|\s#`)
+
 // passwordSurplus describes characters that are probably not meant to be part of the password, "" if there are none. They are not
 // removed, because peers with the same configuration use them too.
 func passwordSurplus(password string) string {
@@ -118,6 +122,8 @@ func passwordSurplus(password string) string {
 		return "white space around it"
 	case len(password) >= 2 && strings.ContainsAny(password[:1], `"'`) && password[0] == password[len(password)-1]:
 		return "quotes around it"
+	case comment.MatchString(password):
+		return "a comment at its end"
 	case userinput.Lookalike(password) != "":
 		return "an invisible or typographic character, as in text that was pasted from a document"
 	}

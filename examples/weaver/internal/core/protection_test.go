@@ -51,6 +51,7 @@ func TestPasswordSurplus(t *testing.T) {
 		"": "", "secret": "", "open sesame": "", `"`: "", `a"`: "",
 		"secret\n": "a line break at its end", "secret\r\n": "a line break at its end", "\uFEFFsecret": "a byte-order mark at its beginning",
 		" secret": "white space around it", `"secret"`: "quotes around it", "'a'": "quotes around it",
+		"#a#b": "", "secret  # rotated in May": "a comment at its end", "# to do": "a comment at its end",
 	} {
 		require.Equal(t, want, passwordSurplus(password), "%q", password)
 	}

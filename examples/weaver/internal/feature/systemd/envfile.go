@@ -131,7 +131,7 @@ func checkAssignment(name, quoted, rest string, repeated bool) string {
 		return "systemd rejects the value of " + name + "; save the file as UTF-8"
 	case known && repeated:
 		return name + " is set twice, and only the last value would count"
-	case known && endsInComment(quoted, rest):
+	case known && name != "WEAVE_PASSWORD" && endsInComment(quoted, rest): // a whole cluster may use such a password
 		return "systemd takes the comment after " + name + " as part of the value; move it to a line of its own, or quote the whole value"
 	}
 
