@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/feature/docker"
 	"github.com/overweave/overweave/examples/weaver/internal/install"
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
+	"github.com/overweave/overweave/examples/weaver/internal/match"
 	"github.com/overweave/overweave/examples/weaver/topology"
 )
 
@@ -99,7 +100,7 @@ func (r *removal) removeService(ctx context.Context) error {
 	var workloads []string
 	if r.service.PID != 0 {
 		report, _ := reportOf(ctx, r.config.daemon) // the names are only for the message
-		for _, a := range report.Attachments {
+		for _, a := range match.Workloads(report) {
 			workloads = append(workloads, topology.Container{ID: a.ID, Names: a.Names}.Label())
 		}
 	}
