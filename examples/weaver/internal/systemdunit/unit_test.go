@@ -19,6 +19,15 @@ func TestUnitStartsAfterResolver(t *testing.T) {
 	require.Regexp(t, `\nAfter=.*nss-lookup\.target`, packaged, "the daemon could take the address of the host's resolver")
 }
 
+func TestUnitStartsBeforeGuests(t *testing.T) {
+	for _, unit := range []string{"libvirtd", "virtqemud", "libvirt-guests"} {
+		require.Regexp(t, `\nBefore=.*\b`+unit+`\.service`, packaged)
+	}
+
+	// The guests inherit what the daemon waits for, and one of them may be the host's router.
+	require.NotRegexp(t, `\nAfter=.*network-online\.target`, packaged)
+}
+
 // The unit withholds CAP_SYS_RESOURCE, so the daemon cannot lift the limit itself.
 func TestUnitLiftsMemlock(t *testing.T) {
 	require.Contains(t, packaged, "\nLimitMEMLOCK=infinity\n")
