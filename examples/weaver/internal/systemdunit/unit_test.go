@@ -10,13 +10,13 @@ import (
 // TestUnitKeepsDevicesAndHomes guards against the hardening options that break the daemon only on
 // other systems than the system on which the tests run.
 func TestUnitKeepsDevicesAndHomes(t *testing.T) {
-	for _, option := range []string{"ProtectClock", "ProtectHome", "DeviceAllow", "DevicePolicy"} {
+	for _, option := range []string{"ProtectClock", "ProtectHome", "DeviceAllow", "DevicePolicy", "SystemCallArchitectures"} {
 		require.NotContains(t, packaged, "\n"+option+"=")
 	}
 }
 
 func TestUnitStartsAfterResolver(t *testing.T) {
-	require.Regexp(t, `\nAfter=.*nss-lookup\.target`, packaged, "the daemon could take the address of the host's resolver")
+	require.Regexp(t, `\nExecStartPre=.*nss-lookup\.target`, packaged, "the daemon could take the address of the host's resolver")
 }
 
 func TestUnitStartsBeforeGuests(t *testing.T) {
@@ -24,8 +24,8 @@ func TestUnitStartsBeforeGuests(t *testing.T) {
 		require.Regexp(t, `\nBefore=.*\b`+unit+`\.service`, packaged)
 	}
 
-	// The guests inherit what the daemon waits for, and one of them may be the host's router.
-	require.NotRegexp(t, `\nAfter=.*network-online\.target`, packaged)
+	// The guests inherit what the daemon waits for, and both targets may depend on a guest or on libvirt.
+	require.NotRegexp(t, `\nAfter=.*(network-online|nss-lookup)\.target`, packaged)
 }
 
 // The unit withholds CAP_SYS_RESOURCE, so the daemon cannot lift the limit itself.
