@@ -36,7 +36,7 @@ func dualStackCluster(t *testing.T, generation int, range6 netip.Prefix) *cluste
 
 	for i, host := range backupHosts {
 		tune := func(s *node.Settings) {
-			s.Mesh.Name = peer.Name(2<<40 | generation<<8 | (1 + (i+generation)%3))
+			s.Mesh.Name = 2<<40 | peer.Name(generation<<8|(1+(i+generation)%3))
 			s.IPAM6.Range = range6
 		}
 		n, err := c.Host(host).Join(t.Context(), node.Config{Password: "secret", Peers: backupHosts, IPv6: true, Tune: tune})

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"net/netip"
 	"os"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -18,8 +19,8 @@ import (
 // TestRulesAreThoseOfIptables compares the expressions with those of iptables-nft 1.8.9 for the same rules, as read from the
 // kernel.
 func TestRulesAreThoseOfIptables(t *testing.T) {
-	if binary.NativeEndian.Uint16([]byte{1, 0}) != 1 {
-		t.Skip("the file is from a little-endian machine")
+	if binary.NativeEndian.Uint16([]byte{1, 0}) != 1 || strconv.IntSize != 64 {
+		t.Skip("the file has the byte order and the padding of amd64")
 	}
 	file, err := os.ReadFile("testdata/iptables-nft-1.8.9.txt")
 	require.NoError(t, err)

@@ -1,6 +1,7 @@
 package firewall
 
 import (
+	"encoding/binary"
 	"net/netip"
 	"slices"
 	"testing"
@@ -13,6 +14,7 @@ import (
 func FuzzLegacyTable(f *testing.F) {
 	end := plainRule("", "", 0)
 	end.data = slices.Concat(end.data[:end.matchesAt()], newExtension("ERROR", 0, []byte("ERROR")))
+	binary.NativeEndian.PutUint16(end.data[end.nextOffset():], uint16(len(end.data)))
 	chain := &xtChain{name: "ERROR", head: end, rules: []xtRule{plainRule("weave", "", xtDrop)}, last: plainRule("", "", xtReturn)}
 	jump := plainRule("", "weave", 0)
 	jump.jump = chain

@@ -23,6 +23,10 @@ var requestCalls = []uint32{unix.SYS_BPF, unix.SYS_SENDMSG, unix.SYS_SENDTO, uni
 // in a new goroutine, so it must not call t.FailNow.
 func CountRequests(t testing.TB, ns *lab.Namespace, f func()) int {
 	t.Helper()
+	if runtime.GOARCH == "386" {
+		t.Skip("on 386, Go makes all socket calls through socketcall, which cannot be counted")
+	}
+
 	var count atomic.Int64
 	done := make(chan error)
 	go func() {
