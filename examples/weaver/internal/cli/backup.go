@@ -83,7 +83,7 @@ an item has failed, and 3 if an item differs from the file and was left alone.`,
 
 	var o backup.Options
 	path := cmd.Flags().StringP("file", "f", "", "the file to apply, or - for standard input")
-	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "show what would happen, and change nothing")
+	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "show what would be created, and change nothing")
 	cmd.Flags().StringVar(&o.Host, "as", "", "apply the part of the host with this nickname or peer name in the file")
 	cmd.Flags().BoolVar(&o.Alone, "alone", false, "apply a file with several hosts although this host has no peers")
 	cmd.Flags().BoolVar(&o.RenumberIPv6, "renumber-ipv6", false, "move the file's IPv6 addresses into the cluster's present range")

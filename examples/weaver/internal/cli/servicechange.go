@@ -50,10 +50,11 @@ type serviceChange struct {
 	out io.Writer // for people
 
 	// These fields are set by beginChange.
-	service install.Service
-	old     serviceConfig
-	before  *api.Report     // of the old daemon; nil if it does not run
-	running install.Options // of the old daemon; the same as in old if it does not run
+	service   install.Service
+	newDropIn bool // systemd had not loaded one of the unit's drop-ins
+	old       serviceConfig
+	before    *api.Report     // of the old daemon; nil if it does not run
+	running   install.Options // of the old daemon; the same as in old if it does not run
 
 	// These fields are set by the command.
 	next        serviceConfig
@@ -84,7 +85,7 @@ func changeService(cmd *cobra.Command, mode changeMode, choose func(*serviceChan
 		defer unlock()
 	}
 
-	c, err := beginChange(ctx)
+	c, err := beginChange(ctx, !mode.dryRun)
 	if err != nil {
 		return err
 	}
@@ -111,17 +112,34 @@ func changeService(cmd *cobra.Command, mode changeMode, choose func(*serviceChan
 			return err
 		}
 	}
+
+	// Automation must not take a host that is cut off for a success, only because nothing had to change.
+	if p.start == "" && !p.replacePeers && c.before != nil && !mode.force {
+		c.failure = install.Refusal(*c.before)
+	}
 	return errors.Join(c.printResult(cmd.OutOrStdout(), p), c.failure)
 }
 
-// beginChange finds out how the service runs now.
-func beginChange(ctx context.Context) (c *serviceChange, err error) {
+// beginChange finds out how the service runs now. With reload, systemd first reads the unit if that has changed.
+func beginChange(ctx context.Context, reload bool) (c *serviceChange, err error) {
 	c = &serviceChange{}
 
 	c.service, err = install.Find(ctx)
 	if err != nil {
 		return nil, err
 	}
+	c.newDropIn = c.service.HasNewDropIn()
+
+	// A restart would load the changed unit, which may override the settings that we are about to check.
+	if reload && (c.newDropIn || c.service.Outdated) {
+		if err := systemdunit.Systemctl(ctx, "daemon-reload"); err != nil {
+			return nil, err
+		}
+		if c.service, err = install.Find(ctx); err != nil {
+			return nil, err
+		}
+	}
+
 	c.old, err = installedConfig(c.service)
 	if err != nil {
 		return nil, err

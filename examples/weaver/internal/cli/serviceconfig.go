@@ -83,11 +83,11 @@ func (s serviceConfig) withOptions(o install.Options) serviceConfig {
 	return s.with()
 }
 
-// startedWith returns the installed configuration s as it was when the daemon took a snapshot. It has the
+// startedWith returns the configuration of the running daemon when it took its snapshot. It has the
 // passwords that the password file holds now, because the daemon follows that file.
-func (s serviceConfig) startedWith(snapshot install.Snapshot) serviceConfig {
+func startedWith(service install.Service, snapshot install.Snapshot) serviceConfig {
 	file := systemd.ParseSettings(string(snapshot[systemdunit.EnvironmentFile]))
-	return merge(sources{dropIns: s.dropIns, file: file, snapshot: snapshot})
+	return merge(sources{dropIns: service.Environment(), file: file, snapshot: snapshot})
 }
 
 // isInstalled reports whether somebody has set up the service. The packages ship a unit that is neither

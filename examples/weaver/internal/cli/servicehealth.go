@@ -118,7 +118,7 @@ func (h hostService) pendingEdits() []string {
 	}
 
 	// "weaver install" does not restart the daemon for another spelling.
-	if snapshot := h.Snapshot(); snapshot != nil && h.config.startedWith(snapshot).runsAs(h.config) {
+	if snapshot := h.Snapshot(); snapshot != nil && startedWith(h.Service, snapshot).runsAs(h.config) {
 		return nil
 	}
 	return edits

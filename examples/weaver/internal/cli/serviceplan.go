@@ -104,6 +104,8 @@ func (c *serviceChange) whyStart(p install.Plan) string {
 		return "it is not running"
 	case !c.service.RunsProgram(p):
 		return "it runs another executable"
+	case c.newDropIn:
+		return "its unit has a new drop-in"
 	}
 
 	snapshot := c.service.Snapshot()
@@ -113,7 +115,7 @@ func (c *serviceChange) whyStart(p install.Plan) string {
 
 	changed := snapshot.Changed(p)
 	if !c.old.overridden {
-		started := c.old.startedWith(snapshot)
+		started := startedWith(c.service, snapshot)
 		if !started.runsAs(c.next) || !maps.Equal(started.file.Variables(), c.next.file.Variables()) {
 			return otherSettings
 		}

@@ -63,7 +63,7 @@ func (s serviceConfig) shown() shownSettings {
 
 // showSettings prints the installed settings. It fails afterwards if they are not in effect.
 func showSettings(ctx context.Context, out io.Writer, asJSON bool) error {
-	c, err := beginChange(ctx)
+	c, err := beginChange(ctx, false)
 	if err != nil {
 		return err
 	}

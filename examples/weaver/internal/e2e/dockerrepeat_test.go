@@ -150,11 +150,19 @@ func repeatAfterEdits(m *machine) {
 		"sed -i /GOMAXPROCS/d /etc/default/weaver",
 		"mkdir " + dropIns + `; echo A=1 >/etc/more; printf '[Service]\nEnvironmentFile=/etc/more\n' >` + dropIns + "/more.conf",
 		"echo A=2 >/etc/more",
+		`printf '[Service]\nNice=1\n' >` + dropIns + "/nice.conf; systemctl restart weaver", // it starts without the drop-in
 		"rm -r " + dropIns + "; systemctl daemon-reload",
 	} {
 		m.sh(edit)
 		m.expect(withRestart, "weaver set --expose")
 	}
+
+	// A restart would load this drop-in, and the daemon would lose all its flags.
+	daemon := m.invocation()
+	m.sh("mkdir " + dropIns + `; printf '[Service]\nExecStart=\nExecStart=/usr/local/bin/weaver launch\n' >` + dropIns + "/own.conf")
+	m.refuses("weaver set --spoof-guard", "a drop-in replaces")
+	m.sh("rm -r " + dropIns + "; weaver set --expose")
+	require.Equal(m.t, daemon, m.invocation())
 
 	m.sh("echo " + rotatedPassword + " >password")
 	m.expect(withRestart, installAgain)

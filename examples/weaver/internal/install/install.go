@@ -116,8 +116,8 @@ func restartWith(ctx context.Context, files []File) error {
 	return errors.Join(err, temporary.rollBack())
 }
 
-// Write replaces files without starting the service.
-func (Service) Write(files ...File) error {
+// write replaces files without starting the service.
+func (Service) write(files ...File) error {
 	var changes transaction
 	if err := changes.apply(files); err != nil {
 		return errors.Join(err, changes.rollBack())
@@ -138,7 +138,7 @@ func (s Service) Remove(ctx context.Context, files ...File) error {
 		files = append(files, f)
 		removed = append(removed, f.Path)
 	}
-	if err := s.Write(append(files, File{Path: ownUnit})...); err != nil {
+	if err := s.write(append(files, File{Path: ownUnit})...); err != nil {
 		return err
 	}
 

@@ -35,11 +35,7 @@ var environmentFiles = regexp.MustCompile(`(?m)^\s*EnvironmentFile\s*=\s*-?(/.*\
 
 // TakeSnapshot reads the unit, its drop-ins, their environment files, and the given files.
 func TakeSnapshot(paths ...string) Snapshot {
-	units := []string{ownUnit, packagedUnit}
-	for _, dir := range []string{systemdunit.Dir, "/run/systemd/system", filepath.Dir(packagedUnit)} {
-		dropIns, _ := filepath.Glob(dir + "/" + Unit + ".d/*.conf") // the pattern is valid
-		units = append(units, dropIns...)
-	}
+	units := append([]string{ownUnit, packagedUnit}, dropInFiles()...)
 
 	s := Snapshot{}
 	for _, path := range units {
@@ -55,6 +51,34 @@ func TakeSnapshot(paths ...string) Snapshot {
 		}
 	}
 	return s
+}
+
+// dropInFiles returns the paths of the unit's drop-ins on disk.
+func dropInFiles() (paths []string) {
+	for _, dir := range []string{systemdunit.Dir, "/run/systemd/system", filepath.Dir(packagedUnit)} {
+		matches, _ := filepath.Glob(dir + "/" + Unit + ".d/[^.]*.conf") // the pattern is valid
+		paths = append(paths, matches...)
+	}
+	return paths
+}
+
+// HasNewDropIn reports whether the unit has a drop-in that systemd has not loaded, and that no daemon can
+// therefore have started with. systemd does not always notice such a file.
+func (s Service) HasNewDropIn() bool {
+	if s.File == "" {
+		return false
+	}
+
+	// A drop-in hides the drop-ins of the same name in later directories, so only the names are compared.
+	loaded := map[string]bool{}
+	for _, path := range s.DropIns {
+		loaded[filepath.Base(path)] = true
+	}
+
+	return slices.ContainsFunc(dropInFiles(), func(path string) bool {
+		info, err := os.Stat(path)
+		return err == nil && info.Mode().IsRegular() && !loaded[filepath.Base(path)]
+	})
 }
 
 func (s Snapshot) add(path string) {
@@ -109,6 +133,12 @@ func (s Service) Snapshot() (snapshot Snapshot) {
 // commandLine returns the running daemon's arguments, beginning with the path of its executable.
 func (s Service) commandLine() []string {
 	raw, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", s.PID)) // it fails if the daemon has exited
+	return strings.Split(strings.TrimSuffix(string(raw), "\x00"), "\x00")
+}
+
+// Environment returns the variables that the running daemon has started with, in the form NAME=value.
+func (s Service) Environment() []string {
+	raw, _ := os.ReadFile(fmt.Sprintf("/proc/%d/environ", s.PID)) // it fails if the daemon has exited
 	return strings.Split(strings.TrimSuffix(string(raw), "\x00"), "\x00")
 }
 

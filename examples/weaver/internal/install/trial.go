@@ -159,6 +159,9 @@ func isWaiting(r api.Report) bool {
 // IsRefused reports whether a host has no connection, and a peer has refused it.
 func IsRefused(r api.Report) bool { return len(r.Router.Connections) == 0 && len(refusals(r)) > 0 }
 
+// Refusal returns an error that wraps [ErrRefused] and names the causes, or nil unless [IsRefused] is true.
+func Refusal(r api.Report) error { return Trial{}.verdict(r) }
+
 func refusals(r api.Report) (list []mesh.TargetStatus) {
 	for _, t := range r.Router.Targets {
 		if HasRefused(t) {

@@ -73,6 +73,8 @@ type State struct {
 	Command  string   // describes ExecStart, with the command line before the expansion of variables
 	Env      string   // the variables of Environment=, as quoted words
 	EnvFiles []string // the paths in EnvironmentFile=
+	DropIns  []string // the paths of the drop-ins that systemd has loaded
+	Outdated bool     // a file has changed since systemd has loaded it
 	Enabled  bool     // the unit starts at boot
 	Running  bool     // the unit was not stopped; it may be waiting for a restart
 	Failed   bool     // the last run ended with an error
@@ -82,7 +84,10 @@ type State struct {
 
 // Show returns the state of the named unit.
 func Show(ctx context.Context, name string) (st State, err error) {
-	out, err := systemctl(ctx, "show", "--property=FragmentPath,ExecStart,Environment,EnvironmentFiles,UnitFileState,ActiveState,Result,MainPID,NRestarts", name)
+	const properties = "FragmentPath,ExecStart,Environment,EnvironmentFiles,DropInPaths,NeedDaemonReload," +
+		"UnitFileState,ActiveState,Result,MainPID,NRestarts"
+
+	out, err := systemctl(ctx, "show", "--property="+properties, name)
 	for line := range strings.Lines(out) {
 		switch key, value, _ := strings.Cut(strings.TrimSpace(line), "="); key {
 		case "FragmentPath":
@@ -94,6 +99,10 @@ func Show(ctx context.Context, name string) (st State, err error) {
 		case "EnvironmentFiles":
 			path, _, _ := strings.Cut(value, " (ignore_errors=")
 			st.EnvFiles = append(st.EnvFiles, path)
+		case "DropInPaths":
+			st.DropIns = strings.Fields(value)
+		case "NeedDaemonReload":
+			st.Outdated = value == "yes"
 		case "UnitFileState":
 			st.Enabled = value == "enabled"
 		case "ActiveState":

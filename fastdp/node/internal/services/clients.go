@@ -206,13 +206,14 @@ func (s *Clients) apply(ns namespace.Identity) {
 		if len(client.Routes) > 0 {
 			client.LAN = s.lan
 		}
-		for _, addr := range att.Addresses {
-			if s.cfg.Machine.NoNFTables != nil { // DNS returns the backends' addresses instead
-				break
+
+		// Without nftables, DNS returns the backends' addresses instead.
+		if s.cfg.Machine.NoNFTables == nil {
+			for _, addr := range att.Addresses {
+				chosen := s.choiceIn(addr.Masked())
+				maps.Copy(client.Services, chosen.used)
+				maps.Copy(client.Distant, chosen.distant)
 			}
-			chosen := s.choiceIn(addr.Masked())
-			maps.Copy(client.Services, chosen.used)
-			maps.Copy(client.Distant, chosen.distant)
 		}
 		clients = append(clients, client)
 	}
