@@ -163,11 +163,11 @@ func (i installation) replace(old serviceConfig) (serviceConfig, error) {
 	}
 
 	s := old.with(layers...)
+	if i.hadPassword && len(s.passwords()) == 0 && !hasPasswordFlag(i.commandLine.options) {
+		return s, fmt.Errorf("the settings in %s need a password, which this host does not have; pass --password-file FILE", i.config.origin)
+	}
 	if s.invalid != nil {
 		return s, s.invalid
-	}
-	if i.hadPassword && len(s.passwords()) == 0 {
-		return s, fmt.Errorf("the settings in %s need a password, which this host does not have; pass --password-file FILE", i.config.origin)
 	}
 
 	// The output of "weaver set" names the file that the service reads already, wherever that is.

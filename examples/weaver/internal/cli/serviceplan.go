@@ -63,6 +63,9 @@ func (c *serviceChange) decide(ctx context.Context) (p plan, err error) {
 		return p, nil
 	}
 
+	if err := c.checkCertificates(); err != nil {
+		return p, err
+	}
 	if err := c.checkNeighbours(ctx); err != nil {
 		return p, err
 	}
@@ -145,6 +148,23 @@ func (c *serviceChange) isHarmlessEdit(path string, started serviceConfig) bool 
 	// the administrator is waiting to see whether the new password works.
 	refused := c.before != nil && install.IsRefused(*c.before)
 	return !started.daemon.Security.Contents.Ambiguous && !refused
+}
+
+// checkCertificates fails if the daemon would not start with the proxy's files. They belong to the
+// administrator, so an undo could not restore them.
+func (c *serviceChange) checkCertificates() error {
+	files := c.next.daemon.Docker.TLS
+
+	// The default files depend on the service's environment, which this process does not have.
+	if files.Cert == "" || files.Key == "" {
+		return nil
+	}
+	if files.Verify && files.CA == "" {
+		return nil
+	}
+
+	_, err := files.Config()
+	return err
 }
 
 // checkOtherDaemons fails if this host has a daemon other than the service.

@@ -3,6 +3,7 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"slices"
 	"strconv"
@@ -99,7 +100,7 @@ func (e edit) choose(c *serviceChange) (err error) {
 	}
 	if e.changesPeers(c.currentPeers(), old.daemon.Port) || e.changesPeers(old.effective.Peers, old.daemon.Port) {
 		command.setsPeers = true
-		command.options.Peers, err = e.editPeers(c.currentPeers(), old.options.Peers, old.daemon.Port)
+		command.options.Peers, err = e.editPeers(c.out, c.currentPeers(), old.options.Peers, old.daemon.Port)
 		if err != nil {
 			return err
 		}
@@ -123,6 +124,11 @@ func (e edit) choose(c *serviceChange) (err error) {
 	}
 	if c.next.invalid != nil {
 		return c.next.invalid
+	}
+	for _, name := range command.unset {
+		if from := c.next.origins[name]; from != "" && from == origin(c.next.options.Value(configFlag)) {
+			return fmt.Errorf("--unset %s: the flag comes from %s; remove it there, or give it another value", name, from)
+		}
 	}
 
 	if newPassword {
@@ -166,7 +172,7 @@ func (e edit) unsetNames(installed install.Options) (names []string, err error) 
 
 // editPeers removes and adds peers. saved are the peers in the settings file, which the daemon may have
 // been told to forget.
-func (e edit) editPeers(current, saved []string, port uint16) ([]string, error) {
+func (e edit) editPeers(out io.Writer, current, saved []string, port uint16) ([]string, error) {
 	peers := canonicalPeers(current)
 	equals := func(p string) func(string) bool {
 		return func(other string) bool { return addPort(other, port) == addPort(p, port) }
@@ -174,7 +180,8 @@ func (e edit) editPeers(current, saved []string, port uint16) ([]string, error) 
 
 	for _, p := range canonicalPeers(e.removePeers) {
 		if !slices.ContainsFunc(slices.Concat(peers, canonicalPeers(saved)), equals(p)) {
-			return nil, fmt.Errorf("--remove-peer: %q is not among the peers (%s)", p, install.Abridge(peers))
+			// This may be a typo, but it is also what each repetition of the command finds.
+			fmt.Fprintf(out, "Warning: %q is not among the peers (%s).\n", p, install.Abridge(peers))
 		}
 		peers = slices.DeleteFunc(peers, equals(p))
 	}

@@ -43,13 +43,14 @@ func TestEdit(t *testing.T) {
 		{file: "WEAVER_FLAGS=--config yaml\n", line: "b", want: "--config=yaml a b", password: "old"},
 		{file: byHand[:len(byHand)-1] + " --expse\n", line: "--unset expse", want: "--port=7000", password: "old"},
 		{file: installed, line: "--remove-peer a:6783", want: base + " b", password: "old"},
+		{file: installed, line: "--remove-peer c", want: base + " a b", password: "old"},
 
 		{file: "WEAVER_FLAGS=--expse\n", line: "--plugin", err: "did you mean --expose?"},
 		{file: "WEAVER_FLAGS=--pasword-file=old\n", line: "--unset pasword-file", err: "would have no password"},
 		{file: installed, line: "expose", err: "did you mean --expose?"},
 		{file: installed, line: "--unset plugn", err: `did you mean "plugin"?`},
 		{file: installed, line: "--unset plugin --plugin", err: "contradict"},
-		{file: installed, line: "--remove-peer c", err: "not among the peers (a, b)"},
+		{file: "WEAVER_FLAGS=--config yaml\n", line: "--unset password", err: "the flag comes from yaml"},
 		{file: installed, line: "--mtu 5", err: "MTU 5 is not between"},
 		{file: installed, line: "--password=", err: "is empty"},
 		{file: installed, line: "--unset password-file", err: "requires a password"},
@@ -58,7 +59,7 @@ func TestEdit(t *testing.T) {
 		require.NoError(t, os.WriteFile("settings", []byte(c.file), 0o600))
 		file, err := systemd.ReadSettings("settings")
 		require.NoError(t, err)
-		change := serviceChange{service: enabledService, old: merge(sources{file: file})}
+		change := serviceChange{out: t.Output(), service: enabledService, old: merge(sources{file: file})}
 
 		cmd := newSet()
 		acceptYesAndNo(cmd.Flags())

@@ -90,13 +90,15 @@ func repeatUnchanged(m *machine) {
 	m.expect(withRestart, installAgain)
 	m.expect(noChange, "Downloads/weaver install 192.0.2.1:6783 --expose=yes --min-security PAKE --port 6783 --nickname=one --password "+installedPassword)
 	m.expect(noChange, "weaver install")
-	m.expect(noChange, "weaver set --nickname one --unset plugin 192.0.2.1")
+	m.expect(noChange, "weaver set --nickname one --unset plugin --remove-peer 192.0.2.9 192.0.2.1")
 	m.expect(noChange, "weaver set | weaver install --config /dev/stdin")
 	m.expect(noChange, "weaver set --json | weaver install --config /dev/stdin")
 
 	require.True(t, strings.HasSuffix(m.sh(installAgain), "\nResult: unchanged"))
 	require.True(t, strings.HasSuffix(m.sh("weaver set --nickname two --dry-run"), "\nResult: changed"))
 	m.refuses("flock /run/weaver-install.lock weaver install --dry-run", "another .* is running")
+
+	m.refuses("weaver set --dry-run --proxy -H tcp://127.0.0.1:2376 --tls --tlscert password --tlskey password", "proxy certificate")
 
 	// The daemon remembers its MTU.
 	m.expect(withRestart, "weaver set --mtu 1300")
@@ -170,6 +172,8 @@ func repeatAfterEdits(m *machine) {
 	m.sh(`sed -i 's/^PEERS=.*/PEERS="192.0.2.1` + "\u00a0" + `--spoof-guard"/' /etc/default/weaver`)
 	m.refuses("weaver check-env", "no-break space")
 	m.refuses("weaver install --dry-run", "no-break space")
+	m.sh("sed -i 's/^PEERS=.*/PEERS=--spoofguard/' /etc/default/weaver")
+	m.refuses("weaver check-env", "did you mean --spoof-guard")
 	m.sh("sed -i 's/^PEERS=.*/PEERS=192.0.2.1/' /etc/default/weaver")
 }
 
