@@ -143,7 +143,7 @@ test-oldest-kernel: ## on Linux 5.10, flush the firewall, and run the quick scen
 
 # test-extra-guest passes without doing anything unless there is such a guest.
 STAGES ?= cross test-all test-qemu test-arm test-386 test-extra-guest test-instructions test-docker test-ansible ordinary-days \
-          test-kubernetes test-package test-minimum test-importers test-race soak-fresh fuzz
+          test-kubernetes test-servers test-package test-minimum test-importers test-race soak-fresh fuzz
 
 nightly: ## run the stages below, or those in STAGES, as root; it continues after a failure
 	@.ci/stages --keep-going $(STAGES)
@@ -229,6 +229,10 @@ test-kubernetes: ## test the add-on in real clusters of two and three nodes; nee
 	@$(FETCH) kubernetes helm cni docker nft ping uml dnsmasq weaver-$(PREVIOUS)
 	OVERWEAVE_REQUIRE_LAB=1 go test -tags kubernetes -count=1 -timeout=40m -run TestCluster ./examples/weaver/addon
 	OVERWEAVE_REQUIRE_LAB=1 go test -tags kubernetes -count=1 -timeout=40m -run TestNodes ./examples/weaver/addon
+
+test-servers: ## install, upgrade, reboot and uninstall on two virtual machines with Debian's stock packages; needs root
+	@$(FETCH) qemu dnsmasq server weaver-$(PREVIOUS)
+	@$(NAMED) -tags=soak -timeout=90m -run='^TestStockServers$$' $(E2E)
 
 test-package: ## install the Debian package in a sandbox, run it with systemd and remove it; needs root
 	go test -count=1 ./internal/tools/release

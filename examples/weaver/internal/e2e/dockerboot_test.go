@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -185,9 +184,6 @@ func TestDockerReboot(t *testing.T) {
 func testDockerReboot(t *testing.T, engine docker.Generation, compose string) {
 	machines := newMachines(t, engine, docker.Old)
 	a, b := machines[0], machines[1]
-	readme := func(start string) string {
-		return fromManual(t, "README.md", `(?m)^    (`+regexp.QuoteMeta(start)+`.*)$`)
-	}
 	project := fromManual(t, "docs/guides/docker.md", "(?s)```yaml\n(.*?)```")
 	for _, m := range machines {
 		m.boot()
@@ -198,19 +194,19 @@ func testDockerReboot(t *testing.T, engine docker.Generation, compose string) {
 		m.sh("install -D Downloads/weaver /usr/local/bin/weaver") // instead of "go install"
 	}
 
-	a.sh(readme("(umask 077"))
+	a.sh(fromReadme(t, "(umask 077"))
 	require.NoError(t, os.WriteFile(b.Path("/root/weaver-password"), []byte(a.sh("cat weaver-password")+"\n"), 0o600))
-	b.sh(strings.Replace(readme("weaver install"), "PEER", a.addr.Addr().String(), 1))
+	b.sh(strings.Replace(fromReadme(t, "weaver install"), "PEER", a.addr.Addr().String(), 1))
 	a.sh("systemctl stop docker.service") // so that only its socket listens
-	a.sh(strings.Replace(readme("weaver install"), "PEER", b.addr.Addr().String(), 1) + "\n" + readme("docker run -d"))
-	b.await(readme("docker run --rm"))
+	a.sh(strings.Replace(fromReadme(t, "weaver install"), "PEER", b.addr.Addr().String(), 1) + "\n" + fromReadme(t, "docker run -d"))
+	b.await(fromReadme(t, "docker run --rm"))
 	a.sh(compose + " up -d web")
 	b.sh(compose + " up -d db")
 	works := func() {
 		t.Helper()
 		a.await("docker exec $(docker ps --quiet --filter name=shop.web) timeout 2 wget -qO- http://db | grep redis")
 		b.await("docker exec $(docker ps --quiet --filter name=shop.db) timeout 2 wget -qO- http://web | grep nginx")
-		b.await(readme("docker run --rm") + " | grep nginx")
+		b.await(fromReadme(t, "docker run --rm") + " | grep nginx")
 	}
 	works()
 	for _, m := range machines {

@@ -58,6 +58,11 @@ stdio_handler = "file"
 remember_owner = 0
 `
 
+// libvirtHook returns the guide's script.
+func libvirtHook(t *testing.T) string {
+	return fromManual(t, hypervisorGuide, "(?s)```sh\n(#!/bin/sh.*?)```")
+}
+
 // startLibvirt installs the guide's hook on a host, and starts libvirtd.
 func startLibvirt(t *testing.T, h *pathHost, shared string) *libvirtHost {
 	l := &libvirtHost{
@@ -78,7 +83,7 @@ func startLibvirt(t *testing.T, h *pathHost, shared string) *libvirtHost {
 		"etc/hosts":                       "198.51.100.1 hub\n198.51.100.2 a\n198.51.100.3 b\n",
 		"etc/libvirt/qemu.conf":           qemuConf,
 		"etc/libvirt/libvirtd.conf":       fmt.Sprintf(libvirtdConf, h.public.As4()[3]),
-		"etc/libvirt/hooks/qemu.d/weaver": fromManual(t, hypervisorGuide, "(?s)```sh\n(#!/bin/sh.*?)```"),
+		"etc/libvirt/hooks/qemu.d/weaver": libvirtHook(t),
 		"etc/bin/weaver":                  weaver,
 		"etc/bin/tc":                      lenientTC,
 		"run/tc":                          "",

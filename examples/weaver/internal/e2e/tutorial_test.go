@@ -92,6 +92,12 @@ func fromManual(t *testing.T, page, expression string) string {
 	return string(match[1])
 }
 
+// fromReadme returns the README's command that has the given beginning.
+func fromReadme(t *testing.T, start string) string {
+	t.Helper()
+	return fromManual(t, "README.md", `(?m)^    (`+regexp.QuoteMeta(start)+`.*)$`)
+}
+
 // A shellHost is a host with its own name, /etc, /run and /var/lib, so that commands can use their default paths.
 type shellHost struct {
 	calls   chan func() error
