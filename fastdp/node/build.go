@@ -226,6 +226,10 @@ func (b *builder) openHost() (err error) {
 	if b.host, err = b.machine.OpenHost(c); err != nil {
 		return err
 	}
+	if reason := b.host.Status().Fallback; reason != "" {
+		b.log.Info("fastest data path not in use", "reason", reason)
+	}
+
 	plane := dataplane.Config{Self: c.Self, Host: b.host, Encrypt: encrypt, Trusted: s.Mesh.TrustedSubnets, Datapath: s.Datapath, Log: b.log}
 	plane.ESP = b.machine.ESP
 	if !s.NoShortcut {

@@ -121,7 +121,7 @@ func Test32BitFallbackWithoutPassword(t *testing.T) {
 	c.b.use(weaver32)
 	for _, h := range c.hosts() {
 		at := slices.Index(h.peers, "--password-file")
-		h.peers = slices.Replace(h.peers, at, at+2, "--password=")
+		h.peers = slices.Replace(h.peers, at, at+2, "--password=", "--min-security=none")
 		h.startDaemon()
 	}
 
