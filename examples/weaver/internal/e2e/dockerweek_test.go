@@ -248,6 +248,9 @@ func (w week) replaceLeakedPassword() {
 	w.share("new-password")
 
 	require.Regexp(w.t, `192.0.2.2:6783 +refused: .*password does not match`, w.a.sh(command))
+
+	// Automation must not miss a host that is cut off, even if it has nothing to change there.
+	w.a.refuses("weaver install", "(?s)Result: unchanged.*cannot join its peers.*password does not match")
 	w.b.sh(command)
 	w.awaitReachable()
 }
