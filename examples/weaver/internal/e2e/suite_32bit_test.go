@@ -5,6 +5,7 @@ package e2e
 import (
 	"errors"
 	"flag"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -35,7 +36,12 @@ func require32Bit(t *testing.T) (weaver32 string) {
 	if *weaver32Flag == "" || !lab.InGuest() {
 		labtest.Unavailable(t, errors.New("no guest with a 32-bit daemon; run `make test-arm`"))
 	}
-	return *weaver32Flag
+
+	// Unlike this test binary, the real program does not call daemontest.ResolveListenPID.
+	weaver32 = filepath.Join(labtest.TempDir(t), "weaver32")
+	script := fmt.Sprintf("#!/bin/sh\nLISTEN_PID=$$ exec '%s' \"$@\"\n", *weaver32Flag)
+	require.NoError(t, os.WriteFile(weaver32, []byte(script), 0o755))
+	return weaver32
 }
 
 // Test32BitDaemons runs the scenarios in clusters in which only the hub has a 64-bit daemon. The kernel must
