@@ -64,6 +64,10 @@ func testDockerPublishesDNSPort(t *testing.T, engine docker.Generation) {
 		m.await("docker exec web timeout 2 nslookup -type=a web.weave.local " + exposed)
 
 		for _, p := range m.report().Problems {
+			// After some seconds, the daemon rightly warns that our web server answers no DNS queries.
+			if onAllAddresses && p.Warning && p.Subject == "172.17.0.1" {
+				continue
+			}
 			require.NotContains(t, []problem.Code{problem.DNSNotListening, problem.DNSPortNotShared}, p.Code)
 		}
 	}

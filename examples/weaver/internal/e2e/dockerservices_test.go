@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -21,6 +22,7 @@ import (
 
 	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/lab/docker"
+	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
@@ -86,6 +88,18 @@ func copyProgram(t *testing.T, dir, program string) {
 		}
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), content, 0o755))
 	}
+}
+
+// translatesTo reports whether the rules in a client's namespace have a backend.
+func translatesTo(t *testing.T, client *namespace.Handle, backend netip.Addr) bool {
+	list := exec.CommandContext(t.Context(), labtest.RequireTool(t, "nft", "nftables"), "list", "ruleset")
+
+	var rules []byte
+	require.NoError(t, client.Do(func() (err error) {
+		rules, err = list.Output()
+		return err
+	}))
+	return regexp.MustCompile(`\b` + regexp.QuoteMeta(backend.String()) + `\b`).Match(rules)
 }
 
 // testRollingUpdate replaces the three backends of nginx one by one under load. No request may fail.
@@ -159,9 +173,15 @@ func testRollingUpdate(t *testing.T, a, b *host) {
 	}{{a, "rolling-app-1", "app=2"}, {b, "rolling-app-1", "app=3"}, {b, "rolling-app-2", "app=3"}} {
 		compose(old.host, "--scale", old.scale, "app")
 		waitFor(t, func() bool { return backendsSeen() == 4+i })
+		addr := old.dockerTenant(old.name).addr(0)
+		waitFor(t, func() bool { return translatesTo(t, ns, addr) })
+
 		stopping := old.docker.Command(t.Context(), "docker", "stop", old.name)
 		require.NoError(t, stopping.Start())
+
+		// The daemon lists the remaining backends before it has rewritten the rules of each client.
 		a.service(app, 3)
+		waitFor(t, func() bool { return !translatesTo(t, ns, addr) })
 		backendsSeen() // waits for the request in progress
 
 		_ = old.docker.Command(t.Context(), "docker", "exec", old.name, "sh", "-c", ": > /tmp/end").Run() // ends with the container
