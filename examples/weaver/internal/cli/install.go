@@ -88,7 +88,8 @@ func (i *installation) parseConfig(text []byte) (err error) {
 		return err
 	}
 
-	if i.shown = isShown(root); i.shown {
+	i.shown = isShown(root)
+	if i.shown {
 		i.config.options, i.hadPassword, err = parseShown(root)
 		return err
 	}
