@@ -111,6 +111,7 @@ func steppedEngine(t *testing.T, h *host) (e *engine, deliver func()) {
 
 // Idle containers must not add to the kernel requests of a check, an attach or a detach.
 func TestRequestsAtTwoSizes(t *testing.T) {
+	labtest.SkipUnlessCountable(t)
 	a, b := newHosts(t, Config{})
 	e, deliver := steppedEngine(t, a)
 	conn := dial(t, a.container, echo(t, b.container, b.addr))

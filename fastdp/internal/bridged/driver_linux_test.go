@@ -22,6 +22,7 @@ import (
 
 // Other containers must not add to the kernel requests of a new container or of a sweep.
 func TestRequestsAtTwoSizes(t *testing.T) {
+	labtest.SkipUnlessCountable(t)
 	host, err := labtest.New(t).Host("host")
 	require.NoError(t, err)
 	ns, err := os.Open(host.Path())

@@ -18,15 +18,19 @@ import (
 // for the intercepted call, while the goroutine that lets the call continue is stopped.
 var requestCalls = []uint32{unix.SYS_BPF, unix.SYS_SENDMSG, unix.SYS_SENDTO, unix.SYS_RECVMSG, unix.SYS_RECVFROM}
 
+// SkipUnlessCountable skips the test on an architecture where CountRequests would miss socket calls.
+func SkipUnlessCountable(t testing.TB) {
+	t.Helper()
+	if runtime.GOARCH == "386" {
+		t.Skip("on 386, Go makes all socket calls through socketcall, which cannot be counted")
+	}
+}
+
 // CountRequests calls f in a namespace, and returns the number of system calls that f makes to eBPF
 // or to send and receive socket messages. It does not count the calls of other goroutines. f runs
 // in a new goroutine, so it must not call t.FailNow.
 func CountRequests(t testing.TB, ns *lab.Namespace, f func()) int {
 	t.Helper()
-	if runtime.GOARCH == "386" {
-		t.Skip("on 386, Go makes all socket calls through socketcall, which cannot be counted")
-	}
-
 	var count atomic.Int64
 	done := make(chan error)
 	go func() {
