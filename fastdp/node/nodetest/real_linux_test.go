@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
@@ -21,7 +22,13 @@ import (
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
-func TestMain(m *testing.M) { labtest.MainIsolated(m) }
+func TestMain(m *testing.M) {
+	// A stopped node survives two collections, because the runtime refers to its sync.Pools. With the
+	// Makefile's GOGC=400, these nodes would raise each goal above the last, up to several gigabytes.
+	debug.SetGCPercent(100)
+
+	labtest.MainIsolated(m)
+}
 
 func TestConformanceOfKernel(t *testing.T) {
 	labtest.Require(t)
