@@ -151,6 +151,49 @@ func TestMovedConnectionsMustPassLists(t *testing.T) {
 	})
 }
 
+// A host that is being emptied is busy, so it may miss the first request after a guest has arrived elsewhere.
+func TestConnectionsFollowFromSlowHost(t *testing.T) {
+	const delay = 20 * time.Second
+
+	for name, hinder := range map[string]func(*testing.T, *nodetest.Network, *spiedHost){
+		"busy": func(t *testing.T, _ *nodetest.Network, source *spiedHost) {
+			unlock, err := source.attachments.Lock(t.Context(), "vm")
+			require.NoError(t, err)
+			time.AfterFunc(delay, unlock)
+		},
+		"cut off": func(_ *testing.T, hosts *nodetest.Network, _ *spiedHost) {
+			hosts.Cut("a", "b")
+			time.AfterFunc(delay, func() { hosts.Heal("a", "b") })
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				hosts := nodetest.NewNetwork(t, time.Millisecond)
+				target := hosts.Host("b")
+				a := startSpied(t, hosts.Host("a"), "b")
+				b := startSpied(t, target, "a")
+				time.Sleep(10 * time.Second)
+
+				_, err := a.Attach(t.Context(), node.Request{ID: "vm", TAP: true, Movable: true})
+				require.NoError(t, err)
+				vm, err := b.Attach(t.Context(), node.Request{ID: "vm", TAP: true, Incoming: true})
+				require.NoError(t, err)
+
+				opened := a.track(machine.Connection{
+					Protocol: allow.TCP,
+					Client:   netip.MustParseAddrPort("192.0.2.1:40000"),
+					Server:   netip.AddrPortFrom(vm.Addresses[0].Addr(), 80),
+				})
+				hinder(t, hosts, a)
+				target.StartGuest(vm)
+
+				time.Sleep(2 * delay)
+				require.Equal(t, opened, b.track())
+			})
+		})
+	}
+}
+
 func TestRulesLastLongerThanInterface(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := nodetest.NewNetwork(t, 0).Host("a")

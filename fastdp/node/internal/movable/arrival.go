@@ -119,7 +119,11 @@ func (v *Mover) arrived(id string, previous Record) {
 
 // afterArrival fetches the answers and connections that a workload has gained during its migration.
 func (v *Mover) afterArrival(id string, source peer.Name) {
-	h, err := v.fetch(v.background, source, fetchRequest{ID: id})
+	var h handover
+	err := v.untilAnswered(func() (err error) {
+		h, err = v.fetch(v.background, source, fetchRequest{ID: id})
+		return err
+	})
 	if err != nil {
 		v.cfg.Log.Warn("previous host has not handed over the latest connections", "attachment", id, "peer", source, "err", err)
 		return
@@ -135,11 +139,16 @@ func (v *Mover) afterArrival(id string, source peer.Name) {
 // workload's traffic, so the new host announces the workload again.
 func (v *Mover) afterDeparture(att workload.Record, host peer.Name) {
 	errLocal := v.cfg.Guests.AdoptConnections(addrsOf(att.Addresses), nil) // of this host's other workloads
-	errRemote := v.cfg.Calls.Call(v.background, host, announceMethod, att.ID, nil)
+	errRemote := v.askToAnnounce(host, att.ID)
 
 	if err := errors.Join(errLocal, errRemote); err != nil {
 		v.cfg.Log.Debug("departure not completed", "attachment", att.ID, "err", err)
 	}
+}
+
+// askToAnnounce makes the host of a guest announce it again.
+func (v *Mover) askToAnnounce(host peer.Name, id string) error {
+	return v.untilAnswered(func() error { return v.cfg.Calls.Call(v.background, host, announceMethod, id, nil) })
 }
 
 func (v *Mover) handleAnnounce(ctx context.Context, _ peer.Name, id string) (struct{}, error) {

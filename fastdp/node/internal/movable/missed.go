@@ -37,14 +37,14 @@ func (v *Mover) FollowMoves(ctx context.Context) {
 			return
 		}
 		for _, id := range moved {
-			v.locate(ctx, v.directory.Get(id))
+			v.locate(v.directory.Get(id))
 		}
 	}
 }
 
 // locate has a guest announced again if the switch looks for it on another host. The record does not change the
 // switch directly, because the guest may have moved on since.
-func (v *Mover) locate(ctx context.Context, r Record) {
+func (v *Mover) locate(r Record) {
 	mac, err := overlay.ParseMAC(r.MAC)
 	if err != nil || !r.TAP || v.directory.IsHere(r) {
 		return
@@ -55,9 +55,11 @@ func (v *Mover) locate(ctx context.Context, r Record) {
 	}
 
 	// A host whose daemon is down announces its guests when it starts.
-	if err := v.cfg.Calls.Call(ctx, r.Host, announceMethod, r.ID, nil); err != nil {
-		v.cfg.Log.Debug("guest not announced again", "attachment", r.ID, "peer", r.Place(), "err", err)
-	}
+	v.start(func() {
+		if err := v.askToAnnounce(r.Host, r.ID); err != nil {
+			v.cfg.Log.Debug("guest not announced again", "attachment", r.ID, "peer", r.Place(), "err", err)
+		}
+	})
 }
 
 // noteMove makes FollowMoves look at a record. The caller holds mu.

@@ -2,17 +2,26 @@ package movable
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"sync"
+	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/rules"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/rpc"
+)
+
+const (
+	// callPatience is how long the calls that complete a move are repeated.
+	callPatience = time.Minute
+	callPause    = time.Second
 )
 
 // Workloads is the table of this host's workloads.
@@ -78,6 +87,23 @@ func (v *Mover) start(f func()) {
 
 	if v.background.Err() == nil {
 		v.running.Go(f)
+	}
+}
+
+// untilAnswered repeats an idempotent call for up to callPatience while the other host is busy or out of reach.
+// Both hosts of a move are busy if all guests migrate at once.
+func (v *Mover) untilAnswered(call func() error) error {
+	end := time.Now().Add(callPatience)
+	for {
+		err := call()
+		unanswered := errors.Is(err, rpc.ErrNoAnswer) || errors.Is(err, gossip.ErrUnreachable) || errors.Is(err, gossip.ErrOverloaded)
+		if !unanswered || time.Now().After(end) {
+			return err
+		}
+
+		if backoff.Sleep(v.background, callPause) != nil {
+			return err
+		}
 	}
 }
 
