@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/systemd"
 	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
 )
@@ -24,7 +25,7 @@ func newCheckEnv() *cobra.Command {
 	byUnit := cmd.Flags().Bool("handover", false, "")
 	cmd.Flags().Lookup("handover").Hidden = true
 
-	cmd.RunE = func(_ *cobra.Command, args []string) error {
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		path := systemdunit.EnvironmentFile
 		if len(args) > 0 {
 			path = args[0]
@@ -34,19 +35,22 @@ func newCheckEnv() *cobra.Command {
 		if err := systemd.CheckEnvironmentFile(path); err != nil || *byUnit {
 			return err
 		}
-		return checkSavedFlags(path)
+
+		file, err := systemd.ReadSettings(path)
+		if err != nil {
+			return err
+		}
+		if surplus := core.PasswordSurplus(file.PasswordValue()); surplus != "" {
+			fmt.Fprintf(cmd.ErrOrStderr(), "warning: the password has %s, which is part of the password\n", surplus)
+		}
+		return checkSavedFlags(path, file)
 	}
 	return cmd
 }
 
 // checkSavedFlags parses the flags in a settings file. It does not open the files that they name, so
 // that it also works on another host.
-func checkSavedFlags(path string) error {
-	file, err := systemd.ReadSettings(path)
-	if err != nil {
-		return err
-	}
-
+func checkSavedFlags(path string, file systemd.Settings) error {
 	cmd := &cobra.Command{Use: "launch"}
 	addLaunchFlags(cmd.Flags())
 	if err := errors.Join(parseEach(cmd, optionsOfFile(file).Words())...); err != nil {

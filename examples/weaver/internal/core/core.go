@@ -51,7 +51,7 @@ func Run(ctx context.Context, c Config, features ...Binding) error {
 	}
 	err = g.Wait() // the features stop first, because they use the node
 	if err = errors.Join(err, s.Close()); errors.Is(err, mesh.ErrPassword) {
-		if surplus := passwordSurplus(string(c.Password)); surplus != "" {
+		if surplus := PasswordSurplus(string(c.Password)); surplus != "" {
 			return fmt.Errorf("%w; the password of this host has %s", err, surplus)
 		}
 	}

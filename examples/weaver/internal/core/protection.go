@@ -20,7 +20,7 @@ func logProtection(c Config) {
 	if len(c.Password) == 0 {
 		c.Log.Warn("no password is set: traffic is unencrypted, and any host that reaches this one can join")
 	}
-	if surplus := passwordSurplus(string(c.Password)); surplus != "" {
+	if surplus := PasswordSurplus(string(c.Password)); surplus != "" {
 		c.Log.Warn("password has " + surplus + "; this is part of the password and must be the same on all peers")
 	}
 	for _, gap := range c.Gaps {
@@ -110,9 +110,9 @@ func covers(subnets []netip.Prefix, p netip.Prefix) bool {
 // comment matches the beginning of a comment, which systemd keeps in the value of a variable.
 var comment = regexp.MustCompile(`^#\s|\s#`)
 
-// passwordSurplus describes characters that are probably not meant to be part of the password, "" if there are none. They are not
+// PasswordSurplus describes characters that are probably not meant to be part of the password, "" if there are none. They are not
 // removed, because peers with the same configuration use them too.
-func passwordSurplus(password string) string {
+func PasswordSurplus(password string) string {
 	switch trimmed := strings.TrimRight(password, "\r\n"); {
 	case trimmed != password:
 		return "a line break at its end"

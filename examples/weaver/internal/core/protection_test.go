@@ -53,6 +53,6 @@ func TestPasswordSurplus(t *testing.T) {
 		" secret": "white space around it", `"secret"`: "quotes around it", "'a'": "quotes around it",
 		"#a#b": "", "secret  # rotated in May": "a comment at its end", "# to do": "a comment at its end",
 	} {
-		require.Equal(t, want, passwordSurplus(password), "%q", password)
+		require.Equal(t, want, PasswordSurplus(password), "%q", password)
 	}
 }

@@ -104,6 +104,16 @@ func OtherVariables(path, env string, files []string) (list []string, hasOptions
 	return list, hasOptions
 }
 
+// PasswordValue returns the value of WEAVE_PASSWORD, or "".
+func (s Settings) PasswordValue() string {
+	for _, variable := range slices.Backward(s.Env) {
+		if value, found := strings.CutPrefix(variable, passwordVariable+"="); found {
+			return value
+		}
+	}
+	return ""
+}
+
 // WithoutPassword returns the settings without WEAVE_PASSWORD.
 func (s Settings) WithoutPassword() Settings {
 	s.Password = ""
