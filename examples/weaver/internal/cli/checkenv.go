@@ -16,7 +16,8 @@ func newCheckEnv() *cobra.Command {
 		Use:   "check-env [FILE]",
 		Short: "Validate the environment file of the systemd service",
 		Long: "Find invalid flags, and settings that systemd would ignore, in the service's environment file, by\n" +
-			"default /etc/default/weaver. The command prints nothing if the file is valid. The service runs it\nbefore each start.",
+			"default /etc/default/weaver. The command also warns about stray characters in the password, and\n" +
+			"otherwise prints nothing if the file is valid. The service runs it before each start.",
 		Example: "  weaver check-env && systemctl restart weaver",
 		Args:    cobra.MaximumNArgs(1),
 	}

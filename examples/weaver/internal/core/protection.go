@@ -110,8 +110,8 @@ func covers(subnets []netip.Prefix, p netip.Prefix) bool {
 // comment matches the beginning of a comment, which systemd keeps in the value of a variable.
 var comment = regexp.MustCompile(`^#\s|\s#`)
 
-// PasswordSurplus describes characters that are probably not meant to be part of the password, "" if there are none. They are not
-// removed, because peers with the same configuration use them too.
+// PasswordSurplus describes characters that have probably got into a password by mistake, or returns "".
+// The daemon keeps them, because peers with the same configuration use them too.
 func PasswordSurplus(password string) string {
 	switch trimmed := strings.TrimRight(password, "\r\n"); {
 	case trimmed != password:

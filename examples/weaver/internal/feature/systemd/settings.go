@@ -105,14 +105,7 @@ func OtherVariables(path, env string, files []string) (list []string, hasOptions
 }
 
 // PasswordValue returns the value of WEAVE_PASSWORD, or "".
-func (s Settings) PasswordValue() string {
-	for _, variable := range slices.Backward(s.Env) {
-		if value, found := strings.CutPrefix(variable, passwordVariable+"="); found {
-			return value
-		}
-	}
-	return ""
-}
+func (s Settings) PasswordValue() string { return valuesOf(s.Env)[passwordVariable] }
 
 // WithoutPassword returns the settings without WEAVE_PASSWORD.
 func (s Settings) WithoutPassword() Settings {
@@ -122,9 +115,12 @@ func (s Settings) WithoutPassword() Settings {
 }
 
 // Variables returns the values of the variables that have no counterpart among the daemon's flags.
-func (s Settings) Variables() map[string]string {
+func (s Settings) Variables() map[string]string { return valuesOf(s.WithoutPassword().Env) }
+
+// valuesOf indexes variables of the form NAME=value. As in systemd, the last assignment counts.
+func valuesOf(env []string) map[string]string {
 	values := map[string]string{}
-	for _, variable := range s.WithoutPassword().Env {
+	for _, variable := range env {
 		name, value, _ := strings.Cut(variable, "=")
 		values[name] = value
 	}
