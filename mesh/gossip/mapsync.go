@@ -135,7 +135,7 @@ func (m *Map) tick() {
 // was sent. The caller holds mu.
 func (m *Map) checkPull() {
 	r := &m.repair
-	if r.deadline.IsZero() {
+	if !r.pulling() {
 		return
 	}
 	member, isMember := m.config.Bus.Member(r.current.name)
@@ -189,7 +189,7 @@ func (m *Map) caughtUp(s source) {
 // would take a pull as confirmation that their writes are safe. The caller holds mu.
 func (m *Map) pullNext() {
 	r := &m.repair
-	for !m.leaving && r.deadline.IsZero() && len(r.sources) > 0 {
+	for !m.leaving && !r.pulling() && len(r.sources) > 0 {
 		r.current, r.sources = r.sources[0], r.sources[1:]
 		if pull := m.replica.Pull(&r.current.digest, rand.Uint64(), r.current.brief); pull == nil {
 			m.caughtUp(r.current)
@@ -214,7 +214,7 @@ func (m *Map) compare(from peer.Name, msg *replica.Message) bool {
 		m.caughtUp(s)
 		return false
 	}
-	if !r.deadline.IsZero() && from != r.current.name && time.Since(r.started) > minPatience+4*r.took {
+	if r.pulling() && from != r.current.name && time.Since(r.started) > minPatience+4*r.took {
 		r.deadline, r.took = time.Time{}, time.Since(r.started)
 		r.counters.Timeouts++
 		r.sources = nil // their digests are as old as the pull
@@ -243,7 +243,7 @@ func (m *Map) mergePage(from peer.Name, page *replica.Message) {
 	progress, skipped := m.replica.Merge(page.Sections, time.Now())
 	chans.Wake(m.wake)
 	r.announce = r.announce || progress // our neighbours probably lack the same writes
-	if r.deadline.IsZero() || from != r.current.name {
+	if !r.pulling() || from != r.current.name {
 		return
 	}
 	r.deadline, r.took = time.Time{}, time.Since(r.started)

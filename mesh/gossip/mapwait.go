@@ -70,12 +70,7 @@ func (m *Map) waitSync(ctx context.Context, ignored func() []peer.Name) error {
 
 // finishSync lets the first synchronization end even if the program never calls WaitSync.
 func (m *Map) finishSync() {
-	if !m.first.fresh() || !m.first.heard() {
-		return
-	}
-
-	m.first.checkTargets(m.channel)
-	if m.first.settled() {
+	if m.first.overdue(m.channel) {
 		m.acceptFreshSources()
 	}
 }
