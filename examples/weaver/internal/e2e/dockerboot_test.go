@@ -57,15 +57,7 @@ func newMachines(t *testing.T, engines ...docker.Generation) (machines []*machin
 	program, err := os.ReadFile(weaverPath(t))
 	require.NoError(t, err)
 	for i, engine := range engines {
-		config := docker.MachineConfig{
-			Name:      fmt.Sprint("host", i+1),
-			Engine:    engine,
-			Dir:       labtest.TempDir(t),
-			Env:       []string{actVariable + "=1"},
-			Sandboxed: []string{"weaver.service"},
-		}
-		d, err := docker.NewMachine(config)
-		require.NoError(t, err)
+		d := newDisk(t, i, engine)
 		m := &machine{Machine: d, t: t, lab: l, lan: lan, addr: netip.MustParsePrefix(fmt.Sprintf("192.0.2.%d/24", i+1))}
 		t.Cleanup(m.close)
 		require.NoError(t, os.Mkdir(m.Path("/root/Downloads"), 0o755))
@@ -73,6 +65,19 @@ func newMachines(t *testing.T, engines ...docker.Generation) (machines []*machin
 		machines = append(machines, m)
 	}
 	return machines
+}
+
+// newDisk returns the machine with index i as it is before anything has been installed.
+func newDisk(t *testing.T, i int, engine docker.Generation) *docker.Machine {
+	disk, err := docker.NewMachine(docker.MachineConfig{
+		Name:      fmt.Sprint("host", i+1),
+		Engine:    engine,
+		Dir:       labtest.TempDir(t),
+		Env:       []string{actVariable + "=1"},
+		Sandboxed: []string{"weaver.service"},
+	})
+	require.NoError(t, err)
+	return disk
 }
 
 func (m *machine) close() {

@@ -173,17 +173,8 @@ func runBackupJob(m *machine, export string) {
 // replaceDisk boots a host that is switched off from a new disk, and prepares it as the guide says.
 func (c shopCluster) replaceDisk(i int, saved map[string]string) {
 	m := c.hosts[i]
-	disk, err := docker.NewMachine(docker.MachineConfig{
-		Name:      fmt.Sprint("host", i+1),
-		Engine:    docker.Current,
-		Dir:       labtest.TempDir(c.t),
-		Env:       []string{actVariable + "=1"},
-		Sandboxed: []string{"weaver.service"},
-	})
-	require.NoError(c.t, err)
-
 	download := m.Path("/root/Downloads")
-	m.Machine = disk
+	m.Machine = newDisk(c.t, i, docker.Current)
 	require.NoError(c.t, os.Rename(download, m.Path("/root/Downloads")))
 
 	// Cleanups run in reverse order, and the machine must be off before its new disk is removed.
