@@ -4,7 +4,7 @@
 //
 // The environment variable OVERWEAVE_TIER selects what runs:
 //
-//	quick    the quick tier
+//	quick    the quick tier, with its temporary files in /dev/shm if TMPDIR is not set
 //	all      the quick tier, and then the tests that it skipped or ran at reduced size
 //	unset    the tests that the flag -run or -part selects, at full size
 //
@@ -54,6 +54,10 @@ func runSelected(ctx context.Context, tier string, args []string) (ok bool) {
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return false
+	}
+
+	if tier == "quick" {
+		keepTempFilesInMemory()
 	}
 
 	switch {
