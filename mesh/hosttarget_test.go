@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/meshtest"
 )
 
@@ -436,6 +437,7 @@ func TestOlderPeerAtThePrivateAddress(t *testing.T) {
 
 // Three sites use the same addresses, and only one host of each accepts connections from outside.
 func TestSitesWithALeaf(t *testing.T) {
+	labtest.Heavy(t)
 	for _, fullMesh := range []int{0, 6} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCloud(t)

@@ -19,6 +19,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/nodetest"
 	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/ipam/network"
 )
 
@@ -131,7 +132,7 @@ func (m *mirror) requireProblems(t *testing.T, want []problem.Problem) {
 // TestWatchRandomHistory compares three mirrors of host a with the node: a mirror that keeps up, a mirror that is
 // stuck for many steps, and a mirror that has just started.
 func TestWatchRandomHistory(t *testing.T) {
-	for seed := range uint64(4) {
+	for _, seed := range labtest.Seeds(t, 1, 4) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := &cluster{nodetest.NewNetwork(t, time.Millisecond), t, map[string]*node.Node{}}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/nodetest"
+	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
 )
@@ -51,7 +52,7 @@ func TestParkedWithOtherAddresses(t *testing.T) {
 	with := func(addrs ...string) node.Request { return node.Request{Addresses: prefixList(addrs...)} }
 	within := func(subnet string) node.Request { return node.Request{Subnet: netip.MustParsePrefix(subnet)} }
 
-	for name, test := range map[string]struct {
+	cases := map[string]struct {
 		first, next node.Request
 		want        []string // nil if the request is refused
 	}{
@@ -72,7 +73,9 @@ func TestParkedWithOtherAddresses(t *testing.T) {
 		"subset":         {first: with(old, second), next: with(second), want: []string{old, second}},
 		"superset":       {first: with(old), next: with(old, second), want: []string{old, second}},
 		"further family": {first: with(old), next: with(old6), want: []string{old, old6}},
-	} {
+	}
+
+	for name, test := range labtest.Sample(t, cases, "other address", "other subnet", "same address", "superset") {
 		for kind, tap := range map[string]bool{"guest": true, "container": false} {
 			t.Run(name+"/"+kind, func(t *testing.T) {
 				inDualStack(t, func(t *testing.T, c *cluster) {

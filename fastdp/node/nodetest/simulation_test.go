@@ -24,7 +24,7 @@ func TestSimulation(t *testing.T) {
 // than the reclaim delay, which by itself must cause no duplicate.
 func TestRecovery(t *testing.T) {
 	total := map[simulation.Cause]int{}
-	for _, seed := range labtest.Seeds(t, 4, 100) {
+	for _, seed := range labtest.Seeds(t, 2, 100) {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
 			count := func(report string, duplicates map[simulation.Cause]int) {
 				checkReport(t, "TestRecovery", seed, report)

@@ -343,7 +343,7 @@ func failEachTransition(t *testing.T, restart bool) {
 		})
 	}
 
-	for name, kind := range workloadKinds(t) {
+	for name, kind := range labtest.Sample(t, workloadKinds(t), "container", "movable guest") {
 		transitions := maps.Clone(localTransitions)
 		if kind.Movable {
 			maps.Copy(transitions, moveTransitions)

@@ -42,6 +42,22 @@ func Size[T any](t testing.TB, small, full T) T {
 	return small
 }
 
+// Sample returns all cases of a table in the heavy tier, and only the named cases in the quick tier.
+func Sample[T any](t testing.TB, cases map[string]T, names ...string) map[string]T {
+	t.Helper()
+
+	sample := map[string]T{}
+	for _, name := range names {
+		c, ok := cases[name]
+		if !ok {
+			t.Fatalf("the table has no case %q", name)
+		}
+		sample[name] = c
+	}
+
+	return Size(t, sample, cases)
+}
+
 // quick reports whether the quick tier is selected.
 func quick(t testing.TB) bool {
 	t.Helper()

@@ -144,12 +144,14 @@ func TestEarlierTransferDoesNotDelayDetour(t *testing.T) {
 
 func TestCongestedDetourIsHeldDown(t *testing.T) {
 	t.Parallel()
-	for name, s := range map[string]sites{
+	cases := map[string]sites{
 		"the relay's line":       {loss: 0.05, up: modem(2e6), down: modem(2e6)},
 		"only the second link":   {loss: 0.05, onwards: modem(2e6)},
 		"a very slow relay":      {loss: 0.05, up: modem(256e3), down: modem(256e3)},
 		"a queue of two seconds": {loss: 0.05, up: &queue{rate: 1e6, buffer: 2 * time.Second}},
-	} {
+	}
+
+	for name, s := range labtest.Sample(t, cases, "the relay's line") {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, layout{size: 3, lines: sites{}.lines}, func(t *testing.T, c *cluster) {
 				a, b := c.hosts[2], c.hosts[3]

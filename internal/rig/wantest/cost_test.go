@@ -161,7 +161,7 @@ func TestNoReasonToMove(t *testing.T) {
 		}
 	}
 
-	for name, s := range map[string]struct {
+	cases := map[string]struct {
 		lines  func(from, to int) line
 		length int // of 20 frames a second
 		lasts  time.Duration
@@ -171,7 +171,9 @@ func TestNoReasonToMove(t *testing.T) {
 		"a little loss":            {lossy(0.003, direct), pingLength, time.Hour},
 		"a full uplink":            {bottleneck(uplinkOf), 1376, time.Hour},
 		"a full queue on one path": {bottleneck(direct), 1376, time.Hour},
-	} {
+	}
+
+	for name, s := range labtest.Sample(t, cases, "loss on the own uplink", "a full queue on one path") {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, layout{size: 3, lines: office}, func(t *testing.T, c *cluster) {
 				a, b := c.hosts[1], c.hosts[2]
@@ -190,6 +192,7 @@ func TestNoReasonToMove(t *testing.T) {
 
 // A rate limit without a queue looks like loss until the frames have left the path.
 func TestRateLimitIsTriedRarely(t *testing.T) {
+	labtest.Heavy(t)
 	simulate(t, layout{size: 3, lines: office}, func(t *testing.T, c *cluster) {
 		a, b := c.hosts[1], c.hosts[2]
 		c.setLines(lossy(0.2, func(from, to int) bool { return from == 1 && to == 2 && a.path(b).Via == 0 }))
@@ -212,19 +215,17 @@ func TestIdleBytes(t *testing.T) {
 }
 
 func TestOwnTrafficBacksOff(t *testing.T) {
-	for name, s := range map[string]struct {
+	cases := map[string]struct {
 		size int
 		rate float64
 	}{
 		"10 hosts at 64 kbit/s": {10, 64e3},
 		"10 hosts at 32 kbit/s": {10, 32e3},
 		"20 hosts at 64 kbit/s": {20, 64e3},
-	} {
-		t.Run(name, func(t *testing.T) {
-			if s.size > 10 {
-				labtest.Heavy(t)
-			}
+	}
 
+	for name, s := range labtest.Sample(t, cases, "10 hosts at 32 kbit/s") {
+		t.Run(name, func(t *testing.T) {
 			simulate(t, layout{size: s.size, lines: office}, func(t *testing.T, c *cluster) {
 				up, down := &queue{rate: s.rate, buffer: 2 * time.Second}, &queue{rate: s.rate, buffer: 2 * time.Second}
 				c.setLines(func(from, to int) line {

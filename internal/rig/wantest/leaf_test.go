@@ -104,7 +104,7 @@ func TestTrafficOpensDirectPathOfLeaf(t *testing.T) {
 }
 
 func TestPathOfLeafFailsOverWithinSeconds(t *testing.T) {
-	for name, faulty := range map[string]func(uplink int) func(from, to int) bool{
+	cases := map[string]func(uplink int) func(from, to int) bool{
 		"the direct path": func(int) func(from, to int) bool {
 			return func(from, to int) bool { return between(from, to, branch, 5) }
 		},
@@ -114,7 +114,9 @@ func TestPathOfLeafFailsOverWithinSeconds(t *testing.T) {
 		"the direct path and the whole neighbour": func(uplink int) func(from, to int) bool {
 			return func(from, to int) bool { return between(from, to, branch, 5) || from == uplink || to == uplink }
 		},
-	} {
+	}
+
+	for name, faulty := range labtest.Sample(t, cases, "the direct path and the uplink") {
 		t.Run(name, func(t *testing.T) {
 			bothShapes(t, layout{size: 5, nat: true}, func(t *testing.T, c *cluster) {
 				leaf, other := c.hosts[branch], c.hosts[5]
@@ -233,7 +235,7 @@ var hosts = flag.Int("hosts", 10, "the size of the cluster in TestLeafBytes")
 
 // TestLeafBytes reports what a leaf behind NAT costs. Run it with -v for the figures.
 func TestLeafBytes(t *testing.T) {
-	hour := labtest.Size(t, 10*time.Minute, time.Hour)
+	labtest.Heavy(t)
 	size := *hosts
 
 	simulate(t, layout{size: size, leaves: []int{branch}, nat: true, lines: office}, func(t *testing.T, c *cluster) {
@@ -250,7 +252,7 @@ func TestLeafBytes(t *testing.T) {
 			require.Less(t, used, limit, what)
 		}
 
-		measure("idle", 10, func() { time.Sleep(hour) })
+		measure("idle", 10, func() { time.Sleep(time.Hour) })
 		require.Equal(t, ended, leaf.Router.Status().Terminations)
 		require.False(t, slices.Contains(neighbours, size))
 
@@ -259,12 +261,12 @@ func TestLeafBytes(t *testing.T) {
 		require.Less(t, first.median, time.Second)
 
 		measure("a ping every 5 s", 30, func() {
-			require.Zero(t, leaf.ping(client, 5*time.Second, hour/6).lost)
+			require.Zero(t, leaf.ping(client, 5*time.Second, 10*time.Minute).lost)
 		})
 		time.Sleep(3 * time.Minute)
 
 		measure("a container each minute", 15, func() {
-			for i := range int(hour / time.Minute) {
+			for i := range 60 {
 				c.hosts[2+i*7%(size-1)].startContainer(t, 1000+i)
 				time.Sleep(time.Minute)
 			}

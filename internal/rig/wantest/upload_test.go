@@ -83,7 +83,9 @@ func TestDetourResumesAfterOverload(t *testing.T) {
 
 func TestOverloadDoesNotStrandFramesAtOffice(t *testing.T) {
 	t.Parallel()
-	for _, lasts := range []time.Duration{8 * time.Second, 12 * time.Second, 30 * time.Second} {
+	durations := []time.Duration{8 * time.Second, 12 * time.Second, 30 * time.Second}
+
+	for _, lasts := range durations[:labtest.Size(t, 1, len(durations))] {
 		t.Run(lasts.String(), func(t *testing.T) {
 			simulate(t, layout{size: 4, lines: behindOffice()}, func(t *testing.T, c *cluster) {
 				a, b := c.hosts[2], c.hosts[3]
@@ -112,12 +114,14 @@ func TestUploadSettlesOnFastestRoute(t *testing.T) {
 		}
 	}
 
-	for name, l := range map[string]layout{
+	cases := map[string]layout{
 		"a lossy direct path":   {size: 3, lines: sites{loss: 0.1, up: modem(2e6)}.lines},
 		"no direct path":        {size: 4, lines: behindOffice()},
 		"a slower second relay": {size: 4, lines: twoRelays(2e6, 500e3)},
 		"a faster second relay": {size: 4, lines: twoRelays(1e6, 2e6)},
-	} {
+	}
+
+	for name, l := range labtest.Sample(t, cases, "a lossy direct path") {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, layout{size: l.size, lines: sites{}.lines}, func(t *testing.T, c *cluster) {
 				a, b := c.hosts[2], c.hosts[3]

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
 // No exception applies to the frames that kernels carry while daemons are away for less than the hold time.
@@ -39,7 +40,7 @@ func TestAbsenceLosesNoFrame(t *testing.T) {
 		},
 	}
 
-	for name, begin := range absences {
+	for name, begin := range labtest.Sample(t, absences, "crash") {
 		for _, mode := range []hostnet.Mode{hostnet.ModeBridgedFastdp, hostnet.ModeBridgedVXLAN} {
 			t.Run(name+"/"+string(mode), func(t *testing.T) {
 				playScript(t, trio(mode), func(s *simulation) {
