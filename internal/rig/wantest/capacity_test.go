@@ -137,7 +137,9 @@ func TestEarlierTransferDoesNotDelayDetour(t *testing.T) {
 		time.AfterFunc(3*time.Second, func() { c.setLines(lossy(0.1, direct)) })
 		a.transfer(b, 10e6, 3*time.Second)
 
-		a.ping(b, fast, 9*time.Second)
+		// A trial takes 7 to 16 s of traffic, depending on which probes are lost. If the transfer had
+		// ended it, the next trial would begin only after 30 s.
+		a.ping(b, fast, 20*time.Second)
 		require.Zero(t, a.ping(b, fast, 10*time.Second).lost)
 	})
 }
