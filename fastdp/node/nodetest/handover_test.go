@@ -194,6 +194,25 @@ func TestConnectionsFollowFromSlowHost(t *testing.T) {
 	}
 }
 
+func TestIncomingGuestWaitsForBusyHost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hosts := nodetest.NewNetwork(t, time.Millisecond)
+		a := startSpied(t, hosts.Host("a"), "b")
+		b := startSpied(t, hosts.Host("b"), "a")
+		time.Sleep(10 * time.Second)
+
+		vm, err := a.Attach(t.Context(), node.Request{ID: "vm", TAP: true, Movable: true})
+		require.NoError(t, err)
+		unlock, err := a.attachments.Lock(t.Context(), "vm")
+		require.NoError(t, err)
+		time.AfterFunc(20*time.Second, unlock)
+
+		incoming, err := b.Attach(t.Context(), node.Request{ID: "vm", TAP: true, Incoming: true})
+		require.NoError(t, err)
+		require.Equal(t, vm.Addresses, incoming.Addresses)
+	})
+}
+
 func TestRulesLastLongerThanInterface(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := nodetest.NewNetwork(t, 0).Host("a")

@@ -120,7 +120,7 @@ func (v *Mover) arrived(id string, previous Record) {
 // afterArrival fetches the answers and connections that a workload has gained during its migration.
 func (v *Mover) afterArrival(id string, source peer.Name) {
 	var h handover
-	err := v.untilAnswered(func() (err error) {
+	err := v.untilAnswered(v.background, func() (err error) {
 		h, err = v.fetch(v.background, source, fetchRequest{ID: id})
 		return err
 	})
@@ -148,7 +148,7 @@ func (v *Mover) afterDeparture(att workload.Record, host peer.Name) {
 
 // askToAnnounce makes the host of a guest announce it again.
 func (v *Mover) askToAnnounce(host peer.Name, id string) error {
-	return v.untilAnswered(func() error { return v.cfg.Calls.Call(v.background, host, announceMethod, id, nil) })
+	return v.untilAnswered(v.background, func() error { return v.cfg.Calls.Call(v.background, host, announceMethod, id, nil) })
 }
 
 func (v *Mover) handleAnnounce(ctx context.Context, _ peer.Name, id string) (struct{}, error) {

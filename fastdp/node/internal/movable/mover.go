@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// callPatience is how long the calls that complete a move are repeated.
+	// callPatience is how long the calls of a live migration are repeated.
 	callPatience = time.Minute
 	callPause    = time.Second
 )
@@ -92,7 +92,7 @@ func (v *Mover) start(f func()) {
 
 // untilAnswered repeats an idempotent call for up to callPatience while the other host is busy or out of reach.
 // Both hosts of a move are busy if all guests migrate at once.
-func (v *Mover) untilAnswered(call func() error) error {
+func (v *Mover) untilAnswered(ctx context.Context, call func() error) error {
 	end := time.Now().Add(callPatience)
 	for {
 		err := call()
@@ -101,7 +101,7 @@ func (v *Mover) untilAnswered(call func() error) error {
 			return err
 		}
 
-		if backoff.Sleep(v.background, callPause) != nil {
+		if backoff.Sleep(ctx, callPause) != nil {
 			return err
 		}
 	}

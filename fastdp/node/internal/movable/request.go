@@ -3,6 +3,7 @@ package movable
 import (
 	"context"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -11,6 +12,7 @@ import (
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/rpc"
 )
 
 // A Move is the cluster's part of a request to attach. The zero Move concerns no other host.
@@ -144,7 +146,7 @@ func (v *Mover) planArrival(ctx context.Context, r Record, req workload.Request)
 func (v *Mover) planMove(ctx context.Context, att workload.Record, r Record, req workload.Request) (workload.Record, *Move, error) {
 	defer nodeext.WaitHandover.Begin(ctx)()
 
-	h, unreachable := v.fetch(ctx, r.Host, fetchRequest{ID: r.ID})
+	h, unreachable := v.fetchForMove(ctx, r, req)
 	r = v.directory.Get(r.ID)
 
 	// Only a workload's host can detach it. If both that host and the network are gone, a forced request
@@ -178,6 +180,21 @@ func (v *Mover) planMove(ctx context.Context, att workload.Record, r Record, req
 		move.force = req.Force
 	}
 	return att, move, err
+}
+
+// fetchForMove asks a workload's host for its state. The source of a live migration is running the guest, so
+// it is more likely to be busy than lost, and gets more time unless the mesh has no route to it.
+func (v *Mover) fetchForMove(ctx context.Context, r Record, req workload.Request) (h handover, err error) {
+	fetch := func() (err error) {
+		h, err = v.fetch(ctx, r.Host, fetchRequest{ID: r.ID})
+		return err
+	}
+
+	err = fetch()
+	if req.Incoming && !req.Force && errors.Is(err, rpc.ErrNoAnswer) {
+		err = v.untilAnswered(ctx, fetch)
+	}
+	return h, err
 }
 
 func (v *Mover) unreachableError(r Record, cause error) error {
