@@ -114,12 +114,6 @@ func (f *firstSync) checkTargets(channel optional.ChannelSender) {
 	}
 }
 
-// overdue calls checkTargets, and reports whether the peer has settled but is still fresh.
-func (f *firstSync) overdue(channel optional.ChannelSender) bool {
-	f.checkTargets(channel)
-	return f.fresh() && f.settled()
-}
-
 // stalled reports whether only a missing target keeps the peer fresh. A source that misses no target needs its
 // own freshPatience to end its synchronization, so the peer stalls only after twice that time.
 func (f *firstSync) stalled() bool {

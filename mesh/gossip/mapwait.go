@@ -70,7 +70,13 @@ func (m *Map) waitSync(ctx context.Context, ignored func() []peer.Name) error {
 
 // finishSync lets the first synchronization end even if the program never calls WaitSync.
 func (m *Map) finishSync() {
-	if m.first.overdue(m.channel) {
+	// Until a peer has been heard, NewMap may still be setting m.channel.
+	if !m.first.fresh() || !m.first.heard() {
+		return
+	}
+
+	m.first.checkTargets(m.channel)
+	if m.first.settled() {
 		m.acceptFreshSources()
 	}
 }

@@ -73,7 +73,13 @@ func (s *State[T]) WaitSyncReachable(ctx context.Context) error {
 
 // finishSync lets the first synchronization end even if the program never calls WaitSync.
 func (s *State[T]) finishSync() {
-	if s.first.overdue(channelOf(s.large.bus, s.sender)) {
+	// Until a peer has been heard, NewState may still be setting s.sender.
+	if !s.first.fresh() || !s.first.heard() {
+		return
+	}
+
+	s.first.checkTargets(channelOf(s.large.bus, s.sender))
+	if s.first.settled() {
 		s.first.acceptFreshSources(s.large.bus)
 	}
 }
