@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"os"
 	"os/exec"
 
 	"github.com/overweave/overweave/internal/lab/toolbox"
@@ -42,3 +43,6 @@ func RelaxTimers() error { return nil }
 
 // Boot does nothing: only Linux has guests.
 func Boot() {}
+
+// RoomyTemp returns the default directory for temporary files.
+func RoomyTemp(uint64) string { return os.TempDir() }

@@ -9,8 +9,6 @@ import (
 	"slices"
 	"strconv"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
@@ -82,7 +80,7 @@ func (u uml) start(c GuestCommand, self, work string) (*GuestProcess, error) {
 		"root=/dev/root", "rootfstype=hostfs", "rootflags=/", "rw", `init="` + self + `"`, bootMark + `="` + file + `"`,
 		"con=null", "con0=null,fd:1", "ssl=null", "ssl1=null,fd:3", "ssl2=fd:4,null",
 	}, c.kernelArgs, []string{"--"}, c.BootArgs)...)
-	cmd.Env = []string{"TMPDIR=" + roomyTemp()}
+	cmd.Env = []string{"TMPDIR=" + RoomyTemp(umlMemory)}
 	cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = console, console, []*os.File{c.Stdout, far}
 	// Each system call and page fault in the guest is a context switch between two host processes.
 	// The switch takes up to six times as long if the processes are on different CPUs, because the
@@ -94,15 +92,4 @@ func (u uml) start(c GuestCommand, self, work string) (*GuestProcess, error) {
 		code, err := guestResult(console)
 		return code, errors.Join(err, os.RemoveAll(work)) // a guest that was killed has not removed it
 	}}, nil
-}
-
-// roomyTemp returns a directory for the file that backs the guest's memory. It prefers /dev/shm, if
-// that has enough space and is not mounted noexec.
-func roomyTemp() string {
-	const shm = "/dev/shm"
-	var st unix.Statfs_t
-	if err := unix.Statfs(shm, &st); err == nil && st.Bavail*uint64(st.Bsize) > umlMemory && st.Flags&unix.ST_NOEXEC == 0 {
-		return shm
-	}
-	return os.TempDir()
 }

@@ -25,6 +25,9 @@ import (
 	"github.com/overweave/overweave/internal/lab"
 )
 
+// quickSpace is several times what the quick tier's programs and files take at once.
+const quickSpace = 2 << 30
+
 func main() {
 	signals := []os.Signal{os.Interrupt, syscall.SIGTERM, syscall.SIGPIPE}
 	if !signal.Ignored(syscall.SIGHUP) { // it is ignored under nohup
@@ -56,8 +59,9 @@ func runSelected(ctx context.Context, tier string, args []string) (ok bool) {
 		return false
 	}
 
-	if tier == "quick" {
-		keepTempFilesInMemory()
+	// On a disk, simulated hosts spend much of their time in fsync.
+	if tier == "quick" && os.Getenv("TMPDIR") == "" {
+		_ = os.Setenv("TMPDIR", lab.RoomyTemp(quickSpace)) // it fails only for an invalid name
 	}
 
 	switch {
