@@ -61,6 +61,7 @@ type link[F any] struct {
 	idle, silence time.Duration
 	indirect      time.Duration // for how long the link has had no direct path
 	adjacent      time.Duration // for how long frames have taken the link of a connection instead
+	succession    succession[F] // replaces the link if it has outlived its stream
 }
 
 // handshake agrees on an overlay and a key, and prepares the link. It closes conn if it fails.
@@ -124,6 +125,12 @@ func (l *link[F]) Close() {
 	}
 }
 
+// discard closes a link that has never been served, and its stream.
+func (l *link[F]) discard() {
+	l.stream.Close()
+	l.Close()
+}
+
 func (l *link[F]) canRelay() bool { return !l.localKernel.Load() && !l.remoteKernel.Load() }
 
 // announceKernel tells the peer whether this host reaches the relay through a kernel tunnel.
@@ -145,11 +152,13 @@ func (l *link[F]) report(e bundle.Event) {
 	l.session.signal()
 }
 
-// serve runs the link until it fails or is no longer needed, and returns the cause.
-func (l *link[F]) serve() (err error) {
+// serve runs the link until it fails or is no longer needed, and returns the cause. If the link has found a
+// successor, the caller must serve that next.
+func (l *link[F]) serve() (successor *link[F], err error) {
 	s := l.session
 	s.link.Store(l)
 	defer func() { l.retire(err) }()
+	defer l.succession.abandon()
 	l.Confirm()
 	ended := make(chan error, 1)
 	s.running.Go(func() {
@@ -164,15 +173,16 @@ func (l *link[F]) serve() (err error) {
 		tables := s.cfg.Tables.Load()
 		l.feed(tables)
 		if err := l.check(tables); err != nil {
-			return err
+			return nil, err
 		}
 		tick := ticker.C
 		if l.pace() {
 			tick = nil
 		}
 		incoming := s.incoming
-		if l.streamErr != nil && !hasRelay(tables.Table(s.remote)) {
-			incoming = nil // the peer has learned of a new relay first, and this link is still the only path
+		if l.streamErr != nil {
+			incoming = nil // the succession takes that stream
+			l.succession.advance(s, tables)
 		}
 		select {
 		case <-s.wake:
@@ -180,14 +190,19 @@ func (l *link[F]) serve() (err error) {
 			l.tick()
 		case conn := <-incoming:
 			s.accept(conn, s.remote)
-			return errReplaced
+			return nil, errReplaced
+		case next := <-l.succession.result:
+			l.succession.finish()
+			if next != nil {
+				return next, errReplaced
+			}
 		case err := <-ended:
 			l.streamErr = fmt.Errorf("control stream: %w", err)
 			if !l.relayIsLost() {
-				return l.streamErr
+				return nil, l.streamErr
 			}
 		case <-s.ctx.Done():
-			return s.ctx.Err()
+			return nil, s.ctx.Err()
 		}
 	}
 }
@@ -291,7 +306,7 @@ func (l *link[F]) check(tables *table.Snapshot) error {
 	switch {
 	case !l.entry.Direct && !l.entry.Tunnel.State.Works() || s.cfg.Evicted(s.remote):
 		return l.streamErr
-	case hasRelay(t):
+	case l.succession.isOverdue():
 		return errReplaced
 	}
 	return nil

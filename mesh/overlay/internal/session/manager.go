@@ -130,6 +130,7 @@ func (m *Manager[F]) open(remote peer.Name, conn net.Conn) *session[F] {
 	if conn != nil {
 		s.dropIncoming()
 		s.incoming <- conn
+		s.signal()
 	}
 	return s
 }

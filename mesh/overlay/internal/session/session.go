@@ -118,9 +118,10 @@ func (s *session[F]) run() {
 	retry := backoff.Delay{Min: minRetry, Max: maxRetry}
 	for {
 		started := time.Now()
-		l, err := s.connect()
-		if err == nil {
-			err = l.serve()
+		s.renew.Store(false)
+		l, err := s.connect(s.ctx, s.wake)
+		for next := l; next != nil; {
+			next, err = next.serve()
 		}
 		if l != nil && time.Since(started) > maxRetry {
 			retry.Reset()
@@ -173,15 +174,14 @@ func (s *session[F]) pause(d time.Duration) bool {
 }
 
 // connect performs the handshake on a stream from the peer, or else on a new stream. If both peers dial at
-// once, the stream of the peer with the lower name survives.
-func (s *session[F]) connect() (*link[F], error) {
-	if err := s.ctx.Err(); err != nil {
+// once, the stream of the peer with the lower name survives. wake is nil if a link is watching the tables.
+func (s *session[F]) connect(ctx context.Context, wake <-chan struct{}) (*link[F], error) {
+	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	s.renew.Store(false)
 	select {
 	case conn := <-s.incoming:
-		return s.handshake(s.ctx, conn, false)
+		return s.handshake(ctx, conn, false)
 	default:
 	}
 	switch {
@@ -191,14 +191,14 @@ func (s *session[F]) connect() (*link[F], error) {
 	case s.hasFailedLink():
 		return nil, errFailedLink
 	}
-	ctx, cancel := context.WithTimeout(s.ctx, handshakeTimeout)
+	dialling, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	var l *link[F]
 	done := make(chan error)
 	go func() {
-		conn, err := s.cfg.Dial(ctx, s.remote)
+		conn, err := s.cfg.Dial(dialling, s.remote)
 		if err == nil {
-			l, err = s.handshake(ctx, conn, true)
+			l, err = s.handshake(dialling, conn, true)
 		}
 		done <- err
 	}()
@@ -206,7 +206,7 @@ func (s *session[F]) connect() (*link[F], error) {
 		select {
 		case err := <-done:
 			return l, err
-		case <-s.wake:
+		case <-wake:
 			s.releaseIfAdjacent()
 		case conn := <-s.incoming:
 			if s.cfg.Tables.Load().Self < s.remote {
@@ -215,10 +215,9 @@ func (s *session[F]) connect() (*link[F], error) {
 			}
 			cancel()
 			if <-done == nil {
-				l.stream.Close()
-				l.Close()
+				l.discard()
 			}
-			return s.handshake(s.ctx, conn, false)
+			return s.handshake(ctx, conn, false)
 		}
 	}
 }
