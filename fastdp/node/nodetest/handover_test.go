@@ -213,6 +213,32 @@ func TestIncomingGuestWaitsForBusyHost(t *testing.T) {
 	})
 }
 
+func TestIncomingGuestGivesUpOnLostHost(t *testing.T) {
+	for name, c := range map[string]struct{ lostFor, longest time.Duration }{
+		"just lost": {0, 70 * time.Second},
+		"long lost": {5 * time.Minute, 5 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				hosts := nodetest.NewNetwork(t, time.Millisecond)
+				a := startSpied(t, hosts.Host("a"), "b")
+				b := startSpied(t, hosts.Host("b"), "a")
+				time.Sleep(10 * time.Second)
+
+				_, err := a.Attach(t.Context(), node.Request{ID: "vm", TAP: true, Movable: true})
+				require.NoError(t, err)
+				hosts.Cut("a", "b")
+				time.Sleep(c.lostFor)
+
+				began := time.Now()
+				_, err = b.Attach(t.Context(), node.Request{ID: "vm", TAP: true, Incoming: true})
+				require.ErrorIs(t, err, node.ErrElsewhere)
+				require.Less(t, time.Since(began), c.longest)
+			})
+		})
+	}
+}
+
 func TestRulesLastLongerThanInterface(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := nodetest.NewNetwork(t, 0).Host("a")
