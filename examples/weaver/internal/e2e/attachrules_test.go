@@ -50,6 +50,7 @@ func TestAttachWithRules(t *testing.T) {
 	for i, h := range []*host{a, b} {
 		h.serveDNS()
 		h.start("--name", fmt.Sprint("0a::", i+1), "--nickname", "ab"[i:i+1], "--flow-records", "--ipalloc-init", "consensus=2", fmt.Sprint("10.0.0.", 2-i))
+		h.report() // ps needs the bridge, which a daemon creates after it has opened its socket
 	}
 	netns := func(h *host) string { // ps finds the namespaces of processes
 		pid, _ := h.process()
