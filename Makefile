@@ -213,7 +213,7 @@ test-instructions: ## count the instructions of kernel forwarding in qemu, and f
 	go run ./internal/bench instructions --check $(INSTRUCTIONS)
 
 test-docker: ## test the network driver and the proxy with three Docker engines, and Podman; needs root
-	@$(FETCH) nft keepalived $(DOCKER_TOOLS) weaver-33b41f34 weaver-13f03ddf weaver-$(PREVIOUS)
+	@$(FETCH) nft old-nft keepalived $(DOCKER_TOOLS) weaver-33b41f34 weaver-13f03ddf weaver-$(PREVIOUS)
 	@$(NAMED) -tags=docker -timeout=25m -parallel=16 -run='^(TestDocker|TestEngine|TestPodman)' ./internal/lab/docker $(E2E)
 
 test-ansible: ## run the manual's playbook with Ansible and OpenSSH on two machines with systemd; needs root

@@ -37,6 +37,7 @@ type remoteAccess struct {
 func TestDockerRemoteAccess(t *testing.T) {
 	t.Parallel()
 	labtest.RequirePath(t, toolbox.WireGuard())
+	labtest.RequirePath(t, toolbox.OldNFT())
 	labtest.RequireTool(t, "curl", "curl")
 
 	machines := newMachines(t, docker.Old, docker.Old, docker.Old, docker.Old)
@@ -91,10 +92,11 @@ func (r *remoteAccess) commands(text string) (script string) {
 	return script
 }
 
-// prepare boots a machine, installs WireGuard, and starts a web server on all of the machine's addresses.
+// prepare boots a machine, installs WireGuard and nft, and starts a web server on all of the machine's addresses.
 func (r *remoteAccess) prepare(m *machine) {
 	m.boot()
 	m.sh("cp /opt/tools/" + toolbox.WireGuard().Key() + "/root/usr/bin/* /usr/bin")
+	m.sh(`printf '#!/bin/sh\nexec ` + m.Program(toolbox.OldNFT(), "nft") + ` "$@"\n' >/usr/local/bin/nft; chmod +x /usr/local/bin/nft`)
 
 	require.NoError(r.t, m.Import(m.context(), "site", "hostname >/tmp/index.html; httpd -p 81 -h /tmp; exec httpd -f -h /tmp"))
 	m.sh("docker run -d --restart always --network host site")
