@@ -2,6 +2,7 @@ package overlay_test
 
 import (
 	"context"
+	"io"
 	"net"
 	"net/netip"
 	"testing"
@@ -120,6 +121,16 @@ func (r *returningRelay) requirePath(kind string, oldIsOpen bool) {
 	require.Equal(r.t, oldIsOpen, closed == 0, "whether the old link is open")
 }
 
+// requireAbandoned checks that the switch closes a stream at once.
+func requireAbandoned(t *testing.T, conn net.Conn) {
+	t.Helper()
+	began := time.Now()
+
+	_, err := io.ReadAll(conn)
+	require.NoError(t, err)
+	require.Zero(t, time.Since(began))
+}
+
 func TestDirectPathStaysUntilItsSuccessorExists(t *testing.T) {
 	for name, replace := range map[string]func(*returningRelay){
 		"the peer learns of the relay later": func(r *returningRelay) {
@@ -132,7 +143,7 @@ func TestDirectPathStaysUntilItsSuccessorExists(t *testing.T) {
 		"the relay vanishes during the handshake": func(r *returningRelay) {
 			conn := <-r.dialled
 			r.setRelay(false)
-			require.NoError(r.t, conn.Close())
+			requireAbandoned(r.t, conn)
 			time.Sleep(time.Minute)
 			r.requirePath("session", true)
 
@@ -172,9 +183,10 @@ func TestDirectPathEndsWithoutSuccessor(t *testing.T) {
 func TestPasswordChangeDoesNotWaitForSuccessor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newReturningRelay(t)
-		<-r.dialled
+		conn := <-r.dialled
 
 		r.s.RenewSessions()
+		requireAbandoned(t, conn)
 		time.Sleep(3 * time.Second)
 		r.requirePath("relay", false)
 	})

@@ -22,11 +22,14 @@ type succession[F any] struct {
 	cancel context.CancelFunc
 }
 
-// advance starts a handshake if one is due. Without a relay, even a stream from the peer has to wait, because
-// frames would have no path until the new link is ready.
+// advance starts a handshake if one is due. Without a relay, it cancels the handshake, and even a stream from
+// the peer has to wait, because frames would have no path until the new link is ready.
 func (n *succession[F]) advance(s *session[F], tables *table.Snapshot) {
 	if !hasRelay(tables.Table(s.remote)) {
 		n.routed = time.Time{}
+		if n.cancel != nil {
+			n.cancel()
+		}
 		return
 	}
 

@@ -46,6 +46,10 @@ func (s *session[F]) tunnelAddr(tables *table.Snapshot) (addr netip.AddrPort) {
 // tunnelIsOutdated reports whether a new handshake may yield a working tunnel: this host has moved, or
 // had only just joined the mesh.
 func (l *link[F]) tunnelIsOutdated(tables *table.Snapshot) bool {
+	if l.streamErr != nil {
+		return false // the succession replaces the link, without an outage
+	}
+
 	addr := l.session.tunnelAddr(tables)
 	return addr.IsValid() && addr != l.tunnel.local && !l.entry.Tunnel.State.Works()
 }
