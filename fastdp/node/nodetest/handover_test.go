@@ -194,15 +194,21 @@ func TestConnectionsFollowFromSlowHost(t *testing.T) {
 	}
 }
 
+// startWithGuest starts the hosts a and b, and attaches the movable guest "vm" to a.
+func startWithGuest(t *testing.T, hosts *nodetest.Network) (a, b *spiedHost, vm node.Workload) {
+	a = startSpied(t, hosts.Host("a"), "b")
+	b = startSpied(t, hosts.Host("b"), "a")
+	time.Sleep(10 * time.Second)
+
+	vm, err := a.Attach(t.Context(), node.Request{ID: "vm", TAP: true, Movable: true})
+	require.NoError(t, err)
+	return a, b, vm
+}
+
 func TestIncomingGuestWaitsForBusyHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		hosts := nodetest.NewNetwork(t, time.Millisecond)
-		a := startSpied(t, hosts.Host("a"), "b")
-		b := startSpied(t, hosts.Host("b"), "a")
-		time.Sleep(10 * time.Second)
+		a, b, vm := startWithGuest(t, nodetest.NewNetwork(t, time.Millisecond))
 
-		vm, err := a.Attach(t.Context(), node.Request{ID: "vm", TAP: true, Movable: true})
-		require.NoError(t, err)
 		unlock, err := a.attachments.Lock(t.Context(), "vm")
 		require.NoError(t, err)
 		time.AfterFunc(20*time.Second, unlock)
@@ -221,17 +227,13 @@ func TestIncomingGuestGivesUpOnLostHost(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				hosts := nodetest.NewNetwork(t, time.Millisecond)
-				a := startSpied(t, hosts.Host("a"), "b")
-				b := startSpied(t, hosts.Host("b"), "a")
-				time.Sleep(10 * time.Second)
+				_, b, _ := startWithGuest(t, hosts)
 
-				_, err := a.Attach(t.Context(), node.Request{ID: "vm", TAP: true, Movable: true})
-				require.NoError(t, err)
 				hosts.Cut("a", "b")
 				time.Sleep(c.lostFor)
 
 				began := time.Now()
-				_, err = b.Attach(t.Context(), node.Request{ID: "vm", TAP: true, Incoming: true})
+				_, err := b.Attach(t.Context(), node.Request{ID: "vm", TAP: true, Incoming: true})
 				require.ErrorIs(t, err, node.ErrElsewhere)
 				require.Less(t, time.Since(began), c.longest)
 			})
