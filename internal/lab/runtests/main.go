@@ -25,7 +25,7 @@ import (
 	"github.com/overweave/overweave/internal/lab"
 )
 
-// quickSpace is several times what the quick tier's programs and files take at once.
+// quickSpace is the free space that the quick tier needs for temporary files, with a wide margin.
 const quickSpace = 2 << 30
 
 func main() {

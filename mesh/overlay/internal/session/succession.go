@@ -14,7 +14,7 @@ const settleTime = 2 * time.Second
 // A succession replaces a link that has outlived its stream, once a relay is back. The link carries the frames
 // until a handshake has succeeded, because the other end may learn of the relay later, and the relay may vanish again.
 type succession[F any] struct {
-	routed time.Time // since when a relay has worked; zero while there is none
+	routed time.Time // when the relay returned; zero without a relay
 	next   time.Time // when this end may dial
 
 	// These fields are set while a handshake runs.
