@@ -3,6 +3,8 @@ package mesh
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -60,6 +62,91 @@ func TestStrayBroadcasts(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A newcomer broadcasts at the end of a chain, before the relays have heard of it.
+func TestFirstBroadcastOfNewcomer(t *testing.T) {
+	for _, relayed := range []string{"news", "another channel"} {
+		for _, latency := range []time.Duration{0, time.Millisecond, 10 * time.Millisecond, 100 * time.Millisecond} {
+			synctest.Test(t, func(t *testing.T) {
+				n := meshtest.NewNetwork(latency)
+				listener := &echo{}
+				start(t, spoke(n, 1), joining(t, "news", listener, new(gossip.Sender)))
+				for i := 2; i <= 4; i++ {
+					start(t, spoke(n, i, i-1), joining(t, relayed, &echo{}, new(gossip.Sender)))
+				}
+				time.Sleep(time.Minute)
+
+				startAndBroadcast(t, spoke(n, 5, 4))
+				require.Len(t, takeBroadcasts(listener), 1, "the relays join %s, and the latency is %v", relayed, latency)
+			})
+		}
+	}
+}
+
+// The entry of the previous run says that the source serves every peer itself, but the new run has only one connection so far.
+func TestFirstBroadcastAfterRestart(t *testing.T) {
+	for _, relayed := range []string{"news", "another channel"} {
+		synctest.Test(t, func(t *testing.T) {
+			n := meshtest.NewNetwork(time.Millisecond)
+			listener := &echo{}
+			start(t, inMemory(n, 1), joining(t, relayed, &echo{}, new(gossip.Sender)))
+			start(t, inMemory(n, 2, 1), joining(t, "news", listener, new(gossip.Sender)))
+			previous := start(t, inMemory(n, 3, 1))
+			time.Sleep(time.Minute)
+
+			previous.stop()
+			startAndBroadcast(t, inMemory(n, 3, 1))
+			require.Len(t, takeBroadcasts(listener), 1, "the relay joins %s", relayed)
+		})
+	}
+}
+
+// startAndBroadcast starts a peer that broadcasts on the channel "news" as soon as it has joined the mesh, and
+// lets a second pass.
+func startAndBroadcast(t *testing.T, c Config) {
+	var sender gossip.Sender
+	source := start(t, c, joining(t, "news", &echo{}, &sender))
+	require.NoError(t, source.WaitSync(t.Context()))
+
+	sender.Broadcast(words{"hello"})
+	time.Sleep(time.Second)
+}
+
+func takeBroadcasts(e *echo) []string {
+	return slices.DeleteFunc(e.take(), func(call string) bool { return !strings.HasPrefix(call, "broadcast") })
+}
+
+// Sources that never appear must not use up the room for good, nor be forwarded long after they were sent.
+func TestEarlyBroadcastsAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := meshtest.NewNetwork(0)
+		start(t, inMemory(n, 1))
+		synctest.Wait()
+		parent, child := join(t, n, name(2), 1), join(t, n, name(3), 1)
+
+		broadcast := func(count int, payload string) {
+			for range count {
+				parent.send(t, wire.EncodeMessage(wire.TagBroadcast, "news", name(5), 0, []byte(payload)))
+			}
+		}
+		broadcast(maxEarly, "old")
+		time.Sleep(earlyAge + time.Second)
+		broadcast(2*maxEarly, "new")
+
+		parent.sendTopology(t, map[peer.Name][]peer.Name{name(2): {name(1), name(5)}, name(3): {name(1)}, name(5): {name(2)}})
+		time.Sleep(time.Second)
+
+		forwarded := map[string]int{}
+		for _, msg := range child.received(t) {
+			if msg[0] == wire.TagBroadcast {
+				m, err := wire.ParseMessage(msg[0], msg[1:])
+				require.NoError(t, err)
+				forwarded[string(m.Payload)]++
+			}
+		}
+		require.Equal(t, map[string]int{"new": maxEarly}, forwarded)
+	})
 }
 
 // budgeted forwards broadcasts until a shared budget is spent, so that a storm ends.

@@ -166,6 +166,11 @@ func (c *channel) broadcast(src, via peer.Name, data gossip.Data, sum uint32) {
 	c.recent.add(recentBroadcast{time.Now(), src, sum, data, slices.Concat(hops, spared, []peer.Name{via})})
 	c.push(v, hops, src, data)
 
+	if !v.hasTree(src) {
+		c.awaitTree(src, func() { c.repeatBroadcastsOf(src) })
+		return
+	}
+
 	// If the trees have changed meanwhile, the router may have repeated the recent broadcasts before this
 	// one was among them.
 	if c.view.Load().graph != v.graph {

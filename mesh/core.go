@@ -42,6 +42,7 @@ type core struct {
 	addr    atomic.Pointer[netip.AddrPort] // nil until the router listens
 	view    atomic.Pointer[view]
 	changed loop.Signal // notified when the view or the state of a target changes
+	early   earlyBroadcasts
 
 	// These fields belong to the loop.
 	topo       *topology.Topology

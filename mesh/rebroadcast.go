@@ -60,13 +60,22 @@ func (r *recentBroadcasts) expire(now time.Time) {
 
 // repeatBroadcasts sends the recent broadcasts to this peer's children that lack them, because the trees
 // or the subscribers have changed, or because the broadcasts were withheld.
-func (c *channel) repeatBroadcasts() {
+func (c *channel) repeatBroadcasts() { c.repeatBroadcastsOf(anySource) }
+
+const anySource peer.Name = 0
+
+// repeatBroadcastsOf is like repeatBroadcasts, but considers only one source unless src is anySource.
+func (c *channel) repeatBroadcastsOf(src peer.Name) {
 	v, r := c.view.Load(), &c.recent
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.expire(time.Now())
 	for i := range r.list {
 		b := &r.list[i]
+		if src != anySource && b.src != src {
+			continue
+		}
+
 		hops, _ := c.broadcastHops(v.graph, b.src)
 		missed := without(hops, b.hops...)
 		c.push(v, missed, b.src, b.data)

@@ -14,12 +14,30 @@ import (
 
 // This file relays the messages of channels that were not joined locally.
 
-// maxSpeculative is the size in bytes up to which a broadcast is worth sending to a likely subscriber.
+// maxSpeculative is the size in bytes up to which a broadcast is worth sending to a likely subscriber, or
+// worth keeping until its source has a tree.
 const maxSpeculative = 32 << 10
 
 // relayBroadcast forwards a broadcast along the tree of its source.
 func (d *dispatcher) relayBroadcast(from *neighbour, m wire.Message) {
 	v := d.view.Load()
+	served := d.chooseChildren(v, from, m)
+	v.relay(served, m)
+
+	if v.hasTree(m.Src) || len(m.Payload) > maxSpeculative {
+		return
+	}
+
+	kept := m
+	kept.Channel, kept.Payload = slices.Clone(m.Channel), slices.Clone(m.Payload) // the read buffer will be reused
+	d.awaitTree(m.Src, func() {
+		v := d.view.Load()
+		v.relay(without(d.chooseChildren(v, from, kept), served...), kept)
+	})
+}
+
+// chooseChildren returns the neighbours to which a broadcast is forwarded. It counts the broadcast if it is a stray.
+func (d *dispatcher) chooseChildren(v *view, from *neighbour, m wire.Message) []peer.Name {
 	hops, ok := d.surrogates.loops.check(v.graph, v.broadcastRelayHops(m, from.name()), m.Src, from.name())
 	if !ok {
 		d.surrogates.dropped.Add(1)
@@ -35,7 +53,7 @@ func (d *dispatcher) relayBroadcast(from *neighbour, m wire.Message) {
 		}
 	}
 
-	v.relay(without(hops, from.name()), m)
+	return without(hops, from.name())
 }
 
 // broadcastRelayHops returns the children that a broadcast from a neighbour may be meant for.

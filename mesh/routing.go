@@ -135,6 +135,7 @@ func (r *routing) refresh() {
 		r.channels.sendState(n)
 	}
 	r.greeting = nil
+	r.forwardEarly()
 	// In a sparse mesh, any change can make two relays disagree about a broadcast tree for a moment.
 	if g := r.topo.Graph(); !g.SameDetours(prev) && !r.planner.Sparse() {
 		r.repeating.Schedule(start)

@@ -152,6 +152,7 @@ func (r *Router) tasks() []*loop.Task {
 		antiEntropy.Schedule(now.Add(r.cfg.GossipInterval))
 		r.channels.antiEntropy()
 		r.connector.dispatcher.surrogates.expire(now)
+		r.forwardEarly() // frees those that no change of the routes has released
 		r.tree.AntiEntropy()
 
 		rounds++
