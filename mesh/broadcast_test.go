@@ -92,8 +92,13 @@ func TestFirstBroadcastAfterRestart(t *testing.T) {
 			listener := &echo{}
 			start(t, inMemory(n, 1), joining(t, relayed, &echo{}, new(gossip.Sender)))
 			start(t, inMemory(n, 2, 1), joining(t, "news", listener, new(gossip.Sender)))
-			previous := start(t, inMemory(n, 3, 1))
+			var sender gossip.Sender
+			previous := start(t, inMemory(n, 3, 1), joining(t, "news", &echo{}, &sender))
 			time.Sleep(time.Minute)
+
+			sender.Broadcast(words{"must not be repeated"})
+			time.Sleep(time.Second)
+			require.Len(t, takeBroadcasts(listener), 1)
 
 			previous.stop()
 			startAndBroadcast(t, inMemory(n, 3, 1))

@@ -167,8 +167,8 @@ func (c *channel) broadcast(src, via peer.Name, data gossip.Data, sum uint32) {
 	c.push(v, hops, src, data)
 
 	if !v.hasTree(src) {
-		c.awaitTree(src, func() { c.repeatBroadcastsOf(src) })
-		return
+		early := receivedBroadcast{src: src, via: via, sum: sum}
+		c.awaitTree(src, func() { c.inbox.addEarly(early) })
 	}
 
 	// If the trees have changed meanwhile, the router may have repeated the recent broadcasts before this
@@ -267,6 +267,9 @@ func (c *channel) run(ctx context.Context) {
 func (c *channel) process(ctx context.Context, b backlog) {
 	if b.processed != nil {
 		defer close(b.processed)
+	}
+	for _, early := range b.early { // before the messages, which may be later broadcasts of the same source
+		c.repeatEarly(early)
 	}
 	for _, m := range b.messages {
 		if ctx.Err() != nil {

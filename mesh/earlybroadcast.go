@@ -9,7 +9,8 @@ import (
 )
 
 const (
-	// earlyAge covers the time until a new peer's entry has arrived and the routes include it.
+	// earlyAge covers the time until a new peer's entry has arrived and the routes include it. A very large
+	// mesh can take longer, but it repeats its broadcasts anyway; see routing.refresh.
 	earlyAge = 2 * time.Second
 	maxEarly = 64 // for all channels; anti-entropy repairs the loss of further broadcasts
 )
@@ -38,7 +39,7 @@ func (v *view) hasTree(src peer.Name) bool {
 		return false
 	}
 
-	// After a quick restart, the graph still has the connections of the previous run.
+	// After a quick restart, the graph still has the connections of the previous run. Only a neighbour can tell.
 	n := v.neighbours[src]
 	return n == nil || n.Session.Remote.UID == v.graph.Entry(src).UID
 }

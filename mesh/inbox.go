@@ -31,11 +31,12 @@ type delivery struct {
 type backlog struct {
 	messages      []delivery
 	members       []memberChange
-	stateTo       []*neighbour // the neighbours that need the state
-	toAnybody     bool         // stateTo includes neighbours that seem to lead to no subscriber
-	antiEntropy   bool         // send the state to some random neighbours too
-	late          bool         // the channel was joined while the router ran, and has to fetch the state
-	repeat        bool         // some subscribers may lack the recent broadcasts
+	early         []receivedBroadcast // their sources have got a tree
+	stateTo       []*neighbour        // the neighbours that need the state
+	toAnybody     bool                // stateTo includes neighbours that seem to lead to no subscriber
+	antiEntropy   bool                // send the state to some random neighbours too
+	late          bool                // the channel was joined while the router ran, and has to fetch the state
+	repeat        bool                // some subscribers may lack the recent broadcasts
 	offers, pulls byNeighbour
 	processed     chan struct{} // closed after all of this work; may be nil
 
@@ -84,6 +85,11 @@ func (in *inbox) addMessage(m delivery) (added bool) {
 		}
 	})
 	return added
+}
+
+// addEarly queues a broadcast for forwarding, because its source has got a tree.
+func (in *inbox) addEarly(early receivedBroadcast) {
+	in.update(func(b *backlog) { b.early = append(b.early, early) })
 }
 
 // addStreamed queues a unicast that arrived on a stream. It waits for room until ctx is done.

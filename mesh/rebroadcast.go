@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"slices"
 	"sync"
 	"time"
 
@@ -28,6 +29,12 @@ type recentBroadcast struct {
 	sum  uint32 // of the received message; 0 for a local broadcast
 	data gossip.Data
 	hops []peer.Name // the neighbours that it came from, was queued for, or must not be repeated to
+}
+
+// A receivedBroadcast identifies a recentBroadcast, and the neighbour that sent it.
+type receivedBroadcast struct {
+	src, via peer.Name
+	sum      uint32
 }
 
 // add records a broadcast, unless it is a repetition, which would otherwise be repeated in turn.
@@ -60,25 +67,38 @@ func (r *recentBroadcasts) expire(now time.Time) {
 
 // repeatBroadcasts sends the recent broadcasts to this peer's children that lack them, because the trees
 // or the subscribers have changed, or because the broadcasts were withheld.
-func (c *channel) repeatBroadcasts() { c.repeatBroadcastsOf(anySource) }
-
-const anySource peer.Name = 0
-
-// repeatBroadcastsOf is like repeatBroadcasts, but considers only one source unless src is anySource.
-func (c *channel) repeatBroadcastsOf(src peer.Name) {
+func (c *channel) repeatBroadcasts() {
 	v, r := c.view.Load(), &c.recent
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.expire(time.Now())
 	for i := range r.list {
 		b := &r.list[i]
-		if src != anySource && b.src != src {
-			continue
-		}
-
 		hops, _ := c.broadcastHops(v.graph, b.src)
-		missed := without(hops, b.hops...)
-		c.push(v, missed, b.src, b.data)
-		b.hops = append(b.hops, missed...)
+		c.repeatTo(v, hops, b)
 	}
+}
+
+// repeatEarly sends a broadcast that arrived before the tree of its source to the children that lack it.
+func (c *channel) repeatEarly(early receivedBroadcast) {
+	v, r := c.view.Load(), &c.recent
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	i := slices.IndexFunc(r.list, func(b recentBroadcast) bool { return b.src == early.src && b.sum == early.sum })
+	if i < 0 {
+		return
+	}
+
+	hops, _ := c.broadcastHops(v.graph, early.src)
+	if hops, ok := c.loops.check(v.graph, hops, early.src, early.via); ok {
+		c.repeatTo(v, hops, &r.list[i])
+	}
+}
+
+// repeatTo sends a recent broadcast to those of hops that lack it. The caller holds the lock of c.recent.
+func (c *channel) repeatTo(v *view, hops []peer.Name, b *recentBroadcast) {
+	missed := without(hops, b.hops...)
+	c.push(v, missed, b.src, b.data)
+	b.hops = append(b.hops, missed...)
 }
