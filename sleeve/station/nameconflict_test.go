@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/internal/compose/simulated"
 	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/internal/rig/underlay"
@@ -25,26 +26,28 @@ func joinSimulated(t *testing.T, network *underlay.Network, host string, c Confi
 	return n
 }
 
-// winTogether starts two stations on a network whose gossip takes longer than their probes, so that
-// both win the same name. The second station starts a moment later.
-func winTogether(t *testing.T, c Config, first, second string) (hub *Node, nodes [2]*Node) {
-	network := underlay.New(400 * time.Millisecond)
-	hub = joinSimulated(t, network, "hub", Config{Hostname: "hub", IPv6: c.IPv6})
-	c.Peers = []string{"hub"}
-	var joining sync.WaitGroup
-	var names [2]string
-	for i, host := range []string{first, second} {
-		joining.Go(func() {
-			nodes[i] = joinSimulated(t, network, host, c)
-			if nodes[i] != nil {
-				names[i] = nodes[i].Hostname()
-			}
-		})
+// winTogether makes two stations probe for the name "web" on a network whose gossip takes longer than their probes,
+// so that both win. The second station probes a moment later. Joining takes a varying number of round trips, so the
+// stations join under other names first.
+func winTogether(t *testing.T, configs [2]Config, hosts [2]string) (hub *Node, nodes [2]*Node) {
+	network := underlay.New(nameProbeTime + nameProbeInterval)
+	hub = joinSimulated(t, network, "hub", Config{Hostname: "hub", IPv6: configs[0].IPv6})
+	for i, c := range configs {
+		c.Peers = []string{"hub"}
+		nodes[i] = joinSimulated(t, network, hosts[i], c)
+		require.NotNil(t, nodes[i])
+	}
+	time.Sleep(time.Minute)
+
+	var probing sync.WaitGroup
+	for _, n := range nodes {
+		n.names.Unregister(dns.Match{Name: n.Hostname()})
+		probing.Go(func() { assert.NoError(t, n.claimName(t.Context(), "web", 0)) })
 		time.Sleep(5 * time.Millisecond)
 	}
-	joining.Wait()
-	require.NotEmpty(t, names[0])
-	require.Equal(t, names[0], names[1])
+	probing.Wait()
+	require.Equal(t, nodes[0].Hostname(), nodes[1].Hostname())
+
 	time.Sleep(5 * time.Second)
 	return hub, nodes
 }
@@ -59,7 +62,7 @@ func requireResolves(t *testing.T, asker *Node, name string, want ...netip.Addr)
 func TestLaterWinnerOfAConfiguredNameFails(t *testing.T) {
 	for _, hosts := range [][2]string{{"a", "b"}, {"b", "a"}} {
 		synctest.Test(t, func(t *testing.T) {
-			hub, nodes := winTogether(t, Config{Hostname: "web"}, hosts[0], hosts[1])
+			hub, nodes := winTogether(t, [2]Config{{Hostname: "first"}, {Hostname: "second"}}, hosts)
 			require.False(t, chans.IsClosed(nodes[0].Done()))
 			require.True(t, chans.IsClosed(nodes[1].Done()))
 			requireResolves(t, hub, "web", nodes[0].Addr())
@@ -70,8 +73,9 @@ func TestLaterWinnerOfAConfiguredNameFails(t *testing.T) {
 
 func TestLaterWinnerOfADefaultNameIsRenamed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		hub, nodes := winTogether(t, Config{IPv6: true}, "a", "b")
-		require.Equal(t, machineLabel()+".weave.local", nodes[0].Hostname())
+		hub, nodes := winTogether(t, [2]Config{{IPv6: true}, {IPv6: true}}, [2]string{"a", "b"})
+		require.Equal(t, "web.weave.local", nodes[0].Hostname())
+		require.Equal(t, nodes[1].fallbackLabel()+".weave.local", nodes[1].Hostname())
 		for _, n := range nodes {
 			requireResolves(t, hub, n.Hostname(), n.Addr(), n.Addr6())
 			require.NoError(t, n.Close())
