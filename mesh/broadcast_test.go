@@ -194,3 +194,34 @@ func TestNoBroadcastStormWhileForming(t *testing.T) {
 		require.Positive(t, left.Load(), "each peer has received each broadcast more than %d times on average", copies)
 	})
 }
+
+// If all peers end their growth together, repeats at that moment would send every broadcast over every new connection.
+func TestRepeatsWaitAfterGrowth(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := meshtest.NewNetwork(0)
+		c := spoke(n, 1)
+		c.FullMesh = 3
+		start(t, c, joining(t, "news", &echo{}, new(gossip.Sender)))
+		synctest.Wait()
+
+		// Peer 5 broadcasts from behind peer 2, which also has a long way to peer 3.
+		parent := join(t, n, name(2), 1)
+		parent.sendTopology(t, map[peer.Name][]peer.Name{
+			name(2): {name(1), name(5), name(6)}, name(5): {name(2)},
+			name(6): {name(2), name(7)}, name(7): {name(6), name(3)}, name(3): {name(7), name(1)},
+		})
+		time.Sleep(100 * time.Millisecond)
+		parent.send(t, wire.EncodeMessage(wire.TagBroadcast, "news", name(5), 0, []byte("hello")))
+		time.Sleep(1100 * time.Millisecond) // the growth has just ended
+
+		child := join(t, n, name(3), 1)
+		repeated := func() bool {
+			return slices.ContainsFunc(child.received(t), func(msg []byte) bool { return msg[0] == wire.TagBroadcast })
+		}
+
+		time.Sleep(time.Second)
+		require.False(t, repeated(), "the routes may not have settled")
+		time.Sleep(repeatInterval)
+		require.True(t, repeated())
+	})
+}

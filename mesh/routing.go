@@ -136,12 +136,7 @@ func (r *routing) refresh() {
 	}
 	r.greeting = nil
 	r.forwardEarly()
-	// In a sparse mesh, any change can make two relays disagree about a broadcast tree for a moment.
-	if g := r.topo.Graph(); !g.SameDetours(prev) && !r.planner.Sparse() {
-		r.repeating.Schedule(start)
-	} else if g != prev && r.planner.Sparse() && !r.planner.GrowingUntil().After(start) {
-		r.repeating.Throttle(repeatInterval)
-	}
+	r.scheduleRepeats(prev, start)
 	r.channels.notifyMembers(r.topo.Graph().Added(prev), true)
 	r.members.publish()
 	r.changed.Notify()
@@ -159,6 +154,32 @@ func (r *routing) refresh() {
 		}
 	}
 	r.cost = time.Since(start)
+}
+
+// scheduleRepeats arranges for recent broadcasts to be repeated if the change from prev may have lost some.
+func (r *routing) scheduleRepeats(prev *topology.Graph, now time.Time) {
+	g := r.topo.Graph()
+	if !r.planner.Sparse() {
+		if !g.SameDetours(prev) {
+			r.repeating.Schedule(now)
+		}
+		return
+	}
+
+	// In a sparse mesh, any change can make two relays disagree about a broadcast tree for a moment.
+	grown := r.planner.GrowingUntil()
+	if g == prev || grown.After(now) {
+		return
+	}
+
+	// When the growth ends, all peers dial their successors. Until a peer has heard of the others' new
+	// connections, it takes every new neighbour for its child in almost every tree.
+	if settled := grown.Add(repeatInterval); settled.After(now) {
+		r.repeating.Schedule(settled)
+		return
+	}
+
+	r.repeating.Throttle(repeatInterval)
 }
 
 // updateDataPlane hands over new routes only if something has changed, because new routes make the

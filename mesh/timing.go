@@ -55,7 +55,8 @@ func shedDelay(surplus int) time.Duration {
 const goodbyeTimeout = time.Second
 
 // repeatInterval is the minimum pause between two searches for peers that have missed recent broadcasts
-// in a sparse mesh. Each search computes the tree of every recent source.
+// in a sparse mesh. Each search computes the tree of every recent source. It is also how long the routes get
+// to settle after the mesh has grown.
 const repeatInterval = 2 * time.Second
 
 // drainTime is how long a surplus connection stays open after it has left the routes. It covers the
