@@ -51,8 +51,8 @@ func (s *Snapshot) AllWarn() bool {
 }
 
 // PartnerHeartbeat is the probe interval for the neighbours for which [Snapshot.IsPartner] holds. It is the heartbeat
-// of a tunnel that does not rest, less the two timeouts that precede a warning.
-const PartnerHeartbeat = 400 * time.Millisecond
+// of a tunnel that does not rest, less the two timeouts that precede a warning, and 20 ms for the warning to travel.
+const PartnerHeartbeat = 380 * time.Millisecond
 
 // IsPartner reports whether this host has to notice the death of a neighbour early, and to warn the other hosts.
 //
