@@ -145,7 +145,11 @@ func (q *qemuProcess) execute(command string) string {
 		q.connect()
 	}
 	_, err := io.WriteString(q.monitor, command)
+	if err != nil {
+		q.await(command) // QEMU has exited, and its last output says why
+	}
 	require.NoError(q.t, err)
+
 	for {
 		var response struct {
 			Return *struct{ Status string }
