@@ -10,7 +10,7 @@ import (
 
 const (
 	// earlyAge covers the time until a new peer's entry has arrived and the routes include it. A very large
-	// mesh can take longer, but it repeats its broadcasts anyway; see routing.refresh.
+	// mesh can take longer, but it repeats its broadcasts anyway; see routing.scheduleRepeats.
 	earlyAge = 2 * time.Second
 	maxEarly = 64 // for all channels; anti-entropy repairs the loss of further broadcasts
 )
