@@ -98,6 +98,7 @@ func (c *core) tick(now time.Time) {
 	c.transfers.balance(now, c.spares.endangers)
 	c.transfers.gather(now, c.spares.endangers)
 	c.transfers.trimAsLeaf()
+	c.transfers.postponed.expire(now)
 	c.recent.tick()
 	c.renewSubnets(now)
 	c.spares.tick(now)

@@ -129,6 +129,9 @@ func (a *Allocator) receive(from peer.Name, s wire.State) (*batch, error) {
 		}
 	}
 	err := a.core.receive(from, s, a.now())
+	if s.Ring != nil {
+		a.decidePostponed(from)
+	}
 	if a.core.merger.Waiting() {
 		chans.Wake(a.commitWake) // sets the timer for the choice
 	}

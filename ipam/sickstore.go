@@ -46,6 +46,15 @@ func (a *Allocator) requested(from peer.Name, want addr.Range) {
 	}
 }
 
+// decidePostponed decides the requests that have waited for a peer's state. If a grant could not be stored, it
+// ignores them, like requested. The caller holds mu.
+func (a *Allocator) decidePostponed(from peer.Name) {
+	list := a.core.transfers.postponed.take(from)
+	if len(list) > 0 && a.mayDonate() {
+		a.core.transfers.decidePostponed(from, list, a.now())
+	}
+}
+
 // mayDonate reports whether a grant could be stored now. If so, it also brings the lease up to date, on
 // which the decision to grant depends. The caller holds mu.
 func (a *Allocator) mayDonate() bool {

@@ -21,24 +21,61 @@ type transfers struct {
 	*state
 	successors map[peer.Name]int // how often each peer has been given our ranges since the release
 	gathered   time.Time         // when gather last searched the ring
+	postponed  postponed
 
 	acceptsPatches func(peer.Name) bool // [patchSupport.accepts]
 }
 
 // requested handles a peer's request for a range or for a single address (section 2.7).
 func (tr *transfers) requested(from peer.Name, want addr.Range, now time.Time) {
+	if tr.tryGrant(from, want, now) {
+		return
+	}
+
+	// The peer may seem untraceable only because its state has not reached us yet.
+	switch {
+	case !tr.untraceable(from):
+		tr.deny(from, want)
+	case want != addr.Single(want.Start):
+		tr.out.queryAll([]peer.Name{from}) // it repeats the request
+	case tr.free.Covers(want):
+		tr.out.queryAll([]peer.Name{from})
+		tr.postponed.add(from, want.Start, now)
+	default:
+		tr.deny(from, want)
+	}
+}
+
+// decidePostponed grants or denies addresses that a peer has requested before its state arrived.
+func (tr *transfers) decidePostponed(from peer.Name, list []addr.Addr, now time.Time) {
+	for _, a := range list {
+		if want := addr.Single(a); !tr.tryGrant(from, want, now) {
+			tr.deny(from, want)
+		}
+	}
+}
+
+// deny tells a peer that it gets no address in want.
+func (tr *transfers) deny(to peer.Name, want addr.Range) {
+	tr.reportFree(true) // the peer should learn where not to ask
+	tr.out.deny(to, want)
+}
+
+// tryGrant gives a part of want to a peer. It reports whether that has settled the request, which is also so
+// if the request must be ignored.
+func (tr *transfers) tryGrant(from peer.Name, want addr.Range, now time.Time) (settled bool) {
 	if tr.blocked(blocksDonation) != 0 || from == tr.self || tr.reclaimer.Announcement().Includes(from) {
-		return // our ranges must not give a majority to a peer that is being reclaimed
+		return true // our ranges must not give a majority to a peer that is being reclaimed
 	}
 	single := want.Size() == addr.From64(1)
 	if single {
 		tr.holdDown.AddressRequested(from, now)
 	} else if tr.blocked(holdDown) != 0 {
-		return // the peer would allocate addresses that other peers are about to claim
+		return true // the peer would allocate addresses that other peers are about to claim
 	}
 	if single && tr.ring.Owner(want.Start) == from {
 		tr.out.update(from) // the peer has missed the ring in which we granted the address
-		return
+		return true
 	}
 	grant, ok := tr.donation(from, want.Intersect(tr.universe))
 	if hosts := want.Hosts(); !single && !grant.Overlaps(hosts) { // nobody can allocate it, so it would circulate for ever
@@ -56,19 +93,16 @@ func (tr *transfers) requested(from peer.Name, want addr.Range, now time.Time) {
 	if !ok && single && (tr.concedes(from, want) || tr.yields(from, want.Start)) {
 		grant, ok = want, true
 	}
-	if ok {
-		next, err := tr.ring.Grant(tr.self, from, grant)
-		ok = err == nil
-		if ok {
-			tr.sendGrant(next, from, single)
-		}
+	if !ok {
+		return false
 	}
-	if !ok && tr.untraceable(from) && !single {
-		tr.out.queryAll([]peer.Name{from}) // its state may not have reached us yet; it repeats the request
-	} else if !ok {
-		tr.reportFree(true) // the peer should learn where not to ask
-		tr.out.deny(from, want)
+
+	next, err := tr.ring.Grant(tr.self, from, grant)
+	if err != nil {
+		return false
 	}
+	tr.sendGrant(next, from, single)
+	return true
 }
 
 // sendGrant makes next the ring, after a grant to the peer to, and tells that peer and the other peers.
