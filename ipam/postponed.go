@@ -1,6 +1,7 @@
 package ipam
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -12,38 +13,37 @@ import (
 // maxPostponed limits the postponed requests of all peers together. A peer repeats a request that did not fit.
 const maxPostponed = 1024
 
-// postponed holds the requests for single addresses that we can decide only once we have the requester's state.
-// A newcomer's request can overtake its state, and a denial would fail its claim as a conflict.
-// The zero value is empty.
+// postponed holds the requests that we can decide only once we have the requester's state. A newcomer's
+// request can overtake its state, and a denial would fail its claim as a conflict. The zero value is empty.
 type postponed struct {
 	since map[postponedRequest]time.Time
 }
 
 type postponedRequest struct {
 	from peer.Name
-	addr addr.Addr
+	want addr.Range
 }
 
-// add remembers a peer's request for an address.
-func (p *postponed) add(from peer.Name, a addr.Addr, now time.Time) {
+// add remembers a peer's request.
+func (p *postponed) add(from peer.Name, want addr.Range, now time.Time) {
 	if p.since == nil {
 		p.since = make(map[postponedRequest]time.Time)
 	}
 	if len(p.since) < maxPostponed {
-		p.since[postponedRequest{from, a}] = now
+		p.since[postponedRequest{from, want}] = now
 	}
 }
 
-// take removes a peer's requests, and returns their addresses in ascending order.
-func (p *postponed) take(from peer.Name) (list []addr.Addr) {
+// take removes a peer's requests, and returns their ranges in ascending order.
+func (p *postponed) take(from peer.Name) (list []addr.Range) {
 	for r := range p.since {
 		if r.from == from {
-			list = append(list, r.addr)
+			list = append(list, r.want)
 			delete(p.since, r)
 		}
 	}
 
-	slices.SortFunc(list, addr.Addr.Compare)
+	slices.SortFunc(list, func(x, y addr.Range) int { return cmp.Or(x.Start.Compare(y.Start), x.End.Compare(y.End)) })
 	return list
 }
 

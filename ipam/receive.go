@@ -28,6 +28,9 @@ func (r receiver) OnUnicast(from peer.Name, msg []byte) error {
 			return err
 		}
 		_, err = r.a.receive(from, s)
+		if s.Ring != nil { // only a unicast is the sender's own state; a relay replaces a broadcast with its own
+			_ = r.a.change(func(*core) { r.a.decidePostponed(from) }) // without Run, nothing is postponed
+		}
 		return err
 	case wire.TagRequest, wire.TagDenied:
 		want, err := r.a.codec.DecodeRange(body)
@@ -129,9 +132,6 @@ func (a *Allocator) receive(from peer.Name, s wire.State) (*batch, error) {
 		}
 	}
 	err := a.core.receive(from, s, a.now())
-	if s.Ring != nil {
-		a.decidePostponed(from)
-	}
 	if a.core.merger.Waiting() {
 		chans.Wake(a.commitWake) // sets the timer for the choice
 	}

@@ -28,28 +28,35 @@ type transfers struct {
 
 // requested handles a peer's request for a range or for a single address (section 2.7).
 func (tr *transfers) requested(from peer.Name, want addr.Range, now time.Time) {
-	if tr.tryGrant(from, want, now) {
+	if tr.grantOrIgnore(from, want, now) {
 		return
 	}
 
-	// The peer may seem untraceable only because its state has not reached us yet.
 	switch {
-	case !tr.untraceable(from):
-		tr.deny(from, want)
-	case want != addr.Single(want.Start):
-		tr.out.queryAll([]peer.Name{from}) // it repeats the request
-	case tr.free.Covers(want):
+	case tr.untraceable(from) && want != addr.Single(want.Start):
+		tr.out.queryAll([]peer.Name{from}) // its state may not have reached us yet; it repeats the request
+	case tr.dependsOnState(from, want):
 		tr.out.queryAll([]peer.Name{from})
-		tr.postponed.add(from, want.Start, now)
+		tr.postponed.add(from, want, now)
 	default:
 		tr.deny(from, want)
 	}
 }
 
-// decidePostponed grants or denies addresses that a peer has requested before its state arrived.
-func (tr *transfers) decidePostponed(from peer.Name, list []addr.Addr, now time.Time) {
-	for _, a := range list {
-		if want := addr.Single(a); !tr.tryGrant(from, want, now) {
+// dependsOnState reports whether we withhold free addresses in want from a peer only because it is not known to
+// support reclaim. Its state may still show that it does.
+func (tr *transfers) dependsOnState(from peer.Name, want addr.Range) bool {
+	withheld := func(r ring.OwnedRange) bool {
+		hasFree := r.Peer == tr.self && tr.free.Count(r.Intersect(want)) != addr.Addr{}
+		return hasFree && (tr.untraceable(from) || r.Reclaimed() && !tr.supportsEpochs(from))
+	}
+	return slices.ContainsFunc(overlapping(tr.ring.Ranges(), want.Intersect(tr.universe)), withheld)
+}
+
+// decidePostponed grants or denies the ranges that a peer has requested before its state arrived.
+func (tr *transfers) decidePostponed(from peer.Name, list []addr.Range, now time.Time) {
+	for _, want := range list {
+		if !tr.grantOrIgnore(from, want, now) {
 			tr.deny(from, want)
 		}
 	}
@@ -61,9 +68,9 @@ func (tr *transfers) deny(to peer.Name, want addr.Range) {
 	tr.out.deny(to, want)
 }
 
-// tryGrant gives a part of want to a peer. It reports whether that has settled the request, which is also so
-// if the request must be ignored.
-func (tr *transfers) tryGrant(from peer.Name, want addr.Range, now time.Time) (settled bool) {
+// grantOrIgnore gives a part of want to a peer, or ignores a request that we may not answer now. It returns false
+// if we have nothing to give to that peer.
+func (tr *transfers) grantOrIgnore(from peer.Name, want addr.Range, now time.Time) bool {
 	if tr.blocked(blocksDonation) != 0 || from == tr.self || tr.reclaimer.Announcement().Includes(from) {
 		return true // our ranges must not give a majority to a peer that is being reclaimed
 	}
