@@ -5,7 +5,7 @@ go 1.26.0
 require (
 	github.com/hashicorp/raft v1.7.3
 	github.com/hashicorp/raft-boltdb/v2 v2.3.1
-	github.com/overweave/overweave v0.0.0-20270105220715-a3742e5a9c8a
+	github.com/overweave/overweave v0.0.0-20270106060058-841e344d58fe
 	github.com/stretchr/testify v1.11.1
 	go.etcd.io/bbolt v1.4.0
 	golang.org/x/sync v0.22.0

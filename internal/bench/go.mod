@@ -70,8 +70,8 @@ require (
 	github.com/munnerz/goautoneg v0.0.0-20191010083416-a7dc8b61c822 // indirect
 	github.com/opencontainers/go-digest v1.0.0 // indirect
 	github.com/opencontainers/image-spec v1.1.1 // indirect
-	github.com/overweave/overweave v0.0.0-20270105220715-a3742e5a9c8a
-	github.com/overweave/overweave/examples/weaver v0.0.0-20270105220715-a3742e5a9c8a
+	github.com/overweave/overweave v0.0.0-20270106060058-841e344d58fe
+	github.com/overweave/overweave/examples/weaver v0.0.0-20270106060058-841e344d58fe
 	github.com/prometheus/client_model v0.6.3 // indirect
 	github.com/prometheus/common v0.72.0 // indirect
 	github.com/prometheus/procfs v0.22.0 // indirect

@@ -20,5 +20,5 @@ require (
 	github.com/go-json-experiment/json v0.0.0-20260213210345-44df1a37e875 // indirect
 	github.com/google/go-cmp v0.7.0 // indirect
 	github.com/mdlayher/socket v0.6.0 // indirect
-	github.com/overweave/overweave v0.0.0-20270105220715-a3742e5a9c8a
+	github.com/overweave/overweave v0.0.0-20270106060058-841e344d58fe
 )
