@@ -344,7 +344,7 @@ tools: ## put TOOLS, by default those of all tests, into the user's cache; nothi
 
 # The result changes whenever an advisory is published, so this is not part of "make lint".
 # Our users' scanners report a module version even if nothing calls its faulty code, so the second run does that too.
-GOVULNCHECK = go run golang.org/x/vuln/cmd/govulncheck@v1.10.0 $(if $(VULNDB),-db=$(VULNDB))
+GOVULNCHECK = go run golang.org/x/vuln/cmd/govulncheck@v1.11.0 $(if $(VULNDB),-db=$(VULNDB))
 
 vulncheck: ## look for calls of vulnerable code, and for advisories about the SDK's minimum versions; it queries vuln.go.dev, or VULNDB
 	$(GOVULNCHECK) ./... ./examples/weaver/...

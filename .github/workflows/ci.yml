@@ -15,7 +15,7 @@ jobs:
   pin:
     if: github.event_name == 'push' && github.repository == 'overweave/overweave'
     runs-on: ubuntu-24.04
-    container: golang:1.26-bookworm
+    container: golang:1.27-bookworm
     timeout-minutes: 20
     concurrency: pin
     permissions:
@@ -47,7 +47,7 @@ jobs:
     # The tests download Debian's packages, create namespaces and load eBPF programs. Docker's engines need
     # a /tmp that is not an overlay.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --privileged --init --shm-size=4g
       volumes: [/tmp]
     steps:

@@ -167,11 +167,11 @@ func parseEntry(entry string) (rules []Rule, err error) {
 
 // cutProtocol splits "rule/protocol". A number after the slash is the length of a prefix.
 func cutProtocol(entry string) (rest string, p Protocol, err error) {
-	i := strings.LastIndexByte(entry, '/')
-	if i < 0 || strings.IndexFunc(entry[i+1:], unicode.IsLetter) != 0 {
+	rest, name, found := strings.CutLast(entry, "/")
+	if !found || strings.IndexFunc(name, unicode.IsLetter) != 0 {
 		return entry, 0, nil
 	}
-	rest, name := entry[:i], entry[i+1:]
+
 	before, _, hasPorts := strings.Cut(name, ":")
 	switch {
 	case hasPorts && protocols[before] != 0:
@@ -186,11 +186,11 @@ func cutProtocol(entry string) (rest string, p Protocol, err error) {
 
 // cutPorts splits "peer:ports". The last group of an IPv6 address without brackets is not a port.
 func cutPorts(entry string) (peer, ports string, found bool) {
-	i := strings.LastIndexByte(entry, ':')
-	if i < 0 || strings.Contains(entry[i:], "]") || strings.Count(entry, ":") > 1 && !strings.ContainsAny(entry[:i], "]/") {
+	peer, ports, found = strings.CutLast(entry, ":")
+	if !found || strings.Contains(ports, "]") || strings.Contains(peer, ":") && !strings.ContainsAny(peer, "]/") {
 		return entry, "", false
 	}
-	return entry[:i], entry[i+1:], true
+	return peer, ports, true
 }
 
 func parsePorts(text string) (first, last uint16, err error) {

@@ -1,5 +1,5 @@
 name: Prepare the lab
-description: Installs what the tests need in the container golang:1.26-bookworm.
+description: Installs what the tests need in the container golang:1.27-bookworm.
 
 runs:
   using: composite

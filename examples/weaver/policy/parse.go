@@ -21,8 +21,8 @@ func (s *State) ParseConnection(from, to string) (c Connection, err error) {
 		return c, err
 	}
 	end, port := to, ""
-	if i := strings.LastIndexByte(to, ':'); i >= 0 && !isAddr(to) {
-		end, port = strings.Trim(to[:i], "[]"), to[i+1:]
+	if before, after, found := strings.CutLast(to, ":"); found && !isAddr(to) {
+		end, port = strings.Trim(before, "[]"), after
 	}
 	if port == "" {
 		return c, fmt.Errorf("%q has no port (example: shop/web:80)", to)

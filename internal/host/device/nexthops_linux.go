@@ -11,12 +11,8 @@ import (
 	"github.com/overweave/overweave/internal/host/nlmsg"
 )
 
-// The oldest version of package unix that we support lacks these constants.
-const (
-	routeNexthopID   = 30 // the route attribute RTA_NH_ID
-	sizeofNhmsg      = 8
-	sizeofNexthopGrp = 8
-)
+// routeNexthopID is the route attribute RTA_NH_ID, which package unix lacks.
+const routeNexthopID = 30
 
 // nexthops holds the kernel's nexthop objects by ID, each as a struct nhmsg with its attributes. If the
 // sysctl nexthop_compat_mode is 0, a route that uses such an object has neither a device nor a gateway.
@@ -29,7 +25,7 @@ func dumpNexthops() (nexthops, error) {
 	}
 	defer c.Close()
 
-	messages, err := nlmsg.Dump(c, unix.RTM_GETNEXTHOP, make([]byte, sizeofNhmsg))
+	messages, err := nlmsg.Dump(c, unix.RTM_GETNEXTHOP, make([]byte, unix.SizeofNhmsg))
 	if errors.Is(err, unix.EOPNOTSUPP) { // before Linux 5.3
 		return nil, nil
 	}
@@ -39,7 +35,7 @@ func dumpNexthops() (nexthops, error) {
 
 	objects := nexthops{}
 	for _, m := range messages {
-		id := nlmsg.After(sizeofNhmsg, m.Data).Get(unix.NHA_ID).Int()
+		id := nlmsg.After(unix.SizeofNhmsg, m.Data).Get(unix.NHA_ID).Int()
 		objects[id] = m.Data
 	}
 	return objects, nil
@@ -47,12 +43,12 @@ func dumpNexthops() (nexthops, error) {
 
 // resolve returns the next hops of an object, which may be a group. Groups cannot be nested.
 func (n nexthops) resolve(id int) (hops []routeHop) {
-	group := nlmsg.After(sizeofNhmsg, n[id]).Get(unix.NHA_GROUP)
+	group := nlmsg.After(unix.SizeofNhmsg, n[id]).Get(unix.NHA_GROUP)
 	if group == nil {
 		return []routeHop{parseNexthop(n[id])}
 	}
 
-	for member := range slices.Chunk(group, sizeofNexthopGrp) { // each starts with its ID
+	for member := range slices.Chunk(group, unix.SizeofNexthopGrp) { // each starts with its ID
 		hops = append(hops, parseNexthop(n[member.Int()]))
 	}
 	return hops
@@ -62,7 +58,7 @@ func (n nexthops) resolve(id int) (hops []routeHop) {
 func parseNexthop(data []byte) routeHop {
 	const flagsAt = 4 // in struct nhmsg
 
-	attrs := nlmsg.After(sizeofNhmsg, data)
+	attrs := nlmsg.After(unix.SizeofNhmsg, data)
 	gateway, _ := netip.AddrFromSlice(attrs.Get(unix.NHA_GATEWAY))
 	return routeHop{
 		device:  attrs.Get(unix.NHA_OIF).Int(),

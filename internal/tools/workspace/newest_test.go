@@ -15,7 +15,8 @@ import (
 )
 
 // testNewestDependencies builds all public packages of the SDK in a project that keeps its dependencies up to date.
-// "go get -u" cannot do that, because it gives up if one module's latest version needs a newer Go.
+// "go get -u" cannot do that, because it gives up if one module's latest version needs a newer Go, and it
+// takes the latest commit of gVisor, which has another API.
 func testNewestDependencies(t *testing.T, w *workspace, m *mirror) {
 	packages, err := importablePackages(w.root)
 	require.NoError(t, err)
@@ -37,23 +38,19 @@ func testNewestDependencies(t *testing.T, w *workspace, m *mirror) {
 	p.run("get", ".")
 
 	after := p.versions()
-	require.NotEqual(t, before, after, "the SDK's minimum versions cannot all be the newest")
+	require.NotEqual(t, before, after, "no module was upgraded, not even an indirect dependency")
 	for _, path := range slices.Sorted(maps.Keys(after)) {
 		t.Log(path, before[path], "=>", after[path])
 	}
 	p.run("build", "-o", os.DevNull, ".")
 }
 
-// newestVersion returns the newest version of a module that the installed Go can build, or else the current version.
+// newestVersion returns the newest release of a module that the installed Go can build, or else the current version.
 func (p project) newestVersion(path, current string) string {
 	toolchain := p.run("env", "GOVERSION")
 
-	// A module without tags, such as gVisor, lists no versions, and has only its latest commit to offer.
 	candidates := strings.Fields(p.run("list", "-m", "-versions", "-f", `{{join .Versions " "}}`, path))
 	candidates = slices.DeleteFunc(candidates, func(v string) bool { return semver.Prerelease(v) != "" })
-	if len(candidates) == 0 {
-		candidates = []string{"latest"}
-	}
 
 	for _, candidate := range slices.Backward(candidates) {
 		out := p.run("list", "-m", "-f", "{{.Version}} {{.GoVersion}}", path+"@"+candidate)

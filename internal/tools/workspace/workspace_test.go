@@ -20,7 +20,7 @@ func writeTree(t *testing.T, files map[string]string) string {
 	return dir
 }
 
-func goMod(path string) string { return "module " + path + "\n\ngo 1.26.0\n" }
+func goMod(path string) string { return "module " + path + "\n\ngo 1.27.0\n" }
 
 func TestIncompatibleChanges(t *testing.T) {
 	old := writeTree(t, map[string]string{
@@ -31,7 +31,7 @@ func TestIncompatibleChanges(t *testing.T) {
 		"examples/weaver/command.go": "package main\nfunc Unreachable() {}\nfunc main() {}",
 	})
 	current := writeTree(t, map[string]string{
-		"go.work":                  "go 1.26.0\nuse .\nuse ./examples/weaver\n",
+		"go.work":                  "go 1.27.0\nuse .\nuse ./examples/weaver\n",
 		"go.mod":                   goMod(sdk),
 		"mesh/a.go":                "package mesh\nfunc Kept() {}\nfunc Added() {}",
 		"examples/weaver/go.mod":   goMod(daemon),
@@ -47,12 +47,12 @@ func TestPinAfterNewPackage(t *testing.T) {
 	const stale = "v0.0.0-20200101000000-0123456789ab"
 	t.Setenv("GOPROXY", "off")
 	dir := writeTree(t, map[string]string{
-		"go.work":                 "go 1.26.0\n\nuse (\n\t.\n\t./examples/weaver\n)\n\nreplace " + sdk + " " + stale + " => ./\n",
+		"go.work":                 "go 1.27.0\n\nuse (\n\t.\n\t./examples/weaver\n)\n\nreplace " + sdk + " " + stale + " => ./\n",
 		"go.mod":                  goMod(sdk),
 		"fresh/a.go":              "package fresh",
 		"examples/weaver/go.mod":  goMod(daemon) + "\nrequire " + sdk + " " + stale + "\n",
 		"examples/weaver/main.go": "package main\nimport _ \"" + sdk + "/fresh\"\nfunc main() {}",
-		"examples/apart/go.work":  "go 1.26.0\nuse .\nreplace " + sdk + " => ../..\n",
+		"examples/apart/go.work":  "go 1.27.0\nuse .\nreplace " + sdk + " => ../..\n",
 		"examples/apart/go.mod":   goMod(sdk+"/examples/apart") + "\nrequire " + sdk + " " + stale + "\n",
 		"examples/apart/main.go":  "package main\nimport _ \"" + sdk + "/fresh\"\nfunc main() {}",
 	})

@@ -12,8 +12,8 @@ import (
 
 	core "k8s.io/api/core/v1"
 	networking "k8s.io/api/networking/v1"
+	"k8s.io/apimachinery/pkg/api/validate/content"
 	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/validation"
 	kubejson "sigs.k8s.io/json"
 
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
@@ -88,10 +88,10 @@ func isNewerField(path string) bool {
 // checkObject rejects objects that decode without an error but cannot mean what their author
 // intended.
 func checkObject(raw []byte, object meta.Object) error {
-	if ns := object.GetNamespace(); ns != "" && len(validation.IsDNS1123Label(ns)) > 0 {
+	if ns := object.GetNamespace(); ns != "" && len(content.IsDNS1123Label(ns)) > 0 {
 		return errors.New("invalid namespace: want lower-case letters, digits and hyphens")
 	}
-	if len(validation.IsDNS1123Subdomain(object.GetName())) > 0 {
+	if len(content.IsDNS1123Subdomain(object.GetName())) > 0 {
 		return errors.New("invalid name: want lower-case letters, digits, hyphens and dots")
 	}
 	switch o := object.(type) {
@@ -111,7 +111,7 @@ func checkObject(raw []byte, object meta.Object) error {
 // otherwise keep a policy from selecting its pod.
 func checkLabels(field string, labels map[string]string) error {
 	for _, key := range slices.Sorted(maps.Keys(labels)) {
-		if len(validation.IsQualifiedName(key))+len(validation.IsValidLabelValue(labels[key])) > 0 {
+		if len(content.IsLabelKey(key))+len(content.IsLabelValue(labels[key])) > 0 {
 			return fmt.Errorf("%s: invalid label %+.320q: %+.70q", field, key, labels[key])
 		}
 	}
