@@ -76,9 +76,10 @@ mv vendor.sum go.sum
 // Docker29 has dockerd and runc. Its API is 1.54, which lacks fields that the proxy adds back.
 func Docker29() Tool {
 	// runc needs cgo, to enter namespaces before the Go runtime starts.
+	// With the engine's own version of x/net, gRPC does not compile on Go 1.27.
 	return fromModules("docker-29", "v2.0.0-beta.14", `
 go mod init engine
-go get github.com/moby/moby/v2/cmd/dockerd@$VERSION
+go get github.com/moby/moby/v2/cmd/dockerd@$VERSION golang.org/x/net@v0.65.0
 `+buildEngine+` -mod=mod github.com/moby/moby/v2/cmd/dockerd
 CGO_ENABLED=1 go install github.com/opencontainers/runc@v1.5.3`)
 }
