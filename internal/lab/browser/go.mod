@@ -4,7 +4,7 @@ go 1.27.0
 
 require (
 	github.com/chromedp/chromedp v0.25.0
-	github.com/overweave/overweave v0.0.0-20270108102409-eebec0412d45
+	github.com/overweave/overweave v0.0.0-20270108120839-fd73a2a1c429
 )
 
 require (
