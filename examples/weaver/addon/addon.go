@@ -56,6 +56,9 @@ type Config struct {
 	// to it, and refuses new pods. The add-on then installs the CNI files although the node is not ready, because
 	// the runtime cannot remove those pods without them.
 	Foreign bool
+	// MayFound is called before this node claims the founding of the address ring. If it returns an
+	// error, the node claims nothing. It may be nil.
+	MayFound func() error
 	// Log receives log messages. If it is nil, they are discarded.
 	Log *slog.Logger
 }

@@ -37,11 +37,22 @@ type condition struct {
 	failure         bool
 }
 
+func networkUnavailable(cause error) condition {
+	return condition{core.NodeNetworkUnavailable, core.ConditionTrue, "WeaverIsNotReady", cause.Error(), true}
+}
+
+// ReportRefusal shows in the node's condition NetworkUnavailable why the add-on does not start. A later
+// [Addon.Run] resets the condition when the node is ready.
+func (a *Addon) ReportRefusal(ctx context.Context, cause error) error {
+	update, _ := networkUnavailable(cause).update(&core.Node{})
+	return a.api.patchNode(ctx, a.Node, []any{update}, nil)
+}
+
 // conditions returns the conditions that the node should have.
 func (h healthState) conditions() (list []condition) {
 	switch {
 	case h.notReady != nil:
-		list = append(list, condition{core.NodeNetworkUnavailable, core.ConditionTrue, "WeaverIsNotReady", h.notReady.Error(), true})
+		list = append(list, networkUnavailable(h.notReady))
 	case h.prepared:
 		list = append(list, condition{core.NodeNetworkUnavailable, core.ConditionFalse, "WeaverIsReady", "weaver connects the pods", false})
 	}

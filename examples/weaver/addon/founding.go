@@ -111,6 +111,9 @@ func (a *Addon) claim(ctx context.Context, r *register, self member) error {
 			err = mayFound(r, a.Node, nodes)
 		}
 	}
+	if err == nil && a.MayFound != nil {
+		err = a.MayFound()
+	}
 	if err == nil {
 		r.enter(self)
 		return nil
@@ -123,16 +126,26 @@ func (a *Addon) claim(ctx context.Context, r *register, self member) error {
 	return err
 }
 
+// IsFounded asks the API server whether another node holds an address ring. It changes nothing, and
+// needs no running daemon.
+func (a *Addon) IsFounded(ctx context.Context) (bool, error) {
+	r, err := a.peekRegister(ctx)
+	if err != nil {
+		return false, err
+	}
+
+	nodes, err := a.listNodes(ctx)
+	return len(r.otherHolders(a.Node, nodes)) > 0, err
+}
+
 // mayFound returns nil if the named node, which has no ring, may create the cluster's ring.
 func mayFound(r *register, name string, nodes []*core.Node) error {
-	isSelf := func(n *core.Node) bool { return n.Name == name }
-
-	if others := slices.DeleteFunc(r.holders(nodes), isSelf); len(others) > 0 {
+	if others := r.otherHolders(name, nodes); len(others) > 0 {
 		return ringHolders(others)
 	}
 
 	// Other nodes would ignore the claim of a node that does not exist.
-	i := slices.IndexFunc(nodes, isSelf)
+	i := slices.IndexFunc(nodes, func(n *core.Node) bool { return n.Name == name })
 	if i < 0 {
 		return fmt.Errorf("the cluster has no Node named %q; set the variable HOSTNAME to this node's name", name)
 	}
@@ -159,6 +172,11 @@ func (r *register) holders(nodes []*core.Node) (holders []*core.Node) {
 
 	slices.SortFunc(holders, func(x, y *core.Node) int { return strings.Compare(x.Name, y.Name) })
 	return holders
+}
+
+// otherHolders returns the holders without the named node.
+func (r *register) otherHolders(name string, nodes []*core.Node) []*core.Node {
+	return slices.DeleteFunc(r.holders(nodes), func(n *core.Node) bool { return n.Name == name })
 }
 
 // ringHolders is the refusal to found a ring, because these nodes count as holding a ring.

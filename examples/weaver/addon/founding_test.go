@@ -2,6 +2,7 @@ package addon
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -126,6 +127,19 @@ func TestOneClaimWins(t *testing.T) {
 
 	require.EqualValues(t, 1, claimTogether())
 	require.Len(t, strings.Fields(server.object.Data[ringlessKey]), all-1)
+}
+
+// TestRefusedClaim checks that a node that may not found the ring leaves no claim for other nodes to wait for.
+func TestRefusedClaim(t *testing.T) {
+	refusal := errors.New("the password is guessable")
+	a, err := New(Config{Node: "self", Control: "/none", API: &rest.Config{}, MayFound: func() error { return refusal }})
+	require.NoError(t, err)
+	a.health.nodes = cache.NewStore(cache.MetaNamespaceKeyFunc)
+	require.NoError(t, a.health.nodes.Add(namedNodes("self")[0]))
+
+	var r register
+	require.ErrorIs(t, a.claim(t.Context(), &r, member{"peer", "self"}), refusal)
+	require.Empty(t, r.members)
 }
 
 // TestOutdatedReports checks that a report does not outlast a rollback to a release that cannot withdraw it.

@@ -39,13 +39,13 @@ func (a *Addon) Membership(ctx context.Context) (Membership, error) {
 		return Membership{}, fmt.Errorf("get node %s: %w", a.Node, err)
 	}
 
-	members, err := a.members(ctx)
+	r, err := a.peekRegister(ctx)
 	if err != nil {
 		return Membership{}, err
 	}
 
 	m := Membership{Cluster: string(system.UID), Leaf: isLeaf(&self)}
-	for _, registered := range members {
+	for _, registered := range r.members {
 		if name, err := peer.Parse(registered.PeerName); err == nil {
 			m.Peers = append(m.Peers, name)
 		}

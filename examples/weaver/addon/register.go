@@ -208,16 +208,16 @@ func (a *Addon) register(ctx context.Context, change func(*register)) error {
 	return errors.New("update the peer list in the ConfigMap: too many conflicting updates")
 }
 
-// members reads the register without creating it. A register that is missing, forbidden or damaged has
+// peekRegister reads the register without creating it. A register that is missing, forbidden or damaged has
 // no members, because waiting would not repair it, and a node can join the network without it.
-func (a *Addon) members(ctx context.Context) ([]member, error) {
+func (a *Addon) peekRegister(ctx context.Context) (register, error) {
 	c, err := a.getConfigMap(ctx)
 	if err != nil && !failures.IsNotFound(err) && !failures.IsForbidden(err) {
-		return nil, fmt.Errorf("get ConfigMap %s: %w", objectName, err)
+		return register{}, fmt.Errorf("get ConfigMap %s: %w", objectName, err)
 	}
 
 	r, _ := readRegister(c) // updates of the register report the damage
-	return r.members, nil
+	return r, nil
 }
 
 // getConfigMap reads the ConfigMap with the register. After an error, the result is empty but not nil.

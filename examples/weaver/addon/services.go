@@ -34,8 +34,8 @@ func (a *Addon) CheckRange(ctx context.Context, pods netip.Prefix) error {
 
 // hasMembers reports whether any node is known to have registered.
 func (a *Addon) hasMembers(ctx context.Context) bool {
-	members, _ := a.members(ctx) // without an answer, no member is known
-	return len(members) > 0
+	r, _ := a.peekRegister(ctx) // without an answer, no member is known
+	return len(r.members) > 0
 }
 
 func (a *Addon) serviceOverlap(ctx context.Context, pods netip.Prefix) error {
