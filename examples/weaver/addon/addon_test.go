@@ -95,6 +95,11 @@ func TestManifest(t *testing.T) {
 	require.Equal(t, odd, c.Image)
 	require.Equal(t, []string{odd}, c.Args)
 	require.Equal(t, core.EnvVar{Name: "V", Value: odd}, c.Env[3])
+
+	// The kubelet starts no pod whose Secret or key is missing, unless the reference is optional.
+	require.Equal(t, &core.SecretKeySelector{LocalObjectReference: core.LocalObjectReference{Name: "s"}, Key: "s"}, c.Env[1].ValueFrom.SecretKeyRef)
+	require.NotContains(t, out.String(), "optional")
+
 	const week = 7 * 24 * 3600
 	require.NotNil(t, c.StartupProbe, "a node that waits for the API server is not restarted")
 	require.Greater(t, c.StartupProbe.PeriodSeconds*c.StartupProbe.FailureThreshold, int32(week))

@@ -26,7 +26,8 @@ var semanticVersion = regexp.MustCompile(`^v?(\d+\.\d+\.\d+([-+][\w.+-]+)?)$`)
 
 // WriteChart writes a Helm chart as a gzipped tar archive. The chart renders the same objects as
 // [Manifest.Write], and m provides its default values. If version is not a semantic version, the
-// chart's version is 0.0.0.
+// chart's version is 0.0.0. The chart refuses to render unless its values set a password or
+// --min-security none.
 func (m Manifest) WriteChart(w io.Writer, version string) error {
 	chart := map[string]any{
 		"apiVersion": "v2", "name": "weaver", "version": "0.0.0", "appVersion": version,
@@ -41,6 +42,9 @@ func (m Manifest) WriteChart(w io.Writer, version string) error {
 	if err := errors.Join(errChart, errValues, errSchema); err != nil {
 		return err
 	}
+
+	refusal := noPassword("--set passwordSecret=weave-passwd", "--set 'args={--min-security=none}'")
+
 	compressed := gzip.NewWriter(w)
 	archive := tar.NewWriter(compressed)
 	for _, f := range []struct {
@@ -50,6 +54,7 @@ func (m Manifest) WriteChart(w io.Writer, version string) error {
 		{"Chart.yaml", chartText}, {"values.schema.json", schema},
 		{"values.yaml", slices.Concat(values, []byte("\n"), chartValues)},
 		{"defaults.yaml", chartValues}, // templates cannot read values.yaml
+		{"no-password.txt", []byte(refusal.Error())},
 		{"templates/_manifest.tpl", []byte(moreLabels + `{{define "weaver.manifest"}}` + manifest + "{{end}}\n")},
 		{"templates/weaver.yaml", chartTemplate},
 	} {

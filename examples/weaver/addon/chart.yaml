@@ -6,25 +6,31 @@
 {{- $_ := set $values "podLabels" (merge (dict) $values.podLabels $values.labels) }}
 
 {{- range (include "weaver.manifest" $values | fromYaml).items | required "the values do not render a valid manifest" }}
-{{- if eq .kind "DaemonSet" }}{{ include "weaver.checkEncryption" . }}{{ end }}
+{{- if eq .kind "DaemonSet" }}{{ include "weaver.checkEncryption" (dict "daemonSet" . "files" $.Files) }}{{ end }}
 ---
 {{ toYaml . }}
 {{- end }}
 
-{{- /* A node with a password and a node without one connect only if the first has --min-security none. */}}
 {{- define "weaver.checkEncryption" }}
+{{- /* The patterns match containers in JSON. The API server omits an empty value, and the manifest does not. */}}
+{{- $password := `"WEAVE_PASSWORD","value(From"|":"[^"])|--password` }}
+{{- $optional := `min-security\W+(?i:none)` }}
+{{- $after := toJson .daemonSet.spec.template.spec.containers }}
+
+{{- /* A node with a password and a node without one connect only if the first has --min-security none. */}}
 {{- $installed := lookup "apps/v1" "DaemonSet" "kube-system" "weave-net" }}
 {{- if $installed }}
 {{- $before := toJson $installed.spec.template.spec.containers }}
-{{- $after := toJson .spec.template.spec.containers }}
-{{- $password := "WEAVE_PASSWORD|--password" }}
-{{- $optional := "min-security\\W+none" }}
 {{- if and (regexMatch $password $after) (not (regexMatch $password $before)) (not (regexMatch $optional $after)) }}
 {{- fail "adding a password in one step would cut off the first node; upgrade with the password and --set 'args={--min-security=none}', wait for the rollout, and then upgrade again without that argument" }}
 {{- end }}
 {{- if and (regexMatch $password $before) (not (regexMatch $password $after)) (not (regexMatch $optional $before)) }}
-{{- fail "removing the password in one step would cut off the first node; keep passwordSecret, or first upgrade with --set 'args={--min-security=none}' and wait for the rollout" }}
+{{- fail "removing the password in one step would cut off the first node; keep passwordSecret, or first upgrade with the password and --set 'args={--min-security=none}', and wait for the rollout" }}
 {{- end }}
+{{- end }}
+
+{{- if not (or (regexMatch $password $after) (regexMatch $optional $after)) }}
+{{- fail (.files.Get "no-password.txt") }}
 {{- end }}
 {{- end }}
 

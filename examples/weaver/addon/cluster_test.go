@@ -33,6 +33,12 @@ func TestMain(m *testing.M) { labtest.Main(m) }
 
 const patience = 5 * time.Minute
 
+// password is the password of the test clusters, and withPassword is the variable that sets it.
+const (
+	password     = "k7Qm2ZxW9cVb4NpL6tRy8HsD3fGj5AeU"
+	withPassword = "WEAVE_PASSWORD=" + password
+)
+
 // cluster is a cluster of two nodes with the add-on.
 type cluster struct {
 	*kube.Cluster
@@ -155,7 +161,7 @@ func (c *cluster) importImage(name, weaver string, nodes ...*kube.Node) {
 }
 
 func (c *cluster) createSecret() {
-	c.kubectl("", "create", "secret", "generic", "-n", "kube-system", "weave-passwd", "--from-literal=weave-passwd=secret")
+	c.kubectl("", "create", "secret", "generic", "-n", "kube-system", "weave-passwd", "--from-literal=weave-passwd="+password)
 }
 
 // report returns the state of a node's daemon. It does not need the kubelet.

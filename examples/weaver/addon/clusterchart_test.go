@@ -16,6 +16,7 @@ import (
 )
 
 const values = `passwordSecret: ""
+args: [--min-security=none]
 labels: {team: network}
 annotations: {owner: platform}
 podLabels: {scrape: "yes"}
@@ -117,17 +118,17 @@ func (c *cluster) checkSubchart(chart string) {
 // happens anyway, and that the first of the two steps repairs the cluster. That rollout also turns on
 // flow records for the next tests, and testRequirePassword is the second step.
 func (c *cluster) testAddPassword(a2 string) {
-	password := []string{"--set", "passwordSecret=weave-passwd"}
-	firstStep := append([]string{"--set", "args={--min-security=none,--flow-records}"}, password...)
-	_, err := c.Helm(c.t.Context(), c.release("upgrade", password...)...)
-	require.ErrorContains(c.t, err, "--min-security=none")
+	secondStep := []string{"--set", "passwordSecret=weave-passwd", "--set-json", "args=[]"}
+	firstStep := []string{"--set", "passwordSecret=weave-passwd", "--set", "args={--min-security=none,--flow-records}"}
+	_, err := c.Helm(c.t.Context(), c.release("upgrade", secondStep...)...)
+	require.ErrorContains(c.t, err, "adding a password in one step")
 
 	c.helm(c.release("upgrade", firstStep...)...) // with OnDelete, no pod takes this step
-	c.helm(c.release("upgrade", password...)...)
+	c.helm(c.release("upgrade", secondStep...)...)
 	_, err = c.Helm(c.t.Context(), c.release("upgrade")...)
 	require.ErrorContains(c.t, err, "removing the password")
 	c.restartSecondAddon()
-	c.eventually("it has a password and other nodes have none; to turn on encryption, roll out the password with the argument --min-security=none", func() string {
+	c.eventually("roll out the password with the argument --min-security=none", func() string {
 		return c.kubectl("", "get", "node", "node2", "-o", `jsonpath={.status.conditions[?(@.type=="NetworkUnavailable")].message}`)
 	})
 	require.Equal(c.t, "False", c.kubectl("", "get", "node", "node1", "-o", `jsonpath={.status.conditions[?(@.type=="NetworkUnavailable")].status}`))

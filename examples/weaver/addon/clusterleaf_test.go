@@ -92,7 +92,7 @@ func TestClusterLeaf(t *testing.T) {
 	dnsmasq := labtest.RequireTool(t, "dnsmasq", "dnsmasq-base")
 	c := newCluster(t, kube.NewPublic)
 	c.createSecret()
-	c.kubectl(c.manifest(c.weaver, "weaver", "--", "--min-security=pake"), "apply", "-f", "-")
+	c.kubectl(c.manifest(c.weaver, "weaver"), "apply", "-f", "-")
 	c.ready()
 
 	leaf, err := c.AddNodeBehindNAT(t.Context(), "overweave/leaf=true")

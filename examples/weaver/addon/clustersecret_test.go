@@ -33,7 +33,9 @@ func (c *cluster) testRotation(from, to string) {
 		own, _, _ = strings.Cut(own, "\n")
 		return strings.TrimSpace(own), err // the command fails while the nodes differ
 	}
-	for i, text := range []string{"secret", "# keyring\nsecret\nrotated\n", "# keyring\nrotated\nsecret\n", "rotated"} {
+	const rotated = "Ue5jGf3DsH8yRt6LpN4bVc9WxZ2mQ7kA"
+	keyring := func(first, second string) string { return "# keyring\n" + first + "\n" + second + "\n" }
+	for i, text := range []string{password, keyring(password, rotated), keyring(rotated, password), rotated} {
 		patch, err := json.Marshal(map[string]any{"stringData": map[string]string{"weave-passwd": text}})
 		require.NoError(c.t, err)
 		c.kubectl("", "patch", "secret", "-n", "kube-system", "weave-passwd", "-p", string(patch))

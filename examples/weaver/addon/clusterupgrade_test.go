@@ -32,12 +32,13 @@ spec: {podSelector: {matchLabels: {app: server}}, ingress: [{from: [{podSelector
 
 // TestClusterUpgrade installs the latest release, so that the nodes' files and the ConfigMap come from that
 // release. It then upgrades the add-on, rolls it back and upgrades it again, while connections are open.
+// Each version runs with a password and its own default of --min-security.
 func TestClusterUpgrade(t *testing.T) {
 	released := daemontest.LastRelease(t)
 	c := newCluster(t, kube.New)
 	c.importImage("released", released, c.Nodes...)
 	rollOut := func(weaver, image string) {
-		c.kubectl(c.manifest(weaver, image, "--", "--min-security=pake"), "apply", "-f", "-")
+		c.kubectl(c.manifest(weaver, image), "apply", "-f", "-")
 		c.ready()
 	}
 

@@ -32,10 +32,28 @@ const moreLabels = `{{- define "weaver.more"}}{{range $key, $value := .}}, {{toJ
 //go:embed values.yaml
 var chartValues []byte
 
+// ErrNoPassword is the refusal to render a manifest that has no password and does not ask for an open network.
+var ErrNoPassword = noPassword("--password-secret weave-passwd", "-- --min-security none")
+
+// noPassword words that refusal. The arguments are the options that name the Secret and that admit
+// peers without a password, which differ between the command and the chart.
+func noPassword(secret, open string) error {
+	return fmt.Errorf(`no password is set, so any host or pod could join the network; create a Secret, and pass %[1]s:
+
+    kubectl create secret generic -n kube-system weave-passwd --from-literal=weave-passwd="$(head -c 24 /dev/urandom | base64)"
+
+A cluster that is running without a password needs two rollouts, or its nodes refuse each other:
+
+    1. %[1]s %[2]s
+    2. %[1]s
+
+To run without a password, pass only %[2]s`, secret, open)
+}
+
 // Manifest holds the settings for the manifest that installs the add-on.
 type Manifest struct {
 	Image  string
-	Secret string // name of the password's Secret and of its key; empty disables encryption
+	Secret string // name of the password's Secret and of its key; may be empty
 	Args   []string
 	Env    []Variable
 	// CNIBinDir and CNIConfDir are the directories in which the nodes' container runtime looks for

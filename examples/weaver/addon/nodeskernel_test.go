@@ -47,10 +47,9 @@ func TestNodesWithOpenVSwitchAndESP(t *testing.T) {
 		return
 	}
 
-	const password = "WEAVE_PASSWORD=k7Qm2ZxW9cVb4NpL6tRy8HsD3fGj5AeU"
 	c := r.cluster()
 	a, b := c.node("a", 1), c.node("b", 2)
-	r.await(a.start(password), b.start(password))
+	r.await(a.start(withPassword), b.start(withPassword))
 	db, web, other := a.pod("db"), b.pod("web"), b.pod("other")
 	other.reaches(db.addr)
 
@@ -74,7 +73,7 @@ func TestNodesWithOpenVSwitchAndESP(t *testing.T) {
 		require.NoError(t, r.pingsAsESP(web, db))
 		require.Error(t, other.ping(db.addr))
 
-		r.await(a.start(password), b.start(password))
+		r.await(a.start(withPassword), b.start(withPassword))
 		check()
 		stream.GoOn()
 	}

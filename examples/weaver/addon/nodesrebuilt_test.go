@@ -38,13 +38,10 @@ func (p *pod) remove() {
 
 // TestNodesRebuiltWithOtherSettings builds a cluster again with another pod range, and without its password.
 func TestNodesRebuiltWithOtherSettings(t *testing.T) {
-	const (
-		password = "WEAVE_PASSWORD=k7Qm2ZxW9cVb4NpL6tRy8HsD3fGj5AeU"
-		podRange = "10.64.0.0/16"
-	)
+	const podRange = "10.64.0.0/16"
 	r := newRig(t)
 	first := r.cluster()
-	a := first.node("a", 1).start(password)
+	a := first.node("a", 1).start(withPassword)
 	r.await(a)
 	old := a.pod("coredns")
 

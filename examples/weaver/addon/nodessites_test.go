@@ -20,7 +20,6 @@ func (r *rig) withExternalIP(k int) func(*core.Node) {
 // TestNodesAtSitesWithTheSameAddresses runs a cluster in three private networks with one prefix. From a, the
 // InternalIP of b leads to a itself, and the InternalIP of c leads to another cluster with another password.
 func TestNodesAtSitesWithTheSameAddresses(t *testing.T) {
-	const password = "WEAVE_PASSWORD=k7Qm2ZxW9cVb4NpL6tRy8HsD3fGj5AeU"
 	r := newRig(t)
 	cluster := r.cluster()
 	east := r.natSite(1, "172.16.0.0/24")
@@ -32,17 +31,17 @@ func TestNodesAtSitesWithTheSameAddresses(t *testing.T) {
 
 	a := cluster.join(east.machine("a", 2), r.withExternalIP(1))
 	east.publish(a)
-	r.await(a.start(password))
+	r.await(a.start(withPassword))
 	db := a.pod("db")
 
 	b := cluster.join(west.machine("b", 2), r.withExternalIP(2))
 	west.publish(b)
-	r.await(b.start(password))
+	r.await(b.start(withPassword))
 	b.pod("web").reaches(db.addr)
 
 	// This node can only dial out.
 	c := cluster.join(home.machine("c", 3))
-	r.await(c.start(password))
+	r.await(c.start(withPassword))
 	c.pod("shop").reaches(db.addr)
 
 	r.await(a, b, stranger)
@@ -58,11 +57,11 @@ func TestNodesAtSitesWithTheSameAddresses(t *testing.T) {
 	// The stored targets still have the ExternalIP.
 	cluster.Stop()
 	b.reboot()
-	b.start(password).awaitOutput("status peers", "(a)")
+	b.start(withPassword).awaitOutput("status peers", "(a)")
 	b.awaitOutput("status --json", "a@172.16.0.2+192.0.2.1")
 
 	// The last release can read them.
 	b.stop(syscall.SIGTERM)
 	b.weaver = r.released()
-	b.start(password).awaitOutput("status --json", "a@172.16.0.2+192.0.2.1")
+	b.start(withPassword).awaitOutput("status --json", "a@172.16.0.2+192.0.2.1")
 }

@@ -122,7 +122,8 @@ func (m *machine) sh(script string) string {
 	return string(out)
 }
 
-// start starts the add-on with further variables, given as NAME=VALUE. Nothing restarts it.
+// start starts the add-on with further variables, given as NAME=VALUE. Nothing restarts it. As in our
+// manifest, the working tree's add-on gets --min-security=none if the variables have no password.
 func (m *machine) start(env ...string) *machine {
 	t := m.rig.t
 	t.Helper()
@@ -137,8 +138,14 @@ func (m *machine) start(env ...string) *machine {
 	require.NoError(t, err)
 	defer log.Close()
 
+	args := []string{"cluster", "run"}
+	setsPassword := func(v string) bool { return strings.HasPrefix(v, "WEAVE_PASSWORD=") }
+	if m.weaver == m.rig.weaver && !slices.ContainsFunc(env, setsPassword) {
+		args = append(args, "--min-security=none")
+	}
+
 	// The lab kills the add-on, after explain has asked for its status.
-	cmd := m.command(context.Background(), m.weaver, "cluster", "run")
+	cmd := m.command(context.Background(), m.weaver, args...)
 	if m.weaveNetManifest {
 		launcher := filepath.Join(t.TempDir(), "launch.sh")
 		require.NoError(t, os.Symlink(m.weaver, launcher))

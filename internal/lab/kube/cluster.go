@@ -111,8 +111,12 @@ func (c *Cluster) Kubectl(ctx context.Context, input string, args ...string) (st
 
 // Helm runs helm on the first node, and returns its output.
 func (c *Cluster) Helm(ctx context.Context, args ...string) (string, error) {
+	return helm(ctx, c.Nodes[0].Command, c.dir, args)
+}
+
+func helm(ctx context.Context, command func(context.Context, string, ...string) *lab.Cmd, dir string, args []string) (string, error) {
 	program := programOf(toolbox.Helm(), "helm")
-	out, err := c.Nodes[0].Command(ctx, program, append([]string{"--kubeconfig", c.path("kubeconfig")}, args...)...).CombinedOutput()
+	out, err := command(ctx, program, append([]string{"--kubeconfig", filepath.Join(dir, "kubeconfig")}, args...)...).CombinedOutput()
 	if err != nil {
 		err = fmt.Errorf("helm %s: %w: %s", strings.Join(args, " "), err, out)
 	}

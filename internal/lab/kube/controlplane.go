@@ -75,6 +75,11 @@ func (p *ControlPlane) Kubectl(ctx context.Context, input string, args ...string
 	return kubectl(ctx, p.host.Command, p.dir, input, args)
 }
 
+// Helm runs helm as an administrator, and returns its output.
+func (p *ControlPlane) Helm(ctx context.Context, args ...string) (string, error) {
+	return helm(ctx, p.host.Command, p.dir, args)
+}
+
 // run starts a component in the background, and appends its output to NAME.log.
 func (p *ControlPlane) run(command []string) (*lab.Cmd, error) {
 	log, err := os.OpenFile(filepath.Join(p.dir, command[0]+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)

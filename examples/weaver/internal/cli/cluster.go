@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/addon"
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
+	"github.com/overweave/overweave/mesh"
 )
 
 // newClusterCommand returns the commands for the add-on of a Kubernetes cluster.
@@ -59,8 +61,9 @@ func newManifest() *cobra.Command {
 		Use:   "manifest [-- FLAG...]",
 		Short: "Print the manifest that installs the add-on",
 		Long: `Print the manifest that installs the add-on. Flags after "--" are passed to "weaver launch".
+The add-on needs --password-secret, unless you pass "-- --min-security none" to let any host join.
 The manifest replaces all settings of an installed add-on, so repeat them, and run "kubectl diff" before "kubectl apply".`,
-		Example: "  weaver cluster manifest --password-secret weave-passwd -- --min-security pake > weaver.yaml",
+		Example: "  weaver cluster manifest --password-secret weave-passwd > weaver.yaml",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			for _, v := range env {
 				name, value, found := strings.Cut(v, "=")
@@ -70,7 +73,7 @@ The manifest replaces all settings of an installed add-on, so repeat them, and r
 				m.Env = append(m.Env, addon.Variable{Name: name, Value: value})
 			}
 			m.Args = args
-			if err := errors.Join(m.Validate(), checkManifestFlags(m)); err != nil { // fail here rather than in every pod
+			if err := errors.Join(m.Validate(), checkManifestFlags(m, chart)); err != nil { // fail here rather than in every pod
 				return err
 			}
 			if chart {
@@ -81,7 +84,7 @@ The manifest replaces all settings of an installed add-on, so repeat them, and r
 	}
 	s := cmd.Flags()
 	s.StringVar(&m.Image, "image", "overweave/weaver:"+version, "container image")
-	s.StringVar(&m.Secret, "password-secret", "", "name of the Secret that holds the password, under a key of the same name (default: no encryption)")
+	s.StringVar(&m.Secret, "password-secret", "", "name of the Secret that holds the password, under a key of the same name")
 	s.StringArrayVar(&env, "env", nil, "environment variable for the add-on, as NAME=VALUE, such as IPALLOC_RANGE=10.0.0.0/16")
 	s.StringVar(&m.CNIBinDir, "cni-bin-dir", "/opt/cni/bin", "directory in which the nodes' container runtime looks for CNI plugins")
 	s.StringVar(&m.CNIConfDir, "cni-conf-dir", "/etc/cni/net.d", "directory in which the nodes' container runtime looks for CNI configurations")
@@ -90,7 +93,8 @@ The manifest replaces all settings of an installed add-on, so repeat them, and r
 }
 
 // checkManifestFlags checks the flags that the daemon gets from a manifest's arguments and variables.
-func checkManifestFlags(m addon.Manifest) error {
+// A chart needs no password yet, because it checks its values when Helm renders it.
+func checkManifestFlags(m addon.Manifest, chart bool) error {
 	values := map[string]string{"HOSTNAME": "node"}
 	for _, v := range m.Env {
 		values[v.Name] = v.Value
@@ -106,9 +110,17 @@ func checkManifestFlags(m addon.Manifest) error {
 	if _, err := netip.ParsePrefix(env.Expose); env.Expose != "" && err != nil {
 		return fmt.Errorf("variable WEAVE_EXPOSE_IP: invalid address %q (example: 10.32.0.1/12)", env.Expose)
 	}
-	if m.Secret != "" || values["WEAVE_PASSWORD"] != "" || f.Changed("password-file") {
-		_ = f.Set("password", "known only in the pod") // for --min-security; a string flag takes any value
+
+	// The pods do not inherit this command's environment, so neither a password nor an exemption in it counts.
+	fromVariable := m.Secret != "" || values["WEAVE_PASSWORD"] != ""
+	fromFlag := f.Lookup("password").Value.String() != "" || f.Lookup("password-file").Value.String() != ""
+	open := strings.EqualFold(f.Lookup("min-security").Value.String(), string(mesh.SecurityNone))
+	if fromVariable || fromFlag || chart {
+		_ = f.Set("password", rand.Text()) // stands for the pod's password; a string flag takes any value
+	} else if !open {
+		return addon.ErrNoPassword
 	}
+
 	c, err := f.values(env.Peers) // without --password-file, which names a file in the pod
 	if err != nil {
 		return err

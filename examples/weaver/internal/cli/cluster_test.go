@@ -52,7 +52,7 @@ func TestManifestRefusals(t *testing.T) {
 		cmd.SilenceUsage = true
 		cmd.SetOut(&out)
 		cmd.SetErr(io.Discard)
-		cmd.SetArgs(strings.Fields(args))
+		cmd.SetArgs(strings.Fields("--password-secret passwd " + args))
 		if err := cmd.Execute(); want == "" {
 			require.NoError(t, err)
 			require.Contains(t, out.String(), `path: "/usr/lib/cni"`)
@@ -61,6 +61,35 @@ func TestManifestRefusals(t *testing.T) {
 			require.Empty(t, out.String())
 		}
 	}
+}
+
+// TestManifestNeedsPassword checks that an open network has to be requested in the manifest itself.
+func TestManifestNeedsPassword(t *testing.T) {
+	t.Setenv("WEAVE_PASSWORD", "k7Qm2ZxW9cVb4NpL6tRy8HsD3fGj5AeU")
+	t.Setenv("WEAVER_INSECURE", "1")
+	render := func(args string) (string, error) {
+		return weaver(t, strings.Fields("cluster manifest "+args)...)
+	}
+
+	for _, args := range []string{
+		"", "--password-secret=", "--env WEAVE_PASSWORD=", "-- --password=",
+		"-- --min-security legacy", "-- --min-security pake", "--env EXTRA_ARGS=--min-security=none -- --min-security pake",
+	} {
+		out, err := render(args)
+		require.ErrorIs(t, err, addon.ErrNoPassword, args)
+		require.NotContains(t, out, "DaemonSet", args)
+	}
+
+	for _, args := range []string{
+		"--password-secret passwd", "--password-secret passwd -- --min-security pake", "--password-secret passwd -- --min-security none",
+		"-- --min-security none", "--env EXTRA_ARGS=--min-security=none", "-- --password-file /weavedb/password",
+	} {
+		out, err := render(args)
+		require.NoError(t, err, args)
+		require.Contains(t, out, "DaemonSet", args)
+	}
+
+	require.NoError(t, checkManifestFlags(addon.Manifest{}, true), "Helm makes the check for a chart")
 }
 
 // blackHole is an API server that never responds.

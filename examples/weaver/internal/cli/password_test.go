@@ -98,12 +98,3 @@ func FuzzIdentities(f *testing.F) {
 		}
 	})
 }
-
-func TestManifestWithMinSecurity(t *testing.T) {
-	t.Setenv("WEAVE_PASSWORD", "")
-	out, err := weaver(t, "cluster", "manifest", "--password-secret", "passwd", "--", "--min-security", "pake")
-	require.NoError(t, err)
-	require.Contains(t, out, "--min-security")
-	_, err = weaver(t, "cluster", "manifest", "--", "--min-security", "pake")
-	require.ErrorContains(t, err, "pake requires a password")
-}
