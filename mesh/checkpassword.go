@@ -27,7 +27,6 @@ func CheckPassword(conn net.Conn, password []byte, minSecurity Security) (Securi
 	}
 	if len(password) > 0 {
 		h.Password, h.AllowUnencrypted, h.RequirePAKE = password, least == auth.None, least == auth.PAKE
-		h.AwaitHeader = h.RequirePAKE
 		_, h.Identity, _ = ed25519.GenerateKey(nil) // never fails
 	}
 	s, err := h.Run(conn, conn)

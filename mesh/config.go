@@ -33,7 +33,8 @@ const (
 	defaultGossipInterval = 30 * time.Second
 )
 
-// Config configures a [Router]. Only Name is required. [New] makes a copy of the Config.
+// Config configures a [Router]. Name is required, and so is either Password or Plaintext. [New] makes a copy
+// of the Config.
 type Config struct {
 	// Name identifies this peer and must be unique in the mesh.
 	Name peer.Name
@@ -73,15 +74,22 @@ type Config struct {
 	// default, peers dial the address from which this peer's connections come, and fall back to its
 	// local addresses. Older peers always dial the source address, but use the advertised port.
 	Advertise netip.AddrPort
-	// Password is the shared secret of the mesh. Without any password, connections are neither
-	// encrypted nor authenticated.
+	// Password is the shared secret of the mesh, which authenticates the peers and encrypts their traffic.
+	// Use a random password, such as the result of [crypto/rand.Text].
 	Password []byte
 	// Passwords lists further passwords to accept, for example during a rotation. Together with
 	// Password there may be up to 8. When dialling, the router tries Password first, and then these
 	// passwords in order. See [Router.SetPasswords].
 	Passwords [][]byte
-	// MinSecurity is the weakest handshake to accept if there is a password. Empty means
-	// [SecurityLegacy], which admits older peers. Use [SecurityPAKE] once all peers support it.
+	// Plaintext must be set to run without a password, except on a network of package meshtest. Any host
+	// that reaches this peer can then join the mesh and read its traffic.
+	Plaintext bool
+	// AllowWeakPassword accepts a password that looks like a placeholder, such as "${PASSWORD}", for a
+	// mesh that still has to be rotated to a real password.
+	AllowWeakPassword bool
+	// MinSecurity is the weakest handshake to accept if there is a password. Empty means [SecurityPAKE].
+	// Weave Net peers need [SecurityLegacy]. [SecurityNone] admits any host, and implies Plaintext if there
+	// is no password.
 	MinSecurity Security
 	// IdentityKey authenticates this peer in a [SecurityPAKE] handshake. Other peers can revoke the
 	// peer by the public key; see [Router.SetRevoked]. If it is nil, the router generates a key
@@ -148,7 +156,7 @@ type Config struct {
 	// send only the differences. Zero means 30 seconds.
 	GossipInterval time.Duration
 	// NoDeltas disables the protocol extensions, so that the peer speaks only Weave Net's protocol. It
-	// is meant for tests and measurements.
+	// is meant for tests and measurements. With a password, it needs [SecurityLegacy].
 	NoDeltas bool
 	// Switch is the data plane, which carries Ethernet frames. If it is nil, connections count as
 	// established immediately, and Weave Net peers close their connections to this peer after a minute.

@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/overweave/overweave/internal/format/password"
+	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/internal/auth"
 	"github.com/overweave/overweave/mesh/internal/loop"
@@ -29,8 +31,8 @@ type Security string
 const (
 	// SecurityNone is neither encrypted nor authenticated.
 	SecurityNone Security = "none"
-	// SecurityLegacy is the handshake of Weave Net and of older versions of this package. An attacker
-	// who takes part in it can run an offline dictionary attack on the password.
+	// SecurityLegacy is the handshake of Weave Net. An attacker who takes part in it can run an offline
+	// dictionary attack on the password.
 	SecurityLegacy Security = "legacy"
 	// SecurityPAKE is a password-authenticated key exchange. It resists offline guessing,
 	// authenticates each peer's identity key, and lets an open connection switch to a new password.
@@ -45,12 +47,20 @@ func (s Security) level() (auth.Level, error) {
 	switch s {
 	case SecurityNone:
 		return auth.None, nil
-	case SecurityLegacy, "":
+	case SecurityLegacy:
 		return auth.Legacy, nil
-	case SecurityPAKE:
+	case SecurityPAKE, "":
 		return auth.PAKE, nil
 	}
 	return 0, fmt.Errorf("unknown security level %q (valid: none, legacy, pake)", string(s))
+}
+
+// levelFor is like level, but refuses an explicit demand for the PAKE that cannot be met.
+func (s Security) levelFor(passwords [][]byte) (auth.Level, error) {
+	if s == SecurityPAKE && len(passwords) == 0 {
+		return 0, errors.New("the minimum security requires a password")
+	}
+	return s.level()
 }
 
 // Passwords returns a copy of the current passwords.
@@ -70,7 +80,7 @@ func (r *Router) SetPasswords(passwords ...[]byte) error {
 		if len(passwords) == 0 && len(p.Passwords) > 0 && p.Min != auth.None {
 			return errors.New("cannot remove all passwords unless the minimum security is none")
 		}
-		p.Passwords, err = auth.Keyring(passwords)
+		p.Passwords, err = r.keys.cfg.keyring(passwords)
 		return err
 	})
 }
@@ -82,7 +92,7 @@ func (r *Router) SetPasswords(passwords ...[]byte) error {
 // an encrypted connection as soon as both have a password, which can lose frames for a few round trips.
 func (r *Router) SetMinSecurity(s Security) error {
 	return r.keys.update(func(p *auth.Policy) (err error) {
-		p.Min, err = s.level()
+		p.Min, err = s.levelFor(p.Passwords)
 		return err
 	})
 }
@@ -109,23 +119,59 @@ func (c *Config) policy() (p *auth.Policy, err error) {
 	if len(c.Password) > 0 {
 		passwords = append([][]byte{c.Password}, passwords...)
 	}
-	if p.Passwords, err = auth.Keyring(passwords); err != nil {
-		return nil, fmt.Errorf("Config.Passwords: %w", err)
+	if p.Passwords, err = c.keyring(passwords); err != nil {
+		return nil, fmt.Errorf("Config.Password: %w", err)
 	}
-	if p.Min, err = c.MinSecurity.level(); err != nil {
+	if p.Min, err = c.MinSecurity.levelFor(p.Passwords); err != nil {
 		return nil, fmt.Errorf("Config.MinSecurity: %w", err)
 	}
+	if err := c.checkPlaintext(p); err != nil {
+		return nil, err
+	}
+
 	if len(c.IdentityKey) != ed25519.PrivateKeySize {
 		return nil, fmt.Errorf("Config.IdentityKey has %d bytes, want %d", len(c.IdentityKey), ed25519.PrivateKeySize)
 	}
 	return p, c.checkPolicy(p)
 }
 
-func (c *Config) checkPolicy(p *auth.Policy) error {
-	if p.Min == auth.PAKE && c.NoDeltas {
-		return errors.New("Config.NoDeltas disables the handshake that the minimum security requires")
+// keyring returns a copy of passwords, or an error if they cannot be used.
+func (c *Config) keyring(passwords [][]byte) ([][]byte, error) {
+	ring, err := auth.Keyring(passwords)
+	if err != nil || c.AllowWeakPassword {
+		return ring, err
 	}
-	return p.Validate()
+
+	for _, p := range ring {
+		if password.IsPlaceholder(string(p)) {
+			return nil, errors.New("the password looks like a placeholder; use a random password, or set AllowWeakPassword")
+		}
+	}
+	return ring, nil
+}
+
+// checkPlaintext returns an error unless the program has chosen between a password and plaintext. An unset
+// variable must not open the mesh to strangers.
+func (c *Config) checkPlaintext(p *auth.Policy) error {
+	if len(p.Passwords) > 0 {
+		if c.Plaintext {
+			return errors.New("Config.Password and Config.Plaintext are both set")
+		}
+		return nil
+	}
+
+	_, inMemory := c.Network.(optional.InMemoryNetwork)
+	if c.Plaintext || p.Min == auth.None || inMemory {
+		return nil
+	}
+	return errors.New("missing Config.Password; to let any host join and read the traffic, set Config.Plaintext")
+}
+
+func (c *Config) checkPolicy(p *auth.Policy) error {
+	if c.NoDeltas && p.Min == auth.PAKE && len(p.Passwords) > 0 {
+		return errors.New("Config.NoDeltas disables the PAKE; set Config.MinSecurity to SecurityLegacy")
+	}
+	return nil
 }
 
 // A keyGuard applies the passwords and revocations to handshakes and to open connections.

@@ -242,6 +242,9 @@ var (
 	// ErrOutdated means that this peer has refused the other end, whose release of Overweave is too old. It wraps
 	// ErrIncompatible. Weave Net is never refused for its age.
 	ErrOutdated = reason.ErrOutdated
+	// ErrNoPAKE means that this peer has refused the other end, which offers only Weave Net's handshake; see
+	// [Config.MinSecurity]. It wraps ErrIncompatible.
+	ErrNoPAKE = reason.ErrNoPAKE
 	// ErrLimit means that the connection was closed because either end reached its connection limit.
 	ErrLimit = reason.ErrLimit
 	// ErrRevoked means that this peer has refused the other end; see [Router.SetRevoked].

@@ -80,6 +80,7 @@ func (b *builder) engineConfig(sockets *compose.Sockets, targets []string) compo
 	c.Mesh.ShortID = b.store.ShortID()
 	c.Mesh.IdentityKey = b.key
 	c.Mesh.Password = []byte(b.config.Password)
+	c.Mesh.Plaintext = b.config.Plaintext
 	c.Mesh.Targets = targets
 	c.Mesh.DefaultPort = s.Mesh.Listen.Port()
 	return c

@@ -62,6 +62,7 @@ type Node struct {
 	hosts       *hosts.Tracker
 	announced   *settings.Peers
 	terms       nodeext.Terms
+	lab         bool // a missing password is no problem
 	supervised  bool // see nodeext.Options
 	found       adopt.Inventory
 	leftovers   []hostaddr.Leftover
@@ -97,6 +98,7 @@ func Join(ctx context.Context, c Config) (*Node, error) {
 	n := &Node{
 		machine:    m,
 		terms:      options.Terms,
+		lab:        options.Lab || m.Underlay != nil,
 		supervised: options.Supervised,
 		log:        cmp.Or(c.Log, slog.New(slog.DiscardHandler)),
 		done:       make(chan struct{}),

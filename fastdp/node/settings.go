@@ -31,7 +31,7 @@ func (b *builder) record() settings.Record {
 		r.Domain, r.Resolver = strings.ToLower(strings.Trim(s.Resolver.Domain, ".")), s.ResolverAddr
 	}
 	if b.config.Password != "" {
-		r.Security = cmp.Or(s.Mesh.MinSecurity, mesh.SecurityLegacy)
+		r.Security = cmp.Or(s.Mesh.MinSecurity, mesh.SecurityPAKE)
 	}
 	return r
 }

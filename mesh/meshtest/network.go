@@ -113,6 +113,9 @@ type Host struct {
 	addr netip.Addr
 }
 
+// InMemory marks the network as unreachable for other processes, so that mesh.New requires no password.
+func (*Host) InMemory() {}
+
 // Listen opens a listener on the host's address. It uses only the port of at, and port 0 means
 // 6783.
 func (h *Host) Listen(_ context.Context, at netip.AddrPort) (net.Listener, error) {

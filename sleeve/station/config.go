@@ -22,13 +22,17 @@ const DefaultNetwork = "10.32.0.0/12"
 // maxLabel is the maximum length of a DNS label (RFC 1035, section 2.3.4).
 const maxLabel = 63
 
-// Config configures a [Node]. The zero Config creates a new, unencrypted network.
+// Config configures a [Node]. Either Password or Plaintext is required, except in package stationtest.
 type Config struct {
 	// Peers lists the hosts to connect to, as "host" or "host:port". One reachable host is enough.
 	// If Peers is empty, the station creates a new network.
 	Peers []string
-	// Password is the network's shared secret. If empty, traffic is unencrypted.
+	// Password is the network's shared secret, which authenticates the peers and encrypts all traffic.
 	Password string
+	// Plaintext must be set to run without a password. Any host that reaches the station can then join.
+	Plaintext bool
+	// AllowWeakPassword accepts a placeholder as the password; see [mesh.Config.AllowWeakPassword].
+	AllowWeakPassword bool
 	// MorePasswords are accepted in addition to Password, which is useful during a rotation. See
 	// [Node.SetPasswords].
 	MorePasswords []string

@@ -175,6 +175,7 @@ func (n *Node) compose(s *compose.Sockets, found bool) error {
 		Mesh: mesh.Config{
 			Nickname: cmp.Or(c.Hostname, machineLabel()), Targets: c.Peers, IdentityKey: key, Leaf: c.Leaf,
 			Password: []byte(c.Password), Passwords: toBytes(c.MorePasswords), MinSecurity: c.MinSecurity,
+			Plaintext: c.Plaintext, AllowWeakPassword: c.AllowWeakPassword,
 		},
 		IPAM:     ipam.Config{Bootstrap: ipam.Observer(), NoSpares: true},
 		Names:    dns.Config{Domain: c.Domain, OnName: n.onName},

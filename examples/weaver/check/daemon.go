@@ -72,7 +72,7 @@ func resultOf(p problem.Problem) Result {
 		r.State = Warning
 	}
 	switch p.Code {
-	case problems.ProtectionMissing.Code, problems.ProtectionWeak.Code:
+	case problems.ProtectionMissing.Code, problems.ProtectionWeak.Code, problem.SecurityLowered, problem.PeerLacksPAKE:
 		r.Check = "security"
 	case problem.FirewallMayBlock, problem.GuardInactive:
 		r.Check = "firewall"

@@ -62,15 +62,23 @@ type Config struct {
 	// LaunchID identifies a command line. Changes that clients make to the list of peers survive a
 	// restart as long as LaunchID and Peers stay the same.
 	LaunchID string
-	// Password enables encryption between peers. If it is empty, traffic is unencrypted.
+	// Password authenticates the peers and encrypts their traffic. It is required unless MinSecurity is
+	// [mesh.SecurityNone].
 	Password []byte
 	// MorePasswords are accepted in addition to Password, which is useful during a rotation.
 	MorePasswords [][]byte
 	// PasswordFile replaces Password and MorePasswords. It names a file with one password per line, whose
 	// changes the daemon follows. Run fails if the file is missing or has no password.
 	PasswordFile string
-	// MinSecurity is the weakest handshake to accept. The default is [mesh.SecurityLegacy].
+	// MinSecurity is the weakest handshake to accept. The default is [mesh.SecurityPAKE], or Weave Net's level
+	// on a host that has imported Weave Net's data.
 	MinSecurity mesh.Security
+	// AllowWeakPassword lets a new host start with a guessable password.
+	AllowWeakPassword bool
+	// AllowWorkloadPeers lets containers reach the hosts' peer ports, although peers without a password are admitted.
+	AllowWorkloadPeers bool
+	// AllowTCPControl accepts a TCP address as HTTPAddr, although anybody who reaches it can control the daemon.
+	AllowTCPControl bool
 	// OperatorKey is the public key that may revoke peers and rotate the password. If it is zero, the
 	// daemon takes no such orders.
 	OperatorKey peer.Key
@@ -291,6 +299,7 @@ func (c Config) split() launch.Config {
 			Version: c.Version, Handover: c.Handover, Name: c.Name, Identity: c.Identity, Nickname: c.Nickname,
 			Host: c.Host, Port: c.Port, Advertise: c.Advertise, Peers: c.Peers, Resume: c.Resume, LaunchID: c.LaunchID,
 			Password: c.Password, MorePasswords: c.MorePasswords, MinSecurity: c.MinSecurity, TrustedSubnets: c.TrustedSubnets,
+			AllowWeakPassword: c.AllowWeakPassword, AllowWorkloadPeers: c.AllowWorkloadPeers, AllowTCPControl: c.AllowTCPControl,
 			ConnLimit: c.ConnLimit, FullMesh: c.FullMesh, NoDiscovery: c.NoDiscovery, PortMapping: c.PortMapping, MinProtocol: c.MinProtocol,
 			Leaf: c.Leaf, Ephemeral: c.Ephemeral, UplinkRate: c.UplinkRate, PreferNear: c.PreferNear,
 			Mode: c.Mode, Bridge: c.Bridge, MTU: c.MTU, Overlays: c.Overlays, NoTAP: c.NoTAP, Shortcut: c.Shortcut,
@@ -330,6 +339,6 @@ func (c Config) load() (launch.Config, error) {
 		}
 		l.UsePasswordFile(l.Security.File, contents)
 	}
-	l.Gaps = append(core.EncryptionGaps(l.Config, false, nil), l.Docker.Gaps()...)
+	l.Gaps = append(core.EncryptionGaps(l.Config), l.Docker.Gaps()...)
 	return l, nil
 }

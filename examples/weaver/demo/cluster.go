@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/protection"
 	"github.com/overweave/overweave/examples/weaver/ping"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/mesh/peer"
@@ -172,6 +173,7 @@ func (h *Host) Launch(ctx context.Context) error {
 	defer log.Close()
 	cmd := h.ns.Command(context.WithoutCancel(ctx), c.cfg.Daemon, args...)
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "WEAVE_PASSWORD=") })
+	cmd.Env = append(cmd.Env, protection.LabVariable+"=1") // no stranger reaches the namespaces
 	if c.cfg.Password != "" {
 		cmd.Env = append(cmd.Env, "WEAVE_PASSWORD="+c.cfg.Password)
 	}

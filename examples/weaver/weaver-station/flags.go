@@ -12,31 +12,36 @@ import (
 
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/protection"
+	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	sdkinput "github.com/overweave/overweave/internal/format/input"
-	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/internal/format/passwordfile"
 	"github.com/overweave/overweave/mesh/keyring"
 	"github.com/overweave/overweave/sleeve/station"
 )
 
 // joinFlags are the flags that say how to join the cluster.
 type joinFlags struct {
-	cmd *cobra.Command
+	cmd       *cobra.Command
+	reader    *userinput.FlagSet // its Read method sets admission
+	admission protection.Admission
 
-	peers, ranges                       []string
-	passwordFile, minSecurity, operator string
-	network, domain, uplinkRate         string
-	mtu                                 int
-	ipv6, leaf, preferNear, verbose     bool
+	peers, ranges                   []string
+	passwordFile, operator          string
+	network, domain, uplinkRate     string
+	mtu                             int
+	ipv6, leaf, preferNear, verbose bool
 }
 
 func addJoinFlags(cmd *cobra.Command) *joinFlags {
 	f, s := &joinFlags{cmd: cmd}, cmd.Flags()
 	s.SortFlags = false
+	f.reader = &userinput.FlagSet{FlagSet: s}
+
 	s.StringArrayVar(&f.peers, "peer", nil, "`host` or host:port of a daemon; may be repeated")
 	s.StringVar(&f.passwordFile, "password-file", "", "`file` with the cluster's password (default: the password in WEAVE_PASSWORD)")
 	s.StringVar(&f.network, "network", "", "isolated network for short names and routes (default: the default network)")
-	// Laptops are often on untrusted networks, where the legacy handshake would allow offline guessing.
-	s.StringVar(&f.minSecurity, "min-security", string(mesh.SecurityPAKE), "weakest handshake to accept: pake, or legacy for older peers")
+	f.admission.AddFlags(f.reader)
 	s.StringVar(&f.operator, "operator-key", "", "public key that may revoke peers, as on the daemons")
 	s.StringArrayVar(&f.ranges, "ipalloc-range", []string{station.DefaultNetwork}, "address `ranges`, as on the daemons")
 	s.BoolVar(&f.ipv6, "ipv6", false, "also get an IPv6 address, as on the daemons")
@@ -77,9 +82,12 @@ func (f *joinFlags) config() (c station.Config, all error) {
 	if !c.Network.IsValid() {
 		c.Network = c.Network6
 	}
-	security, err := input.Choice(f.minSecurity, string(mesh.SecurityPAKE), string(mesh.SecurityLegacy))
-	note("min-security", err)
-	c.MinSecurity = mesh.Security(security)
+
+	all = errors.Join(all, f.reader.Read())
+	c.MinSecurity = f.admission.MinSecurity
+	c.AllowWeakPassword = f.admission.AcceptsWeak()
+
+	var err error
 	c.Domain, err = input.Domain(f.domain)
 	note("dns-domain", err)
 	c.UplinkRate, err = sdkinput.Rate(f.uplinkRate)
@@ -90,17 +98,24 @@ func (f *joinFlags) config() (c station.Config, all error) {
 	return c, all
 }
 
-// setPasswords adds the passwords to c.
-func (f *joinFlags) setPasswords(c *station.Config) error {
-	if !f.cmd.Flags().Changed("password-file") {
-		if c.Password = os.Getenv("WEAVE_PASSWORD"); c.Password == "" && !f.cmd.Flags().Changed("min-security") {
-			c.MinSecurity = ""
+// setPasswords adds the passwords to c, unless they are not acceptable.
+func (f *joinFlags) setPasswords(c *station.Config) (err error) {
+	var passwords []string
+	if f.cmd.Flags().Changed("password-file") {
+		if passwords, err = keyring.ReadPasswords(f.passwordFile); err != nil {
+			return fmt.Errorf("--password-file: %w", err)
 		}
-		return nil
+	} else if password := os.Getenv(protection.PasswordVariable); password != "" {
+		passwords = []string{password}
 	}
-	passwords, err := keyring.ReadPasswords(f.passwordFile)
-	if err != nil {
-		return fmt.Errorf("--password-file: %w", err)
+
+	if err := f.admission.CheckPasswords(passwordfile.Bytes(passwords)); err != nil {
+		return err
+	}
+
+	if len(passwords) == 0 {
+		c.Plaintext = true
+		return nil
 	}
 	c.Password, c.MorePasswords = passwords[0], passwords[1:]
 	return nil

@@ -5,6 +5,7 @@ const (
 	MeshFailed       Code = "mesh-failed"
 	PeerUnreachable  Code = "peer-unreachable"
 	PeerNameConflict Code = "peer-name-conflict"
+	PeerLacksPAKE    Code = "peer-lacks-pake"
 	PeerOutdated     Code = "peer-outdated"
 	PeerReplaced     Code = "peer-replaced"
 	PortNotMapped    Code = "port-not-mapped"
@@ -22,6 +23,11 @@ var peerKinds = []Kind{{
 	Code:    PeerNameConflict,
 	Meaning: "Two hosts have the same peer name",
 	Remedy:  "restart the copy with another Settings.Mesh.Name",
+}, {
+	Code:    PeerLacksPAKE,
+	Meaning: "This host has refused a peer that offers only the legacy handshake, as Weave Net does",
+	Remedy:  "if that host belongs to the cluster, set Settings.Mesh.MinSecurity to legacy until it is migrated",
+	Warning: true,
 }, {
 	Code:    PeerOutdated,
 	Meaning: "This host has refused a peer that runs release 0.7 or earlier",

@@ -3,6 +3,7 @@ package problem
 // Problems with settings that differ between runs or between hosts.
 const (
 	ProtectionReduced Code = "protection-reduced"
+	SecurityLowered   Code = "security-lowered"
 	SettingChanged    Code = "setting-changed"
 	SettingMismatch   Code = "setting-mismatch"
 )
@@ -11,6 +12,11 @@ var settingKinds = []Kind{{
 	Code:    ProtectionReduced,
 	Meaning: "The previous run had a protection that this run lacks",
 	Remedy:  "restore the setting; if the change is deliberate, the next restart clears this warning",
+	Warning: true,
+}, {
+	Code:    SecurityLowered,
+	Meaning: "The host admits peers without a password, or with the legacy handshake",
+	Remedy:  "once all hosts have a password and none runs Weave Net, set Settings.Mesh.MinSecurity to pake",
 	Warning: true,
 }, {
 	Code:    SettingChanged,

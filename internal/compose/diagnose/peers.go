@@ -24,6 +24,7 @@ func (s *Snapshot) peers() []problem.Problem {
 		}
 	}
 	list = append(list, outdatedPeers(s.Mesh, time.Now())...)
+	list = append(list, legacyPeers(s.Mesh, time.Now())...)
 	list = append(list, ReplacedPeers(s.Mesh, s.IPAM)...)
 	if m := s.PortMapping; m != nil && !m.External.IsValid() {
 		list = append(list, problem.PortNotMapped.New("", "the port is not mapped: %s", m.Reason))
@@ -65,6 +66,9 @@ func unreachable(m mesh.Status, t mesh.TargetStatus) problem.Problem {
 	p := problem.PeerUnreachable.New(subject, "cannot connect to peer %s: %s", subject, t.Reason)
 	if errors.Is(t.Err, mesh.ErrOutdated) {
 		p.Remedy = "upgrade that host to release 0.9"
+	}
+	if errors.Is(t.Err, mesh.ErrNoPAKE) {
+		p.Remedy = problem.PeerLacksPAKE.New("", "").Remedy
 	}
 	if errors.Is(t.Err, mesh.ErrOtherCluster) {
 		p.Remedy = "if the host has left this cluster, remove it from the peers, in Kubernetes by deleting its Node; if it is joining, read its status"

@@ -31,6 +31,8 @@ type Options struct {
 	// Supervised keeps the node running although all peers refuse its password. A service manager would
 	// only restart it, and nobody could ask it for the cause in between.
 	Supervised bool
+	// Lab keeps a missing password out of the list of problems.
+	Lab bool
 	// Terms are the phrases with which errors and the status refer to settings.
 	Terms Terms
 

@@ -18,6 +18,7 @@ const (
 	TermID            Term = "Request.ID"
 	TermListen        Term = "Settings.Mesh.Listen"
 	TermSetName       Term = "set Settings.Mesh.Name to"
+	TermMinSecurity   Term = "set Settings.Mesh.MinSecurity to"
 	TermOverlays      Term = "Settings.Overlays"
 	TermUplinkRate    Term = "Settings.UplinkRate"
 	TermResolverAddr  Term = "Settings.ResolverAddr, or set Settings.NoDNS"

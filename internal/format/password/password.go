@@ -1,5 +1,5 @@
-// Package password recognizes passwords that an attacker would guess. It is a heuristic for warnings:
-// it finds common accidents, and cannot prove that a password is strong.
+// Package password recognizes passwords that an attacker would guess. It is a heuristic: it finds common
+// accidents, and cannot prove that a password is strong.
 package password
 
 import (
@@ -7,6 +7,7 @@ import (
 	"math"
 	"regexp"
 	"strings"
+	"sync"
 	"unicode"
 	"unicode/utf8"
 )
@@ -18,10 +19,10 @@ const minBits = 75
 
 var (
 	// setting matches the start of a line from a configuration file, such as "export PASSWORD=".
-	setting = regexp.MustCompile(`(?i)^(export )?[\w.-]*(pass|pwd|secret|key)[\w.-]*\s*[=:]\s*`)
+	setting = lazyPattern(`(?i)^(export )?[\w.-]*(pass|pwd|secret|key)[\w.-]*\s*[=:]\s*`)
 
 	// placeholder matches text that a tool should have replaced with the password, or has printed instead.
-	placeholder = regexp.MustCompile(`(?s)^(` + strings.Join([]string{
+	placeholder = lazyPattern(`(?s)^(` + strings.Join([]string{
 		`[$%#]\{.*\}`, `\$\(.*\)`, "`.*`", `\$([A-Z_]+|[a-z_]+|env:\w+)`, // shells, Terraform, Puppet
 		`(.*\s)?\{[{%].*[%}]\}.*`, `<.*>`, `%!\w\(.*\)`, `\[object Object\]`, // Go, Jinja, ERB, JavaScript
 		`%\w+%`, `@\w+@`, `__\w+__`, `[A-Z]+(_[A-Z]+)+`, // Windows, autoconf, sed
@@ -31,31 +32,51 @@ var (
 	}, "|") + `)$`)
 
 	// comment matches a line of prose in a configuration file, and PEM armour.
-	comment = regexp.MustCompile(`^([#;]+|//|--)(\s|$)|^#.*\s|^-----`)
+	comment = lazyPattern(`^([#;]+|//|--)(\s|$)|^#.*\s|^-----`)
 
 	// commonWord matches the words, years and keyboard patterns that people and examples put into passwords.
-	commonWord = regexp.MustCompile(`(?i)p[a@4][s$5]{2}(w[o0]?rd|wd|phrase)|[s$5][e3]cr[e3]t|(change|replace)[ _-]?(me|it|this)|` +
+	commonWord = lazyPattern(`(?i)p[a@4][s$5]{2}(w[o0]?rd|wd|phrase)|[s$5][e3]cr[e3]t|(change|replace)[ _-]?(me|it|this)|` +
 		`(over)?weaver?|kubernetes|docker|cluster|network|production|default|example|placeholder|undefined|redacted|` +
 		`admin|letmein|welcome|qwerty(uiop)?|asdf(gh(jkl)?)?|super|secure|strong|your|here|correct|horse|battery|staple|` +
 		`i?love(you)?|forever|monkey|dragon|football|baseball|princess|sunshine|master|shadow|trustno1|whatever|this ?is|test(ing)?|` +
 		`company|staging|spring|summer|autumn|winter|(19|20)\d\d|1q2w3e|4r5t6y|q1w2e3|r4t5y6|1qaz|2wsx|3edc|4rfv|zaq1|qazwsx|zxcvbnm?`)
 )
 
-// Weakness returns why a password is guessable, as a phrase such as "is short or predictable", or "" if
-// it finds no reason. The result never quotes the password.
-func Weakness(password string) string {
-	if !utf8.ValidString(password) && len(password)*8 >= minBits {
-		return "" // random bytes
-	}
-	// The lines of a document count together, but its comments and placeholders are public.
+// lazyPattern compiles a pattern on first use, because every program that imports the mesh links this package.
+func lazyPattern(pattern string) func() *regexp.Regexp {
+	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(pattern) })
+}
+
+// IsPlaceholder reports whether a password consists only of text that was never meant to be the
+// password, such as a template's variable that nobody has replaced.
+func IsPlaceholder(password string) bool {
+	return !isRandomBytes(password) && secretPart(password) == ""
+}
+
+func isRandomBytes(password string) bool {
+	return !utf8.ValidString(password) && len(password)*8 >= minBits
+}
+
+// secretPart joins the lines of a document, without its comments and placeholders, which are public.
+func secretPart(password string) string {
 	var secret []string
 	for line := range strings.Lines(password) {
-		line = unwrap(setting.ReplaceAllString(unwrap(line), ""))
-		if line != "" && !placeholder.MatchString(line) && !comment.MatchString(line) {
+		line = unwrap(setting().ReplaceAllString(unwrap(line), ""))
+		if line != "" && !placeholder().MatchString(line) && !comment().MatchString(line) {
 			secret = append(secret, line)
 		}
 	}
-	text := strings.Join(secret, "")
+	return strings.Join(secret, "")
+}
+
+// Weakness returns why a password is guessable, as a phrase such as "is short or predictable", or "" if
+// it finds no reason. The result never quotes the password.
+func Weakness(password string) string {
+	if isRandomBytes(password) {
+		return ""
+	}
+
+	text := secretPart(password)
 	if text == "" {
 		return "looks like a placeholder or a comment"
 	}
@@ -79,7 +100,7 @@ func isASCIIText(b []byte) bool {
 // entropy estimates the bits in a text. A common word counts as one character, and repetitions and
 // sequences such as "1234" count only once.
 func entropy(text string) float64 {
-	runes := []rune(commonWord.ReplaceAllString(text, "w"))
+	runes := []rune(commonWord().ReplaceAllString(text, "w"))
 	count, seen := 0, map[[3]rune]bool{}
 	for i, r := range runes {
 		if i >= 2 {

@@ -83,6 +83,11 @@ type KeepaliveConn interface {
 	DisableKeepalive()
 }
 
+// InMemoryNetwork is a mesh.Network that no other process can reach, so its routers need no password.
+type InMemoryNetwork interface {
+	InMemory()
+}
+
 // SlowNetwork is a simulated mesh.Network that can also delay single gossip channels.
 type SlowNetwork interface {
 	// ChannelDelay returns how long the pending messages of a channel wait for their receiver, as they

@@ -6,7 +6,6 @@ package auth
 import (
 	"bytes"
 	"crypto/subtle"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -58,14 +57,6 @@ func Keyring(passwords [][]byte) (ring [][]byte, err error) {
 
 func contains(ring [][]byte, password []byte) bool {
 	return slices.ContainsFunc(ring, func(p []byte) bool { return subtle.ConstantTimeCompare(p, password) == 1 })
-}
-
-// Validate returns an error if the policy demands a PAKE without having a password.
-func (p *Policy) Validate() error {
-	if p.Min == PAKE && len(p.Passwords) == 0 {
-		return errors.New("the minimum security requires a password")
-	}
-	return nil
 }
 
 // Revokes reports whether a peer's name or identity key is revoked.

@@ -26,7 +26,7 @@ var (
 var ErrOurName = fmt.Errorf("our %w", ErrNameTaken)
 
 // ErrNoPAKE is ErrIncompatible for a peer that does not meet the minimum security.
-var ErrNoPAKE = fmt.Errorf("%w: the minimum security is pake, and the other end runs an older version or has no password", ErrIncompatible)
+var ErrNoPAKE = fmt.Errorf("%w: the other end offers only the legacy handshake, as Weave Net does, and the minimum security is pake", ErrIncompatible)
 
 // ErrOutdated is ErrIncompatible for a peer whose release is no longer supported.
 var ErrOutdated = fmt.Errorf("%w: the other end runs release 0.7 or earlier; upgrade all hosts to release 0.9 first", ErrIncompatible)

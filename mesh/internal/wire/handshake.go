@@ -58,12 +58,6 @@ type Handshake struct {
 	RequirePAKE      bool
 	AllowUnencrypted bool // accept a peer without a password despite Password
 
-	// AwaitHeader makes a dialler receive the remote header before it sends its own. Weave Net refuses
-	// the header of RequirePAKE, possibly before it has sent anything; see awaitsFlag. Routers do not
-	// wait, because they dial again, and sending first saves them a retransmission timeout if the last
-	// segment of TCP's handshake is lost.
-	AwaitHeader bool
-
 	keys *crypto.KeyPair // nil: a new pair is generated
 }
 
@@ -131,7 +125,8 @@ func (h *Handshake) Run(c deadlineWriter, r io.Reader) (*Session, error) {
 func (h *Handshake) versions() (low, high byte) {
 	switch {
 	case h.RequirePAKE:
-		return versionPAKE, versionPAKE
+		// Version 2 never completes, but its encryption flag tells Weave Net from a peer without a password.
+		return MaxVersion, versionPAKE
 	case h.offersPAKE():
 		return byte(h.MinVersion), versionPAKE
 	case h.MaxVersion == 0:
@@ -145,12 +140,6 @@ func (h *Handshake) versions() (low, high byte) {
 func (h *Handshake) header(c deadlineWriter, s *Session) (headers []byte, err error) {
 	low, high := h.versions()
 	ours := append([]byte(protocolName), low, high)
-
-	if h.AwaitHeader {
-		if _, err := s.In.r.Peek(len(ours)); err != nil {
-			return nil, noHeader(err)
-		}
-	}
 
 	if _, err := c.Write(ours); err != nil {
 		return nil, err
@@ -166,7 +155,7 @@ func (h *Handshake) header(c deadlineWriter, s *Session) (headers []byte, err er
 	s.remotePAKE = theirHigh >= versionPAKE
 	version := min(high, theirHigh)
 	switch {
-	case version < versionPAKE && h.RequirePAKE:
+	case version < MaxVersion && h.RequirePAKE:
 		return nil, reason.ErrNoPAKE
 	case theirLow == versionPAKE && len(h.Password) == 0 && h.MaxVersion == 0:
 		return nil, errNoPasswordHere
@@ -228,6 +217,12 @@ func (h *Handshake) version2(c deadlineWriter, s *Session) (map[string]string, e
 	if _, err := io.ReadFull(s.In.r, remote[:]); err != nil {
 		return nil, unexpected(err)
 	}
+
+	// Nothing has depended on the password so far, but the next message would allow offline guessing.
+	if h.RequirePAKE {
+		return nil, reason.ErrNoPAKE
+	}
+
 	if !h.Outbound { // wait until the initiator is authenticated
 		b, err := h.acceptFirst(s, pair, remote[:])
 		if err != nil {

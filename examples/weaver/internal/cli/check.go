@@ -126,10 +126,13 @@ func checkConfig(d launch.Config, timeout time.Duration) check.Config {
 			d.Gaps = append(d.Gaps, api.ProtectionGap{Text: "network policies would not be loaded: " + err.Error(), Mistake: true})
 		}
 	}
-	if err := security.CheckPrevious(d.Config); err != nil {
-		d.Gaps = append(d.Gaps, api.ProtectionGap{Text: err.Error(), Mistake: true})
+
+	d, refusal := d.Secure()
+	if refusal = cmp.Or(refusal, security.CheckPrevious(d.Config)); refusal != nil {
+		d.Gaps = append(d.Gaps, api.ProtectionGap{Text: refusal.Error(), Mistake: true})
+	} else {
+		d.Gaps = append(d.Gaps, d.GuessablePasswords()...)
 	}
-	d.Gaps = append(d.Gaps, d.GuessablePasswords()...)
 
 	allow := d.AllowOverlap || d.HasStore() // a host that has used the range starts in spite of a new route
 	c := check.Config{
@@ -144,9 +147,7 @@ func checkConfig(d launch.Config, timeout time.Duration) check.Config {
 		FlowRecords:     d.Flows.Enabled(),
 	}
 
-	if len(d.Password) > 0 {
-		c.Protection.Passwords, c.Protection.MinSecurity = append([][]byte{d.Password}, d.MorePasswords...), d.MinSecurity
-	}
+	c.Protection.Passwords, c.Protection.MinSecurity = d.Passwords(), d.MinSecurity
 	if !d.NoDNS {
 		c.DNSListen = cmp.Or(d.DNSListen, ":53")
 	}

@@ -20,13 +20,13 @@ var launchFlagGroups = []struct{ title, patterns string }{
 	{"General", "unset remove-peer force dry-run json config log-level db-prefix name nickname"},
 	{"Peer", "host port advertise no-discovery port-mapping conn-limit full-mesh resume min-protocol-version"},
 	{"Distance", "leaf uplink-rate prefer-near"},
-	{"Encryption", "password* min-security operator-key trusted-subnets"},
+	{"Encryption", "password* min-security allow-weak-password allow-workload-peers operator-key trusted-subnets"},
 	{"Network", "mode shortcut overlays mtu no-tap weave-bridge expose no-masq* routes *-snooping max-port-macs *-guard no-backstop network-policies exempt-secondary-interfaces"},
 	{"Address allocation", "ipalloc-* ipv6 ephemeral"},
 	{"DNS", "no-dns host-dns dns-* resolv-conf min-answer-lifetime"},
-	{"API and monitoring", "*-addr flow-records ipfix-collector"},
+	{"API and monitoring", "*-addr allow-tcp-control flow-records ipfix-collector"},
 	{"Docker", "*docker-* plugin*"},
-	{"Docker proxy", "proxy listen tls* hostname-* *rewrite-* no-default-ipalloc without-dns no-multicast-route"},
+	{"Docker proxy", "proxy allow-open-proxy listen tls* hostname-* *rewrite-* no-default-ipalloc without-dns no-multicast-route"},
 	{"Migration", "import replace-weave-net"},
 }
 

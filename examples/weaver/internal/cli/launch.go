@@ -47,12 +47,12 @@ func newLaunchWith(run func(cmd *cobra.Command, f *launchFlags, peers []string) 
 at boot, use "weaver install" instead.
 
 Each PEER is host or host:port. One peer is enough to join a cluster; the others are discovered.
-Traffic is encrypted only if you set a password, which must be the same on all hosts.
+All hosts need the same password, which keeps strangers out and encrypts the traffic.
 
 The file for --config is YAML. Its keys are the names of the flags below, plus "peers" for the list
 of peers. Unknown keys are errors, and the command line overrides the file.`,
-		Example: `  weaver launch --password-file /etc/weaver/password --min-security pake host2 host3
-  weaver launch --expose --ipalloc-range 10.48.0.0/16 host2
+		Example: `  weaver launch --password-file /etc/weaver/password host2 host3
+  weaver launch --password-file /etc/weaver/password --expose --ipalloc-range 10.48.0.0/16 host2
   weaver launch --config /etc/weaver/config.yaml`,
 	}
 	f := addLaunchFlags(cmd.Flags())

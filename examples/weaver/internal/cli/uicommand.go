@@ -16,12 +16,12 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/input"
-	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
+	"github.com/overweave/overweave/examples/weaver/internal/protection"
+	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/examples/weaver/ui"
 	"github.com/overweave/overweave/examples/weaver/ui/observer"
 	"github.com/overweave/overweave/internal/format/passwordfile"
-	"github.com/overweave/overweave/mesh"
 )
 
 func newUI() *cobra.Command {
@@ -33,15 +33,18 @@ requires the token in the printed URL.
 
 Without arguments, the data comes from this host's daemon. With a PEER (host or host:port), the
 command joins the cluster itself, so it works on a machine without a daemon. It then takes the
-password from --password-file or $WEAVE_PASSWORD. Pass --min-security pake unless PEER runs an older
-version, because the legacy handshake lets an impostor guess the password offline.`,
+password from --password-file or $WEAVE_PASSWORD.`,
 		Example: `  weaver ui
-  weaver ui --password-file ~/.weaver-password --min-security pake host1`,
+  weaver ui --password-file ~/.weaver-password host1`,
 	}
 	listen := cmd.Flags().String("listen", "127.0.0.1:0", "host:port to serve the page on; a non-loopback address gives other hosts unencrypted access")
 	noBrowser := cmd.Flags().Bool("no-browser", false, "only print the URL")
 	passwordFile := cmd.Flags().String("password-file", "", "with PEER, read the cluster's password from this file")
-	minSecurity := cmd.Flags().String("min-security", string(mesh.SecurityLegacy), "with PEER, weakest handshake to accept if there is a password: none, legacy (admits older peers) or pake")
+
+	var admission protection.Admission
+	flags := &userinput.FlagSet{FlagSet: cmd.Flags()}
+	admission.AddFlags(flags)
+
 	return withClient(cmd, func(ctx context.Context, client *api.Client, peers []string) error {
 		address, err := input.HostPort(*listen)
 		if err != nil {
@@ -56,22 +59,10 @@ version, because the legacy handshake lets an impostor guess the password offlin
 			}
 		}
 		if len(peers) > 0 {
-			password := os.Getenv(core.PasswordVariable)
-			if cmd.Flags().Changed("password-file") {
-				c, err := passwordfile.File{Path: *passwordFile}.Read()
-				if err != nil {
-					return fmt.Errorf("--password-file: %w", err)
-				}
-				password = c.Listed[0]
+			if err := flags.Read(); err != nil {
+				return err
 			}
-			security, err := core.ParseMinSecurity(*minSecurity, []byte(password))
-			if err != nil {
-				return fmt.Errorf("--min-security: %w", err)
-			}
-			o, err := observer.New(observer.Config{
-				Peers: input.List(peers...), Password: []byte(password), MinSecurity: security,
-				Log: slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil)),
-			})
+			o, err := newObserver(cmd, peers, *passwordFile, admission)
 			if err != nil {
 				return err
 			}
@@ -94,6 +85,35 @@ version, because the legacy handshake lets an impostor guess the password offlin
 			return nil
 		}
 		return servePage(ctx, address, ui.Client{Client: client}, show)
+	})
+}
+
+// newObserver returns the peer with which the command joins a cluster.
+func newObserver(cmd *cobra.Command, peers []string, passwordFile string, admission protection.Admission) (*observer.Observer, error) {
+	password := os.Getenv(protection.PasswordVariable)
+	if cmd.Flags().Changed("password-file") {
+		c, err := passwordfile.File{Path: passwordFile}.Read()
+		if err != nil {
+			return nil, fmt.Errorf("--password-file: %w", err)
+		}
+		password = c.Listed[0]
+	}
+
+	var passwords [][]byte
+	if password != "" {
+		passwords = append(passwords, []byte(password))
+	}
+	if err := admission.CheckPasswords(passwords); err != nil {
+		return nil, err
+	}
+
+	return observer.New(observer.Config{
+		Peers:             input.List(peers...),
+		Password:          []byte(password),
+		Plaintext:         password == "",
+		AllowWeakPassword: admission.AcceptsWeak(),
+		MinSecurity:       admission.MinSecurity,
+		Log:               slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil)),
 	})
 }
 

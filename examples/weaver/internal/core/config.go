@@ -15,6 +15,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/protection"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
@@ -26,6 +27,10 @@ import (
 type Config struct {
 	Version  string
 	Handover *os.File // as in node.Config
+
+	protection.Admission
+	AllowTCPControl    bool
+	AllowWorkloadPeers bool
 
 	Name     peer.Name
 	Identity string
@@ -41,7 +46,6 @@ type Config struct {
 	LaunchID       string
 	Password       []byte
 	MorePasswords  [][]byte
-	MinSecurity    mesh.Security
 	TrustedSubnets []netip.Prefix
 	ConnLimit      int
 	FullMesh       int
@@ -102,6 +106,8 @@ type Config struct {
 	// Gaps lists the protection that the flags and the environment ask for in vain. The daemon logs
 	// and reports it. This field has no counterpart in daemon.Config.
 	Gaps []api.ProtectionGap
+	// PasswordSlips may explain a missing password. This field has no counterpart in daemon.Config.
+	PasswordSlips []protection.Slip
 }
 
 const (
@@ -168,6 +174,14 @@ func (c Config) validate() error {
 		return fmt.Errorf("--ipalloc-default-subnet: %s is not in --ipalloc-range %s", c.DefaultSubnet, c.Range)
 	}
 	return cmp.Or(checkShortcut(c.Shortcut), c.validateIPv6())
+}
+
+// Passwords returns all passwords, beginning with the password for dialling.
+func (c Config) Passwords() [][]byte {
+	if len(c.Password) == 0 {
+		return nil
+	}
+	return append([][]byte{c.Password}, c.MorePasswords...)
 }
 
 // Files returns the location of the daemon's files.

@@ -15,17 +15,17 @@ import (
 	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
+	"github.com/overweave/overweave/examples/weaver/internal/protection"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	sdkinput "github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/ipam"
-	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
 // PasswordVariable is the environment variable for the password. Unlike a flag, it is not visible in the list of processes.
-const PasswordVariable = "WEAVE_PASSWORD"
+const PasswordVariable = protection.PasswordVariable
 
 // DefaultDBPrefix is the default of --db-prefix.
 const DefaultDBPrefix = "/var/lib/weaver/"
@@ -59,7 +59,9 @@ func (c *Config) AddFlags(s *userinput.FlagSet) {
 		c.Password = []byte(cmp.Or(*password, s.Getenv(PasswordVariable)))
 		return nil
 	})
-	userinput.Var(s, &c.MinSecurity, "min-security", string(mesh.SecurityLegacy), "weakest handshake to accept if there is a password: none, legacy (admits older peers) or pake; none also lets a host with containers that had a password start without it", c.parseMinSecurity)
+	c.Admission.AddFlags(s)
+	s.BoolVar(&c.AllowWorkloadPeers, "allow-workload-peers", false, "let containers reach the hosts' peer ports, although peers without a password are admitted")
+	s.BoolVar(&c.AllowTCPControl, "allow-tcp-control", false, "accept a host:port as --http-addr, although anybody who reaches it can control the daemon")
 	userinput.ListVar(s, &c.TrustedSubnets, "trusted-subnets", "underlay subnets in which container traffic is sent unencrypted", input.Network)
 	s.BoolVar(&c.Resume, "resume", false, "connect to the peers of the previous run, including changes made by connect and forget")
 	s.StringVar(&c.LaunchID, "launch-id", "", "a new value discards the changes made by connect and forget")
@@ -113,7 +115,8 @@ func (c *Config) AddFlags(s *userinput.FlagSet) {
 		// Config reserves zero for its defaults, and takes a negative value for a flag's zero.
 		c.ConnLimit, c.FullMesh, c.MaxPortMACs = cmp.Or(*connLimit, -1), cmp.Or(*fullMesh, -1), cmp.Or(*maxPortMACs, -1)
 		c.DNSTTL, c.DNSCacheSize = cmp.Or(time.Duration(*dnsTTL)*time.Second, -1), cmp.Or(*dnsCache, -1)
-		c.Gaps = EncryptionGaps(*c, s.Changed("password"), s.Environ())
+		c.PasswordSlips = protection.FindSlips(s.Changed("password"), s.Environ())
+		c.Gaps = EncryptionGaps(*c)
 		if c.Log == nil {
 			c.Log, _ = newLogger("info")
 		}

@@ -25,6 +25,7 @@ func nodeConfig(c Config, hostExists func(netip.Addr) bool) node.Config {
 			Passwords: c.MorePasswords, MinSecurity: c.MinSecurity, TrustedSubnets: c.TrustedSubnets, MinProtocol: c.MinProtocol,
 			ConnLimit: c.ConnLimit, FullMesh: c.FullMesh, NoDiscovery: c.NoDiscovery, Advertise: c.Advertise, Leaf: c.Leaf,
 			Cluster: c.ClusterID, Admit: c.Admit,
+			AllowWeakPassword: true, // package protection has the stricter rule
 		}
 		s.Host = hostnet.Config{
 			Bridge: c.Bridge, Mode: hostnet.Mode(c.Mode), MTU: c.MTU, NoTAP: c.NoTAP,
@@ -65,6 +66,7 @@ func (c Config) options() nodeext.Options {
 		Resume:     c.Resume,
 		LaunchID:   c.LaunchID,
 		Supervised: c.Supervised,
+		Lab:        c.Lab,
 		Terms:      problems.Terms,
 	}
 }

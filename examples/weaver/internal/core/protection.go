@@ -1,7 +1,6 @@
 package core
 
 import (
-	"errors"
 	"fmt"
 	"net/netip"
 	"regexp"
@@ -9,9 +8,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
-	"github.com/overweave/overweave/mesh"
 )
 
 // logProtection warns at startup about missing protection. Without the warning, hosts that share a
@@ -32,16 +29,12 @@ func logProtection(c Config) {
 	}
 }
 
-// EncryptionGaps looks for signs that the operator wanted encryption and does not get it. flagGiven
-// reports whether --password was on the command line.
-func EncryptionGaps(c Config, flagGiven bool, environ []string) (gaps []api.ProtectionGap) {
+// EncryptionGaps looks for signs that the operator wanted encryption and does not get it.
+func EncryptionGaps(c Config) (gaps []api.ProtectionGap) {
 	add := func(mistake bool, format string, args ...any) {
 		gaps = append(gaps, api.ProtectionGap{Text: fmt.Sprintf(format, args...), Mistake: mistake})
 	}
 	if len(c.Password) > 0 {
-		if c.MinSecurity == mesh.SecurityNone {
-			add(false, "any host can join although a password is set: --min-security is none")
-		}
 		for _, all := range []string{"0.0.0.0/0", "::/0"} {
 			if covers(c.TrustedSubnets, netip.MustParsePrefix(all)) {
 				add(false, "container traffic is unencrypted although a password is set: --trusted-subnets covers %s", all)
@@ -49,47 +42,13 @@ func EncryptionGaps(c Config, flagGiven bool, environ []string) (gaps []api.Prot
 		}
 		return gaps
 	}
-	// Scripts pass on an empty value both when a secret is missing and when encryption is optional.
-	if flagGiven {
-		add(false, "traffic is unencrypted: --password is empty")
-	}
-	for _, variable := range environ {
-		switch name, value, _ := strings.Cut(variable, "="); {
-		case name == PasswordVariable:
-			add(false, "traffic is unencrypted: %s is set but empty", name)
-		case value != "" && resemblesPasswordVariable(name):
-			add(true, "traffic is unencrypted: the environment variable %q is ignored; use %s or --password-file", name, PasswordVariable)
-		}
+	for _, slip := range c.PasswordSlips {
+		add(slip.Certain, "traffic is unencrypted: %s", slip)
 	}
 	if len(c.TrustedSubnets) > 0 {
 		add(false, "traffic outside --trusted-subnets is unencrypted too, because no password is set")
 	}
 	return gaps
-}
-
-// parseMinSecurity parses --min-security after c.Password has been set.
-func (c *Config) parseMinSecurity(text string) (mesh.Security, error) {
-	return ParseMinSecurity(text, c.Password)
-}
-
-// ParseMinSecurity parses --min-security for a peer with the given password, which may be empty.
-// The default is returned as the zero value.
-func ParseMinSecurity(text string, password []byte) (mesh.Security, error) {
-	switch s := mesh.Security(strings.ToLower(input.Trim(text))); {
-	case s == mesh.SecurityLegacy:
-		return "", nil
-	case s == mesh.SecurityPAKE && len(password) == 0:
-		return "", errors.New("pake requires a password")
-	case s == mesh.SecurityNone || s == mesh.SecurityPAKE:
-		return s, nil
-	}
-	return "", fmt.Errorf("unknown level %q (valid: none, legacy, pake)", text)
-}
-
-func resemblesPasswordVariable(name string) bool {
-	name = strings.ToUpper(name)
-	return userinput.Resembles(name, PasswordVariable) ||
-		strings.Contains(name, "WEAVE") && (strings.Contains(name, "PASS") || strings.Contains(name, "PWD"))
 }
 
 // covers reports whether the union of subnets contains all of p.

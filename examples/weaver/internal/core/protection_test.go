@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/examples/weaver/internal/protection"
 )
 
 func TestEncryptionGaps(t *testing.T) {
@@ -34,7 +36,8 @@ func TestEncryptionGaps(t *testing.T) {
 		for _, s := range strings.Fields(tt.trusted) {
 			c.TrustedSubnets = append(c.TrustedSubnets, netip.MustParsePrefix(s))
 		}
-		gaps := EncryptionGaps(c, tt.flag, []string{tt.variable})
+		c.PasswordSlips = protection.FindSlips(tt.flag, []string{tt.variable})
+		gaps := EncryptionGaps(c)
 		if tt.want == "" {
 			require.Empty(t, gaps, tt)
 			continue

@@ -20,6 +20,9 @@ import (
 // actVariable is the environment variable that makes the test binary act as weaver, so that tests need no other binary.
 const actVariable = "WEAVER_TEST_ACT"
 
+// labVariable permits a missing or guessable password.
+const labVariable = "WEAVER_INSECURE"
+
 // version is the version that the test binary reports when it acts as weaver.
 const version = "devel"
 
@@ -41,6 +44,9 @@ func TestMain(m *testing.M) {
 	for variable, value := range map[string]string{
 		actVariable:   "1",
 		"DOCKER_HOST": "unix:///no/docker.sock", // commands leave the engine of this machine alone
+
+		// Most tests need no good password. The tests of the defaults remove this variable again.
+		labVariable: "1",
 	} {
 		if err := os.Setenv(variable, value); err != nil {
 			panic(err)

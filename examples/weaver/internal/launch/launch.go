@@ -55,6 +55,10 @@ func Run(ctx context.Context, c Config) error {
 	if err != nil {
 		return err
 	}
+	if c, err = c.Secure(); err != nil {
+		return err
+	}
+
 	history := events.NewLog(c.Log.Handler())
 	c.Log = slog.New(history)
 

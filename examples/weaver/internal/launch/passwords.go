@@ -12,10 +12,15 @@ func (c *Config) UsePasswordFile(f passwordfile.File, contents passwordfile.Cont
 	c.Security.File, c.Security.Contents, c.Password, c.MorePasswords = f, contents, ring[0], ring[1:]
 }
 
-// GuessablePasswords returns the warnings that a daemon with this configuration would report.
+// GuessablePasswords returns the gaps that a daemon with this configuration would report.
 func (c Config) GuessablePasswords() []api.ProtectionGap {
+	return security.Gaps(c.listedPasswords(), c.AcceptsWeak())
+}
+
+// listedPasswords leaves out the passwords that exist only for older peers.
+func (c Config) listedPasswords() [][]byte {
 	if file := c.Security.Contents; len(file.Listed) > 0 {
-		return security.Gaps(file.Keyring()[:len(file.Listed)])
+		return passwordfile.Bytes(file.Listed)
 	}
-	return security.Gaps(append([][]byte{c.Password}, c.MorePasswords...))
+	return c.Passwords()
 }

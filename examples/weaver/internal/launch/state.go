@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/examples/weaver/internal/feature/weavenet"
 )
 
 // waitDir is the directory that the containers of the Docker proxy mount.
@@ -16,7 +17,7 @@ const waitDir = "w"
 const ClusterFile = "cluster.json"
 
 // featureFiles are the names of the features' files below --db-prefix.
-var featureFiles = []string{"policies.json", ClusterFile, waitDir + "/w", waitDir + "/no-multicast-route"}
+var featureFiles = []string{"policies.json", ClusterFile, weavenet.LevelFile, waitDir + "/w", waitDir + "/no-multicast-route"}
 
 // StatePaths returns the paths of all files that a daemon may have. They depend on where the state file
 // is, so call StatePaths before that file is removed.

@@ -10,6 +10,7 @@ var Terms = nodeext.Terms{
 	nodeext.TermID:            "--id",
 	nodeext.TermListen:        "--host, --port",
 	nodeext.TermSetName:       "launch it with --name",
+	nodeext.TermMinSecurity:   "pass --min-security",
 	nodeext.TermOverlays:      "--overlays",
 	nodeext.TermUplinkRate:    "--uplink-rate",
 	nodeext.TermResolverAddr:  "--dns-listen-address, or use --no-dns",

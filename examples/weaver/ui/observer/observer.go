@@ -26,8 +26,10 @@ type Config struct {
 	Password []byte   // the cluster's password; empty if it is unencrypted
 	Log      *slog.Logger
 
-	// MinSecurity is the weakest handshake to accept. The default is [mesh.SecurityLegacy].
+	// MinSecurity is the weakest handshake to accept. The default is [mesh.SecurityPAKE].
 	MinSecurity mesh.Security
+	// Plaintext and AllowWeakPassword are as in [mesh.Config].
+	Plaintext, AllowWeakPassword bool
 }
 
 // Observer is a peer that only queries other peers. It implements ui.Source.
@@ -57,6 +59,7 @@ func New(c Config) (*Observer, error) {
 	host, _ := os.Hostname()
 	o.router, err = mesh.New(mesh.Config{
 		Name: name, Nickname: "ui on " + cmp.Or(host, "a machine without a name"), Password: c.Password, MinSecurity: c.MinSecurity,
+		Plaintext: c.Plaintext, AllowWeakPassword: c.AllowWeakPassword,
 		Targets: c.Peers, NoDiscovery: true, Switch: o.sw, Log: c.Log,
 	})
 	if err != nil {

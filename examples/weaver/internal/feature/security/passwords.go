@@ -37,6 +37,8 @@ type passwords struct {
 	watched bool // the file is a regular file
 	log     *slog.Logger
 
+	acceptsWeak bool // a guessable password is only a warning
+
 	mu      sync.Mutex
 	current passwordfile.Contents // as passed to the router
 	last    reading
@@ -51,7 +53,7 @@ type reading struct {
 	err      string
 }
 
-func newPasswords(r keyring.Router, f passwordfile.File, initial passwordfile.Contents, log *slog.Logger) *passwords {
+func newPasswords(r keyring.Router, f passwordfile.File, initial passwordfile.Contents, acceptsWeak bool, log *slog.Logger) *passwords {
 	info, err := os.Stat(f.Path)
 	if initial.Ambiguous {
 		log.Warn("the whole password file is one password", "path", f.Path, "reason", passwordfile.ErrAmbiguous)
@@ -59,7 +61,7 @@ func newPasswords(r keyring.Router, f passwordfile.File, initial passwordfile.Co
 	if initial.Unmarked {
 		log.Warn("each line of the password file is a password; to confirm that, add a first line", "path", f.Path, "line", passwordfile.Marker)
 	}
-	p := &passwords{Router: r, file: f, watched: err == nil && info.Mode().IsRegular(), current: initial, log: log}
+	p := &passwords{Router: r, file: f, watched: err == nil && info.Mode().IsRegular(), acceptsWeak: acceptsWeak, current: initial, log: log}
 	p.noteGuessable(p.Passwords())
 	return p
 }
@@ -156,7 +158,7 @@ func (p *passwords) apply(c passwordfile.Contents) error {
 
 // noteGuessable logs the guessable passwords, and keeps the warnings for reports. The caller must hold mu.
 func (p *passwords) noteGuessable(ring [][]byte) {
-	p.guessable = Gaps(ring)
+	p.guessable = Gaps(ring, p.acceptsWeak)
 	for _, gap := range p.guessable {
 		p.log.Warn("weak password", "reason", gap.Text)
 	}

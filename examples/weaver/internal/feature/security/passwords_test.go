@@ -24,7 +24,7 @@ func following(t *testing.T) (p *passwords, write func(string)) {
 	require.NoError(t, err)
 	r, err := mesh.New(mesh.Config{Name: 1, Passwords: c.Keyring()})
 	require.NoError(t, err)
-	return newPasswords(r, f, c, slog.New(slog.DiscardHandler)), write
+	return newPasswords(r, f, c, false, slog.New(slog.DiscardHandler)), write
 }
 
 func TestFollowingTheFile(t *testing.T) {
@@ -68,7 +68,7 @@ func TestRotationWritesTheFile(t *testing.T) {
 	require.FileExists(t, beside, "the operator needs it to run the command again")
 	p.file.Secret = true
 	require.ErrorContains(t, p.SetPasswords([]byte("x")), "edit the Secret")
-	require.ErrorContains(t, newPasswords(p.Router, passwordfile.File{}, passwordfile.Contents{}, p.log).checkStorage(), "--password-file")
+	require.ErrorContains(t, newPasswords(p.Router, passwordfile.File{}, passwordfile.Contents{}, false, p.log).checkStorage(), "--password-file")
 }
 
 func TestGuessablePasswordsAreReported(t *testing.T) {

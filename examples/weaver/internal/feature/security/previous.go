@@ -13,9 +13,9 @@ import (
 
 const protectionKey = "security/protection"
 
-// protection records the settings of a run that protect the host and are not settings of the node. A truncated
+// protections records the settings of a run that protect the host and are not settings of the node. A truncated
 // file or a lost variable looks like a deliberate change, so the next run compares its settings with this record.
-type protection struct {
+type protections struct {
 	PasswordRequired bool     `json:"passwordRequired,omitempty"` // hosts without the password could not connect
 	Operator         peer.Key `json:"operator,omitzero"`
 	Policies         bool     `json:"policies,omitempty"`
@@ -36,7 +36,7 @@ func (f *Feature) Prepare(s *core.Startup) error {
 // if they have exited, because they usually return after a reboot. A host without workloads starts, and the node
 // reports the change.
 func checkPassword(c core.Config, state core.State) error {
-	var previous protection
+	var previous protections
 	state.Get(protectionKey, &previous)
 	if !previous.PasswordRequired || len(c.Password) > 0 || c.MinSecurity == mesh.SecurityNone {
 		return nil
@@ -63,7 +63,7 @@ func CheckPrevious(c core.Config) error {
 // with which the daemon has run only for a trial.
 func ForgetPassword(c core.Config) error {
 	return core.Handover(c, func(s core.State) error {
-		var p protection
+		var p protections
 		s.Get(protectionKey, &p)
 		p.PasswordRequired = false
 		return s.Set(protectionKey, p)
@@ -72,7 +72,7 @@ func ForgetPassword(c core.Config) error {
 
 // recordProtection stores the protection of this run, and reports the protection that it lacks.
 func (f *Feature) recordProtection(s Daemon) error {
-	now := protection{
+	now := protections{
 		PasswordRequired: len(s.Config().Password) > 0 && s.Config().MinSecurity != mesh.SecurityNone,
 		Operator:         f.cfg.Operator, Policies: f.policies,
 	}
@@ -96,7 +96,7 @@ func (f *Feature) recordProtection(s Daemon) error {
 	return nil
 }
 
-func (p protection) lostSince(previous protection) (list []problem.Problem) {
+func (p protections) lostSince(previous protections) (list []problem.Problem) {
 	if previous.Operator != (peer.Key{}) && p.Operator != previous.Operator {
 		key := "none"
 		if p.Operator != (peer.Key{}) {

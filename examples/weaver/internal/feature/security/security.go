@@ -40,6 +40,11 @@ type Config struct {
 	Contents passwordfile.Contents
 	// Operator is the key with which orders must be signed. If it is zero, the daemon takes no orders.
 	Operator peer.Key
+	// WeaveNet implies Weave Net's level of security, as a takeover does. Weave Net's manifest sets it.
+	WeaveNet bool
+	// Joining is set if the host joins a cluster whose password it cannot choose, so that a guessable password
+	// must not stop it.
+	Joining bool
 }
 
 // AddFlags defines the feature's flags of the launch command, which set c.
@@ -56,7 +61,7 @@ func parseKey(text string) (k peer.Key, err error) {
 type Feature struct {
 	cfg       Config
 	policies  bool
-	previous  protection // set by Prepare
+	previous  protections // set by Prepare
 	passwords *passwords
 	manager   *keyring.Manager
 	router    core.Router
@@ -76,7 +81,7 @@ func (f *Feature) Init(s Daemon) (err error) {
 	if _, err := s.Load(stateKey, &state); err != nil {
 		return fmt.Errorf("read the stored revocations: %w", err)
 	}
-	f.passwords = newPasswords(s.Router(), f.cfg.File, f.cfg.Contents, s.Log())
+	f.passwords = newPasswords(s.Router(), f.cfg.File, f.cfg.Contents, s.Config().AcceptsWeak(), s.Log())
 	f.manager, err = keyring.New(keyring.Config{
 		Bus: s.Router(), Router: f.passwords, IdentityKey: s.IdentityKey(), Operator: f.cfg.Operator,
 		State: state, SaveState: func(b []byte) error { return s.Save(stateKey, json.RawMessage(b)) },

@@ -14,6 +14,7 @@ import (
 
 // Daemon is the part of core.Daemon that this feature uses.
 type Daemon interface {
+	Config() *core.Config
 	Log() *slog.Logger
 	Mux() *http.ServeMux
 	Hooks() *core.Hooks

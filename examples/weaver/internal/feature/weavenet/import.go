@@ -87,28 +87,39 @@ func importWeaveNet(c core.Config, from string, s nodeext.State, read fileReader
 		return w, nil
 	}
 	own, err := c.Files().HasAllocations()
-	last := lastFile(s)
 	switch {
 	case own || err != nil:
 		return w, err
-	case from != "" && from != ImportAuto:
-		w, err = openWeaveNet(c, from, read)
-		if err != nil {
-			err = fmt.Errorf("--import: %w", err)
-		}
-		return w, err
-	case from == "" || c.Bridge != host.DefaultBridge || s.ShortID() != 0 && !last.Current:
-		return w, nil // the file may belong to another daemon on this host, and a peer that has run before is not new
-	}
-	file := findWeaveNet(append([]string{last.File}, weaveNetFiles...))
-	if file == "" {
+	case from == "":
 		return w, nil
+	case from == ImportAuto:
+		return findImport(c, s.ShortID() != 0, lastFile(s), read), nil
 	}
-	if w, err = openWeaveNet(c, file, read); err != nil {
-		c.Log.Warn("Weave Net data not imported", "file", file, "err", err)
-		return dataFile{}, nil
+
+	if w, err = openWeaveNet(c, from, read); err != nil {
+		return w, fmt.Errorf("--import: %w", err)
 	}
 	return w, nil
+}
+
+// findImport searches the usual places for data to import. hasRun says whether this peer has run before.
+func findImport(c core.Config, hasRun bool, last fileRecord, read fileReader) dataFile {
+	// The file may belong to another daemon on this host, and a peer that has run before is not new.
+	if c.Bridge != host.DefaultBridge || (hasRun && !last.Current) {
+		return dataFile{}
+	}
+
+	file := findWeaveNet(append([]string{last.File}, weaveNetFiles...))
+	if file == "" {
+		return dataFile{}
+	}
+
+	w, err := openWeaveNet(c, file, read)
+	if err != nil {
+		c.Log.Warn("Weave Net data not imported", "file", file, "err", err)
+		return dataFile{}
+	}
+	return w
 }
 
 // openWeaveNet loads a data file of Weave Net, and checks whether it matches the configuration.

@@ -15,6 +15,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/status"
 	"github.com/overweave/overweave/examples/weaver/weaveapi"
 	"github.com/overweave/overweave/internal/engine/group"
+	"github.com/overweave/overweave/mesh"
 )
 
 // Config configures the feature.
@@ -30,6 +31,9 @@ type Config struct {
 	Import string
 	// Replace enables [Config.ReplaceRunning].
 	Replace bool
+	// Level is the inherited level of security, which the host keeps for its next start. It is empty if the
+	// level was given or is the default. See [Config.InheritedLevel].
+	Level mesh.Security
 }
 
 // AddFlags defines the feature's flags of the launch command, which set c.
@@ -88,7 +92,7 @@ func (f *Feature) Init(s Daemon) error {
 		Anonymous: func(addr netip.Addr) error { return s.Owners().SetExternal(addr, true) },
 	})
 	s.Hooks().Control = append(s.Hooks().Control, f.withAPI)
-	return nil
+	return keepLevel(*s.Config(), f.cfg.Level)
 }
 
 // Run serves the listeners.

@@ -1,0 +1,51 @@
+package protection
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/overweave/overweave/internal/format/password"
+)
+
+// randomPassword is a command that prints a good password.
+const randomPassword = "head -c 24 /dev/urandom | base64"
+
+// ErrGuessable is the refusal to run with a guessable password.
+var ErrGuessable = errors.New("guessable")
+
+// AcceptsWeak reports whether the user has accepted a guessable password.
+func (a Admission) AcceptsWeak() bool { return a.AllowWeakPassword || a.Lab }
+
+func (a Admission) checkStrength(passwords [][]byte) error {
+	weak := weaknesses(passwords)
+	if len(weak) == 0 || a.AcceptsWeak() {
+		return nil
+	}
+
+	return fmt.Errorf("%w; use a random password, such as the output of: %s; "+
+		"to join a cluster that already has this password, pass --allow-weak-password", weak[0], randomPassword)
+}
+
+// Guessable describes each guessable password of a peer that is running, with the remedy.
+func Guessable(passwords [][]byte) (texts []string) {
+	for _, err := range weaknesses(passwords) {
+		texts = append(texts, fmt.Sprintf("%v; rotate to a random password, such as the output of: %s", err, randomPassword))
+	}
+	return texts
+}
+
+func weaknesses(passwords [][]byte) (errs []error) {
+	for i, p := range passwords {
+		why := password.Weakness(string(p))
+		if why == "" {
+			continue
+		}
+
+		which := "the password"
+		if len(passwords) > 1 {
+			which = fmt.Sprintf("password %d of %d", i+1, len(passwords))
+		}
+		errs = append(errs, fmt.Errorf("%s is %w: it %s", which, ErrGuessable, why))
+	}
+	return errs
+}

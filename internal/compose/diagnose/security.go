@@ -1,0 +1,56 @@
+package diagnose
+
+import (
+	"errors"
+	"net/netip"
+	"time"
+
+	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/mesh"
+)
+
+// SecurityLevel returns a problem if a router admits more peers than the default level does. In a lab, a missing
+// password is no problem.
+func SecurityLevel(m mesh.Status, lab bool) []problem.Problem {
+	var text string
+	switch {
+	case !m.Encryption && !lab:
+		text = "no password is set, so traffic is unencrypted and any host can join"
+	case m.MinSecurity == mesh.SecurityNone:
+		text = "any host can join although a password is set, because the minimum security is none"
+	case m.MinSecurity == mesh.SecurityLegacy:
+		text = "an impostor can guess the password offline, because the minimum security is legacy"
+	}
+	return Each(problem.SecurityLowered.New, text)
+}
+
+// legacyPeers returns a problem for each host that was refused for lack of the PAKE, whichever end has dialled.
+// Such a host may be a member all the same, via hosts that admit it.
+func legacyPeers(m mesh.Status, now time.Time) (list []problem.Problem) {
+	// With a lower minimum, the PAKE is required only at addresses that may belong to strangers.
+	if m.MinSecurity != mesh.SecurityPAKE {
+		return nil
+	}
+
+	// The handshake ends before the host has told its name, so its address has to identify it.
+	settled := map[netip.Addr]bool{}
+	for _, c := range m.Connections {
+		settled[c.Address.Addr()] = true
+	}
+	for _, t := range m.Targets {
+		target, err := netip.ParseAddrPort(t.Address)
+		if err == nil && isMissing(m, t) { // the target has a problem of its own
+			settled[target.Addr()] = true
+		}
+	}
+
+	for _, e := range m.Ended { // newest first
+		addr := e.Address.Addr()
+		isCurrent := !settled[addr] && now.Sub(e.At) < refusalLifetime
+		if isCurrent && errors.Is(e.Err, mesh.ErrNoPAKE) {
+			list = append(list, problem.PeerLacksPAKE.New(addr.String(), "the peer at %s was refused, because it offers only the legacy handshake", addr))
+		}
+		settled[addr] = true
+	}
+	return list
+}
