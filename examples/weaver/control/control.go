@@ -6,13 +6,9 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"syscall"
 
 	"github.com/overweave/overweave/examples/weaver/internal/listeners"
 )
-
-// socketMode permits access to the control socket for its owner only.
-const socketMode = 0o600
 
 // Listen opens the control socket at an absolute path or at host:port. A Unix socket is accessible
 // only to its owner, and replaces a stale socket left by a crashed daemon.
@@ -35,10 +31,8 @@ func listenUnix(path string) (net.Listener, error) {
 		return nil, err
 	}
 
-	_ = os.Remove(temporary)                  // left by a crashed daemon with the same process ID, which is common in containers
-	old := syscall.Umask(0o777 &^ socketMode) // of the whole process, which creates no other files at this time
-	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: temporary, Net: "unix"})
-	syscall.Umask(old)
+	_ = os.Remove(temporary) // left by a crashed daemon with the same process ID, which is common in containers
+	l, err := listeners.ListenPrivate(temporary)
 	if err != nil {
 		return nil, fmt.Errorf("control socket: %w", err)
 	}

@@ -29,7 +29,7 @@ func TestControlSocket(t *testing.T) {
 	require.NoError(t, err)
 	info, err := os.Stat(path)
 	require.NoError(t, err)
-	require.Equal(t, os.FileMode(socketMode), info.Mode().Perm())
+	require.Equal(t, os.FileMode(0o600), info.Mode().Perm())
 	_, err = listenUnix(path)
 	require.ErrorContains(t, err, "another daemon")
 	require.NoError(t, l.Close())

@@ -19,6 +19,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/fdkeeper"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
+	"github.com/overweave/overweave/examples/weaver/internal/listeners"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/host/device"
 )
@@ -106,12 +107,12 @@ func (r Relay) listen() (net.Listener, fs.FileInfo, error) {
 	if err := os.Remove(r.Socket); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, nil, err
 	}
-	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: r.Socket})
+	l, err := listeners.ListenPrivate(r.Socket)
 	if err != nil {
 		return nil, nil, err
 	}
 	socket, err := os.Stat(r.Socket)
-	if err = errors.Join(err, os.Chmod(r.Socket, 0o600)); err != nil {
+	if err != nil {
 		return nil, nil, errors.Join(err, l.Close())
 	}
 	l.SetUnlinkOnClose(false)

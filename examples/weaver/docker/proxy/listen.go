@@ -97,7 +97,7 @@ func listenUnix(dockerSocket string) (net.Listener, error) {
 	if err := os.Remove(DefaultSocket); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	l, err := net.Listen("unix", DefaultSocket)
+	l, err := listeners.ListenPrivate(DefaultSocket)
 	if err != nil {
 		return nil, fmt.Errorf("proxy socket: %w", err)
 	}

@@ -1,6 +1,7 @@
 package listeners
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -66,3 +67,24 @@ func CheckDirectory(path string) error {
 	}
 	return errors.Join(probe.Close(), os.Remove(probe.Name()))
 }
+
+// ListenPrivate opens a Unix socket that only its owner can connect to, whatever the umask is.
+// Changing the mode afterwards would be too late, because a connection outlasts the change.
+func ListenPrivate(path string) (*net.UnixListener, error) {
+	// Linux gives the socket's file the mode that the socket has when it is bound. Other systems
+	// refuse the change, and rely on the second one.
+	config := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) error {
+		return raw.Control(func(fd uintptr) { _ = syscall.Fchmod(int(fd), privateMode) })
+	}}
+	l, err := config.Listen(context.Background(), "unix", path)
+	if err != nil {
+		return nil, err
+	}
+
+	if err := os.Chmod(path, privateMode); err != nil {
+		return nil, errors.Join(err, l.Close())
+	}
+	return l.(*net.UnixListener), nil
+}
+
+const privateMode = 0o600
