@@ -37,7 +37,7 @@ func Install(host string, noHairpin bool) error {
 	return err
 }
 
-// installPlugin installs this program, and links the name of Weave Net's plugin to it. Weave Net's
+// installPlugin installs this program, and links the names of Weave Net's plugins to it. Weave Net's
 // plugin itself stays, for the way back.
 func installPlugin(host string) error {
 	dir := filepath.Join(host, pluginDir)
@@ -45,9 +45,16 @@ func installPlugin(host string) error {
 	if err == nil {
 		err = copySelf(filepath.Join(dir, "weaver"))
 	}
+	link := func(path string) error { return os.Symlink("weaver", path) }
 	if err == nil {
-		err = file.Replace(filepath.Join(dir, cni.Name), func(path string) error { return os.Symlink("weaver", path) })
+		err = file.Replace(filepath.Join(dir, cni.Name), link)
 	}
+
+	// Weave Net's IPAM plugin allocates through the TCP port, on which the add-on accepts no changes.
+	if _, missing := os.Lstat(filepath.Join(dir, cni.IPAMName)); err == nil && missing == nil {
+		err = file.Replace(filepath.Join(dir, cni.IPAMName), link)
+	}
+
 	if err != nil {
 		return fmt.Errorf("install CNI plugin: %w; if the directory is read-only, choose another with `weaver cluster manifest --cni-bin-dir`", err)
 	}

@@ -52,11 +52,17 @@ func TestInstall(t *testing.T) {
 	host := t.TempDir()
 	dir := filepath.Join(host, pluginDir)
 	require.NoError(t, os.MkdirAll(dir, 0o755))
-	require.NoError(t, os.Symlink("weave-plugin-2.8.1", filepath.Join(dir, cni.Name)))
+	names := []string{cni.Name, cni.IPAMName}
+	for _, name := range names {
+		require.NoError(t, os.Symlink("weave-plugin-2.8.1", filepath.Join(dir, name)))
+	}
+
 	require.NoError(t, Install(host, false))
-	target, err := os.Readlink(filepath.Join(dir, cni.Name))
-	require.NoError(t, err)
-	require.Equal(t, "weaver", target)
+	for _, name := range names {
+		target, err := os.Readlink(filepath.Join(dir, name))
+		require.NoError(t, err)
+		require.Equal(t, "weaver", target, name)
+	}
 	require.FileExists(t, filepath.Join(dir, "loopback"))
 	require.Equal(t, "0.3.0", testHost{t: t, config: filepath.Join(host, configDir, cni.ConfigFile)}.load().CNIVersion)
 	for _, f := range []struct{ name, preferred string }{{"00-notes.txt", ""}, {"99-loopback.conf", ""}, {"10-calico.conflist", "10-calico.conflist"}} {
