@@ -29,7 +29,7 @@ var ErrNotAttached = errors.New("not attached")
 var errTooLarge = fmt.Errorf("response too large: the limit is %d MiB", maxResponse>>20)
 
 // ParseAddress parses the address of a control socket: the absolute path of a Unix socket, host:port, or a URL such as
-// unix:///run/weaver.sock or http://127.0.0.1:6784.
+// unix:///run/weaver.sock or http://127.0.0.1:7000.
 func ParseAddress(text string) (string, error) {
 	address := text
 	if scheme, rest, url := strings.Cut(text, "://"); url && slices.Contains([]string{"unix", "tcp", "http"}, strings.ToLower(scheme)) {
@@ -51,7 +51,7 @@ func ParseAddress(text string) (string, error) {
 }
 
 // Host is the Host header that a [Client] sends. Where the daemon's own API and the Weave Net API
-// share a path on a TCP listener, this header selects the daemon's own API.
+// share a path on a TCP control socket, this header selects the daemon's own API.
 const Host = "weaver"
 
 // maxSocketPath is the maximum length of the path of a Unix socket in Linux.
@@ -64,6 +64,10 @@ const WaitingHeader = "Weaver-Waiting"
 // CauseHeader is a response header of the Weave Net API. That API answers some failed requests with
 // a success status or a generic message, so the daemon puts the actual cause into this header.
 const CauseHeader = "Weaver-Cause"
+
+// SocketHeader is a response header on the TCP port of the Weave Net API. It holds the path of the
+// control socket, which alone serves the daemon's own API.
+const SocketHeader = "Weaver-Socket"
 
 const (
 	// maxResponse limits a response, and each line of a streamed response. The largest responses are
@@ -259,6 +263,25 @@ func (c *Client) WeaveNet(ctx context.Context, method, path string) (string, err
 	}
 	body, err := c.send(ctx, host, method, path, nil)
 	return string(body), err
+}
+
+// ControlSocket asks the TCP port of the Weave Net API for the path of the daemon's control socket.
+// It returns "" if the server does not respond or names no socket, like Weave Net.
+func (c *Client) ControlSocket(ctx context.Context) string {
+	req, err := http.NewRequestWithContext(ctx, http.MethodHead, "http://localhost/", nil)
+	if err != nil {
+		return ""
+	}
+	resp, err := c.http.Do(req)
+	if err != nil {
+		return ""
+	}
+	defer resp.Body.Close()
+
+	if path := resp.Header.Get(SocketHeader); strings.HasPrefix(path, "/") {
+		return path
+	}
+	return ""
 }
 
 func (c *Client) send(ctx context.Context, host, method, path string, body []byte) ([]byte, error) {

@@ -215,10 +215,11 @@ type Config struct {
 	// is empty, there is no control socket.
 	HTTPAddr string
 	// WeaveNetAddr is an optional loopback address, host:port, on which Weave Net's HTTP API is
-	// served. That API is also served on HTTPAddr if HTTPAddr is a loopback address.
+	// served to root. Other users get only /status, /ready and /metrics. That API is also served on
+	// HTTPAddr, unless other hosts can reach HTTPAddr.
 	WeaveNetAddr string
-	// StatusAddr is an optional address, host:port, that serves only the status, the report and the
-	// metrics of Weave Net's HTTP API.
+	// StatusAddr is an optional address, host:port, that serves the status and the metrics of Weave
+	// Net's HTTP API. Only root on this host also gets the report and the DNS records.
 	StatusAddr string
 	// MetricsAddr is an optional address, host:port, that serves metrics in addition to the control
 	// socket.

@@ -172,20 +172,32 @@ func (c *Command) Run(ctx context.Context, args []string) int {
 	return c.explain(ctx, err)
 }
 
-// findDaemon switches to the control socket if a daemon listens there but not on Weave Net's default
-// address, as after "weaver launch" without --weave-addr.
+// findTimeout limits the search for the daemon, so that "weave stop" works even if the daemon hangs.
+const findTimeout = 3 * time.Second
+
+// findDaemon switches from Weave Net's TCP port to the control socket, because the port lacks the
+// daemon's own API. The command stays on the port if it finds no socket, as with Weave Net itself.
 func (c *Command) findDaemon(ctx context.Context) {
-	listens := func(network, address string) bool {
-		conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, network, address)
+	ctx, cancel := context.WithTimeout(ctx, findTimeout)
+	defer cancel()
+
+	listens := func(path string) bool {
+		conn, err := new(net.Dialer).DialContext(ctx, "unix", path)
 		return err == nil && conn.Close() == nil
 	}
-	if c.getenv("WEAVE_HTTP_ADDR") == "" && listens("unix", c.socket()) && !listens("tcp", defaultAddr) {
-		c.useControlSocket()
+
+	// The socket comes first, because any user can listen on a port that the daemon has left free.
+	if c.getenv("WEAVE_HTTP_ADDR") == "" && listens(c.socket()) {
+		c.useControlSocket(c.socket())
+		return
+	}
+	if path := c.Client.ControlSocket(ctx); path != "" && listens(path) {
+		c.useControlSocket(path)
 	}
 }
 
-func (c *Command) useControlSocket() {
-	c.Client = api.NewClient(c.socket())
+func (c *Command) useControlSocket(path string) {
+	c.Client = api.NewClient(path)
 	c.Client.PreferWeaveNet = true
 }
 

@@ -37,7 +37,7 @@ func (c *Command) launch(ctx context.Context, args []string) error {
 		return failure{exitRunning, fmt.Sprintf("%s is already running; you can stop it with 'weave stop'.", c.Service.Name)}
 	}
 	if o.given["replace-weave-net"] { // Weave Net answers on the usual address until our daemon has replaced it
-		c.useControlSocket()
+		c.useControlSocket(c.socket())
 	} else if _, err := c.Client.WeaveNet(ctx, http.MethodGet, "/status"); err == nil {
 		return failure{exitFailure, "Weave Net is already running"}
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -62,12 +63,17 @@ func (h Host) Report(ctx context.Context, format string) (string, error) {
 	return h.Client.WeaveNet(ctx, http.MethodGet, "/report?"+url.Values{"format": {format}}.Encode())
 }
 
+var versionLine = regexp.MustCompile(`(?m)^ *Version: (\S+)`)
+
 // version prints the version of this program and that of the daemon, which may be another until it is restarted.
 func (c *Command) version(ctx context.Context, _ []string) error {
-	running, err := c.Report(ctx, "{{.Version}}")
-	if err != nil {
-		running = c.Version
+	// Unlike the report, the status is available to all users.
+	running := c.Version
+	summary, _ := c.Client.WeaveNet(ctx, http.MethodGet, "/status") // empty without a daemon
+	if match := versionLine.FindStringSubmatch(summary); match != nil {
+		running = match[1]
 	}
+
 	if !c.local {
 		fmt.Fprintln(c.Out, "weave script", c.Version)
 	}

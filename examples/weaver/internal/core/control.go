@@ -60,7 +60,7 @@ func (f *controlSocket) Run(ctx context.Context) error {
 	for _, wrap := range f.services.Hooks.Control {
 		h = wrap(f.listener.Addr(), h)
 	}
-	// Profiles are not in Mux, which also serves --weave-addr and the topology page.
+	// Profiles are not in Mux, which also serves the topology page.
 	h = httpapi.WithProfiles(f.listener.Addr(), h)
 	h = httpapi.WithErrorCodes(h)
 	return httpapi.Serve(ctx, f.listener, &http.Server{Handler: h, ConnContext: control.WithConn}, f.services.Log)

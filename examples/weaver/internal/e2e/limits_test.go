@@ -306,7 +306,7 @@ func TestLimitsOfListeners(t *testing.T) {
 		{"attach", h.socket(), badRequests("POST /attach")},
 		{"trace", h.socket(), badRequests("POST /trace")},
 		{"control", h.socket(), badTemplates()},
-		{"Weave Net API", weaveAddr, badRequests("POST /detach")},
+		{"Weave Net API", weaveAddr, badRequests("POST /expose/invalid/24")},
 		{"Weave Net API", weaveAddr, badTemplates()},
 		{"status", statusAddr, badRequests("GET /status")},
 		{"status", statusAddr, badTemplates()},

@@ -31,8 +31,7 @@ func Serve(ctx context.Context, l net.Listener, server *http.Server, log *slog.L
 }
 
 // ServePublic is like Serve, with tighter limits for a listener that any host may reach.
-func ServePublic(ctx context.Context, l net.Listener, h http.Handler, log *slog.Logger) error {
-	server := &http.Server{Handler: h}
+func ServePublic(ctx context.Context, l net.Listener, server *http.Server, log *slog.Logger) error {
 	LimitPublic(server)
 	return serve(ctx, l, server, log)
 }

@@ -40,6 +40,7 @@ func (c Config) withDefaults() (_ Config, err error) {
 	}
 	c.DockerBridge, c.AllowDockerBridge = c.Docker.Bridge, c.Docker.AllowBridge
 	c.NoBackstop = c.NoBackstop || c.Kubernetes.ExcludesBackstop()
+	c.WeaveNet.ReadOnly = c.Kubernetes.Addon != nil // pods on the host's network usually run as root
 	return c, errors.Join(c.Docker.Validate(c.Config), c.HostDNS.Validate(c.Config))
 }
 

@@ -131,7 +131,8 @@ func (f *Feature) Run(ctx context.Context) error {
 	if f.metrics != nil {
 		mux := http.NewServeMux()
 		mux.Handle("GET /metrics", f.exporter)
-		g.Service("metrics", func(ctx context.Context) error { return httpapi.ServePublic(ctx, f.metrics, mux, f.log) })
+		server := &http.Server{Handler: mux}
+		g.Service("metrics", func(ctx context.Context) error { return httpapi.ServePublic(ctx, f.metrics, server, f.log) })
 	}
 	if f.page != nil {
 		g.Service("topology page", func(ctx context.Context) error {

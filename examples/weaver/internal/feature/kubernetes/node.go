@@ -122,5 +122,5 @@ func (f *Feature) servePolicyMetrics(ctx context.Context) error {
 	}
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", status.PolicyMetricsHandler(f.enforcer.Status))
-	return httpapi.ServePublic(ctx, l, mux, f.core.Log())
+	return httpapi.ServePublic(ctx, l, &http.Server{Handler: mux}, f.core.Log())
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/overweave/overweave/internal/compose/nodeext"
 )
 
-// withAPI adds Weave Net's API to the daemon's own API, unless other hosts can reach addr. The two
+// withAPI adds Weave Net's API to the control socket, unless other hosts can reach addr. The two
 // APIs have some paths in common. For those paths, the daemon's own API takes precedence on a Unix
 // socket and for [api.Client], unless the request is addressed to [api.WeaveNetHost].
 func (f *Feature) withAPI(addr net.Addr, own http.Handler) http.Handler {
@@ -58,7 +58,7 @@ func localOnly(h http.Handler) http.Handler {
 		}
 		_, notIP := netip.ParseAddr(strings.Trim(name, "[]"))
 		if err != nil || !from.Addr().Unmap().IsLoopback() || notIP != nil && !slices.Contains([]string{"", "localhost", api.Host}, name) {
-			http.Error(w, "this API is available only to clients on this host", http.StatusForbidden)
+			http.Error(w, "this API is available only to clients on this host; connect to 127.0.0.1 or localhost", http.StatusForbidden)
 			return
 		}
 		h.ServeHTTP(w, r)

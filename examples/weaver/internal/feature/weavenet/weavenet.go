@@ -12,7 +12,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
-	"github.com/overweave/overweave/examples/weaver/status"
 	"github.com/overweave/overweave/examples/weaver/weaveapi"
 	"github.com/overweave/overweave/internal/engine/group"
 	"github.com/overweave/overweave/mesh"
@@ -20,11 +19,14 @@ import (
 
 // Config configures the feature.
 type Config struct {
-	// Addr is a loopback address, host:port, on which Weave Net's HTTP API is served. The API is
-	// also served on the control socket, unless other hosts can reach that socket.
+	// Addr is a loopback address, host:port, on which Weave Net's HTTP API is served to root. Other
+	// users get only /status, /ready and /metrics. The API is also served on the control socket,
+	// unless other hosts can reach that socket.
 	Addr string
-	// StatusAddr is an address, host:port, on which only the status, the report and the metrics are
-	// served.
+	// ReadOnly limits root to the status and the report on Addr. It has no flag.
+	ReadOnly bool
+	// StatusAddr is an address, host:port, on which the status and the metrics are served. Only root
+	// on this host also gets the report and the DNS records.
 	StatusAddr string
 	// Import is the data file of Weave Net 2.8 from which a new peer imports its name, allocations
 	// and address space, or ImportAuto. If it is empty, nothing is imported.
@@ -40,8 +42,8 @@ type Config struct {
 func (c *Config) AddFlags(s *userinput.FlagSet) {
 	userinput.Var(s, &c.Import, "import", ImportAuto, "Weave Net 2.8 data file from which a new peer imports its name and addresses; empty disables the import", input.Text)
 	s.BoolVar(&c.Replace, "replace-weave-net", false, "if Weave Net is running on this host, prepare to start, kill it, and take its place")
-	userinput.Var(s, &c.Addr, "weave-addr", "", "serve Weave Net's API, which the weave command uses, at this loopback host:port (default: --http-addr, if that is a host:port)", input.HostPort)
-	userinput.Var(s, &c.StatusAddr, "status-addr", "", "serve the status, report and metrics in Weave Net's format at this host:port", input.HostPort)
+	userinput.Var(s, &c.Addr, "weave-addr", "", "serve Weave Net's API to root at this loopback host:port; other users get only /status, /ready and /metrics", input.HostPort)
+	userinput.Var(s, &c.StatusAddr, "status-addr", "", "serve the status and metrics in Weave Net's format at this host:port", input.HostPort)
 }
 
 // Feature implements [core.Feature].
@@ -50,6 +52,7 @@ type Feature struct {
 	proxyAddresses func() []string
 
 	core        Daemon
+	control     string       // address of the control socket
 	api, status net.Listener // nil if not configured
 	mux         *http.ServeMux
 }
@@ -63,8 +66,8 @@ func New(c Config, proxyAddresses func() []string) *Feature {
 // Name implements [core.Feature].
 func (*Feature) Name() string { return "Weave Net compatibility" }
 
-// Prepare looks for data to import and opens the listeners. Weave Net's API has no authentication,
-// so the complete API is limited to loopback.
+// Prepare looks for data to import and opens the listeners. The kernel knows only the users of
+// this host, so the complete API is limited to loopback.
 func (f *Feature) Prepare(s *core.Startup) (err error) {
 	var data dataFile
 	if s.DryRun != nil {
@@ -76,6 +79,8 @@ func (f *Feature) Prepare(s *core.Startup) (err error) {
 		return err
 	}
 	s.Import = data.asImport(s.State, s.Log)
+
+	f.control = s.Config.HTTPAddr
 	if f.api, err = s.Listen("--weave-addr", f.cfg.Addr, true); err != nil {
 		return err
 	}
@@ -99,39 +104,10 @@ func (f *Feature) Init(s Daemon) error {
 func (f *Feature) Run(ctx context.Context) error {
 	g, s := group.New(ctx), f.core
 	if f.api != nil {
-		server := &http.Server{Handler: httpapi.WithErrorCodes(f.withProbe(f.withAPI(f.api.Addr(), s.Mux())))}
-		g.Service("API", func(ctx context.Context) error { return httpapi.Serve(ctx, f.api, server, s.Log()) })
+		g.Service("API", func(ctx context.Context) error { return httpapi.Serve(ctx, f.api, f.apiServer(), s.Log()) })
 	}
 	if f.status != nil {
-		mux := http.NewServeMux()
-		for _, path := range []string{"/status", "/status/", "/report"} {
-			mux.Handle(path, f.mux)
-		}
-		mux.Handle("GET /metrics", status.MetricsHandler(s.Overview))
-		g.Service("status", func(ctx context.Context) error { return httpapi.ServePublic(ctx, f.status, mux, s.Log()) })
+		g.Service("status", func(ctx context.Context) error { return httpapi.ServePublic(ctx, f.status, f.statusServer(), s.Log()) })
 	}
 	return g.Wait()
-}
-
-// withProbe applies [core.Hooks.StatusProbe]. It is only for a listener on loopback.
-func (f *Feature) withProbe(next http.Handler) http.Handler {
-	probe := f.core.Hooks().StatusProbe
-	if probe == nil {
-		return next
-	}
-
-	probed := localOnly(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if err := probe(); err != nil {
-			http.Error(w, status.OneLine(err.Error()), http.StatusServiceUnavailable)
-			return
-		}
-		next.ServeHTTP(w, r)
-	}))
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/status" {
-			probed.ServeHTTP(w, r)
-		} else {
-			next.ServeHTTP(w, r)
-		}
-	})
 }
