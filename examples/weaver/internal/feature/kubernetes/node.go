@@ -23,9 +23,9 @@ import (
 // addNodeHooks adds the report and the readiness checks of a daemon that runs as the add-on.
 func (f *Feature) addNodeHooks() {
 	hooks := f.core.Hooks()
-	hooks.Ready = append(hooks.Ready, f.bridgeNetfilter, f.firewallBlocks, func() error { return cutOff(f.core.Router().Status()) })
+	hooks.Ready = append(hooks.Ready, f.bridgeNetfilter, f.stopsRollout)
 	if f.cfg.ProbesStatus {
-		hooks.StatusProbe = f.firewallBlocks
+		hooks.StatusProbe = f.stopsRollout
 	}
 	hooks.Report = append(hooks.Report, func(r *api.Report) { r.Cluster = new(f.clusterStatus()) })
 	f.core.Hook(node.Hooks{Problems: f.clusterProblems})
@@ -69,8 +69,16 @@ func (f *Feature) bridgeNetfilter() error {
 	return err
 }
 
-// firewallBlocks returns an error if the host's firewall is certain to cut the pods off. A rolling
-// update then stops at this node, instead of doing the same to the whole cluster.
+// stopsRollout returns an error if the node's pods are cut off. A rolling update then stops at this
+// node, instead of doing the same to the whole cluster.
+func (f *Feature) stopsRollout() error {
+	if err := f.firewallBlocks(); err != nil {
+		return err
+	}
+	return cutOff(f.core.Router().Status())
+}
+
+// firewallBlocks returns an error if the host's firewall is certain to cut the pods off.
 func (f *Feature) firewallBlocks() error {
 	host := f.core.Host()
 	if host == nil {
@@ -86,25 +94,33 @@ func (f *Feature) firewallBlocks() error {
 	return nil
 }
 
-// cutOff returns an error if at least as many nodes refuse our password as share it. Nodes in the
-// majority stay ready, so a single misconfigured node does not take a larger cluster down. In a tie, nodes
-// without a password stay ready too, or adding a password to one of two nodes would stop both.
+// cutOff returns an error if at least as many nodes lack our password or our handshake as are in our mesh.
+// Nodes in the majority stay ready, so a single misconfigured node does not take a larger cluster down, and
+// a rollout that is past its middle goes on to replace the remaining nodes. In a tie, nodes without a
+// password stay ready too, or adding a password to one of two nodes would stop both.
 func cutOff(st mesh.Status) error {
-	refused, unencrypted := 0, 0
+	var unencrypted, mismatched, legacy int
 	for _, t := range st.Targets {
-		if errors.Is(t.Err, mesh.ErrPassword) {
-			refused++
-		}
-		if errors.Is(t.Err, mesh.ErrNoPassword) {
+		switch {
+		case errors.Is(t.Err, mesh.ErrNoPassword):
 			unencrypted++
+		case errors.Is(t.Err, mesh.ErrPassword):
+			mismatched++
+		case errors.Is(t.Err, mesh.ErrNoPAKE):
+			legacy++
 		}
 	}
+	refused := unencrypted + mismatched + legacy
+
 	const twoSteps = "roll out the password with the argument --min-security=none first, and remove that argument in a second rollout"
 	switch {
 	case refused < max(len(st.Peers), 1), refused == len(st.Peers) && !st.Encryption:
 		return nil
 	case !st.Encryption:
 		return errors.New("this node is cut off because it has no password and other nodes require one; to turn on encryption, " + twoSteps)
+	case 2*legacy >= refused:
+		return errors.New("this node is cut off because other nodes run Weave Net, whose handshake it refuses; " +
+			"roll out the argument --min-security=legacy until no node runs Weave Net")
 	case 2*unencrypted >= refused:
 		return errors.New("this node is cut off because it has a password and other nodes have none; to turn on encryption, " + twoSteps)
 	}

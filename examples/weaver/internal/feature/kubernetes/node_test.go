@@ -26,4 +26,10 @@ func TestCutOff(t *testing.T) {
 	require.ErrorContains(t, cutOff(st), "list both passwords")
 	st.Targets = []mesh.TargetStatus{{Err: mesh.ErrNoPassword}, down}
 	require.ErrorContains(t, cutOff(st), "it has a password and other nodes have none; to turn on encryption, roll out the password with the argument --min-security=none")
+
+	weaveNet := mesh.TargetStatus{Err: mesh.ErrNoPAKE}
+	st.Targets = []mesh.TargetStatus{weaveNet, down}
+	require.ErrorContains(t, cutOff(st), "roll out the argument --min-security=legacy")
+	st.Peers = make([]mesh.PeerStatus, 2)
+	require.NoError(t, cutOff(st), "the rollout must go on to replace the last Weave Net")
 }
