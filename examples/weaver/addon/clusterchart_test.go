@@ -128,7 +128,7 @@ func (c *cluster) testAddPassword(a2 string) {
 	_, err = c.Helm(c.t.Context(), c.release("upgrade")...)
 	require.ErrorContains(c.t, err, "removing the password")
 	c.restartSecondAddon()
-	c.eventually("roll out the password with the argument --min-security=none", func() string {
+	c.eventually("it has a password and other nodes have none; to turn on encryption, roll out the password with the argument --min-security=none", func() string {
 		return c.kubectl("", "get", "node", "node2", "-o", `jsonpath={.status.conditions[?(@.type=="NetworkUnavailable")].message}`)
 	})
 	require.Equal(c.t, "False", c.kubectl("", "get", "node", "node1", "-o", `jsonpath={.status.conditions[?(@.type=="NetworkUnavailable")].status}`))

@@ -132,6 +132,9 @@ func checkManifestFlags(m addon.Manifest, chart bool) error {
 	return err
 }
 
+// weaveNetLauncher is the command of the main container in Weave Net's manifest.
+const weaveNetLauncher = "launch.sh"
+
 // calledByWeaveNet runs what the containers of Weave Net's manifest run, with another image: by its own path, or without arguments
 // as the policy controller.
 func calledByWeaveNet(ctx context.Context) (done bool, err error) {
@@ -139,7 +142,7 @@ func calledByWeaveNet(ctx context.Context) (done bool, err error) {
 	case filepath.Base(os.Args[0]) == "init.sh":
 		env := addon.ReadEnvironment(os.Getenv)
 		return true, addon.Install(env.Host, !env.Hairpin)
-	case filepath.Base(os.Args[0]) == "launch.sh":
+	case filepath.Base(os.Args[0]) == weaveNetLauncher:
 		return true, runInCluster(ctx, os.Args[1:])
 	case len(os.Args) == 1 && os.Getenv("KUBERNETES_SERVICE_HOST") != "":
 		slog.Info("the weave container enforces network policies; this container can be removed from the manifest")
@@ -186,7 +189,12 @@ func clusterConfig(env addon.Environment, args []string) (c launch.Config, boots
 	}
 	f.secret = os.Getenv(secretVariable)
 	c, err = f.config(f.Args())
-	c.Kubernetes.ProbesStatus = filepath.Base(os.Args[0]) == "launch.sh" // see calledByWeaveNet
+
+	// Only Weave Net's manifest has this command. Every release of our manifest runs "weaver cluster run".
+	weaveNetManifest := filepath.Base(os.Args[0]) == weaveNetLauncher
+	c.Kubernetes.ProbesStatus = weaveNetManifest
+	c.Security.WeaveNet = weaveNetManifest
+
 	return c, f.Changed("ipalloc-init"), err
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/clusterstate"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/security"
 	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/mesh"
 )
 
 // This file has the part of a clusterRun that matches the node's state with the API server's cluster.
@@ -151,9 +152,13 @@ func (r *clusterRun) keepOtherNetwork() {
 
 	// The old password is gone, and the pods' traffic must not leave the node unencrypted. With a password
 	// that nobody shares, the daemon connects to no peer. It listens only on loopback, because a new node
-	// exits if its only target has another password.
-	if security.CheckPrevious(c.Config) != nil {
+	// exits if its only target has another password. The new cluster's --min-security none does not apply
+	// to the old network.
+	closed := c.Config
+	closed.MinSecurity = mesh.SecurityPAKE
+	if security.CheckPrevious(closed) != nil {
 		c.Password = []byte(rand.Text())
+		c.MinSecurity = mesh.SecurityPAKE
 		c.Host = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 	}
 }

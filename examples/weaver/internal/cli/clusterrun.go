@@ -100,6 +100,9 @@ func (r *clusterRun) prepare(ctx context.Context) (err error) {
 	if err := r.checkRanges(ctx); err != nil {
 		return err
 	}
+	if err := r.checkPassword(ctx); err != nil {
+		return err
+	}
 	if r.membership != nil && !r.foreign {
 		r.record(*r.membership)
 	}

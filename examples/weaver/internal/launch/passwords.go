@@ -14,11 +14,11 @@ func (c *Config) UsePasswordFile(f passwordfile.File, contents passwordfile.Cont
 
 // GuessablePasswords returns the gaps that a daemon with this configuration would report.
 func (c Config) GuessablePasswords() []api.ProtectionGap {
-	return security.Gaps(c.listedPasswords(), c.AcceptsWeak())
+	return security.Gaps(c.ListedPasswords(), c.AcceptsWeak())
 }
 
-// listedPasswords leaves out the passwords that exist only for older peers.
-func (c Config) listedPasswords() [][]byte {
+// ListedPasswords returns the passwords that the user has set, without the variants that exist only for older peers.
+func (c Config) ListedPasswords() [][]byte {
 	if file := c.Security.Contents; len(file.Listed) > 0 {
 		return passwordfile.Bytes(file.Listed)
 	}

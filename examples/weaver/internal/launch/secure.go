@@ -13,7 +13,7 @@ import (
 // security that the daemon would use, and the error with which [Run] would refuse the passwords. It changes
 // nothing, and the daemon may be running.
 func (c Config) Secure() (Config, error) {
-	passwords := c.listedPasswords()
+	passwords := c.ListedPasswords()
 	inherited, takesOver := c.WeaveNet.InheritedLevel(c.Config)
 	if c.Security.WeaveNet {
 		inherited = mesh.SecurityNone
