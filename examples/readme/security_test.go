@@ -66,7 +66,7 @@ func guessableExamples(text string) (list []string) {
 		}
 	}
 	for _, command := range commands {
-		safe := strings.Contains(command, "weaver install")
+		safe := true // the PAKE is the default
 		if m := minSecurity.FindStringSubmatch(command); m != nil {
 			safe = m[1] == "pake"
 		}
@@ -81,10 +81,10 @@ func TestGuessableExamples(t *testing.T) {
 	for text, want := range map[string]int{
 		"    weaver install --password-file f host2":                           0,
 		"    weaver install --password-file f --min-security legacy":           1,
-		"    ExecStart=/usr/bin/weaver launch --password-file f":               1,
+		"    ExecStart=/usr/bin/weaver launch --password-file f":               0,
 		"Run `weaver launch --password-file f --min-security pake`.":           0,
-		"Run `WEAVE_PASSWORD=x weave launch`.":                                 1,
-		"```console\na$ weaver launch --password-file f\n```":                  1,
+		"Run `WEAVE_PASSWORD=x weave launch`.":                                 0,
+		"```console\na$ weaver launch --password-file f\n```":                  0,
 		"```go\nmesh.Config{Password: p}\n```":                                 1,
 		"```go\nmesh.Config{Password: p, MinSecurity: mesh.SecurityPAKE}\n```": 0,
 		"```go\npake.Config{Password: p}\n```":                                 0,
