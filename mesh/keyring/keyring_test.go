@@ -186,6 +186,27 @@ func TestWrongOperatorKeyKeepsTheRevocations(t *testing.T) {
 	})
 }
 
+func TestOmittedOperatorKeyKeepsTheRevocationsInForce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 2)
+		h, stolen := c.hosts[0], c.hosts[1]
+		require.NoError(t, c.operator().Revoke(c.within(10*time.Second), stolen.id))
+
+		h.configure = func(config *Config) { config.Operator = peer.Key{} }
+		for range 2 {
+			h.stop()
+			stolen.stop()
+			c.start(h)
+			c.start(stolen)
+
+			time.Sleep(time.Minute)
+			requireMembers(t, 1, h)
+		}
+		require.ErrorIs(t, h.manager.Submit(t.Context(), nil), errNoOperator)
+	})
+}
+
 func TestRotationExcludesUnconfirmedPeer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -56,8 +56,8 @@ type Config struct {
 	// IdentityKey must be the same as in the router's configuration.
 	IdentityKey ed25519.PrivateKey
 	// Operator is the public key with which orders must be signed. If it is zero, the peer takes no
-	// orders. Stored revocations that were signed with another key are ignored, but they stay in the
-	// state, so that a later start with that key applies them again.
+	// orders, but the stored revocations stay in force. Stored revocations that were signed with another
+	// key are ignored, but they stay in the state, so that a later start with that key applies them again.
 	Operator peer.Key
 	// State is the last value that was passed to SaveState, or nil. It contains no secrets. A Manager
 	// that replaces a closed Manager also needs the last value. With an older value, the router may admit
@@ -126,9 +126,6 @@ func New(c Config) (*Manager, error) {
 		return nil, fmt.Errorf("keyring: %w", err)
 	}
 	rpc.Handle(m.calls, surveyMethod, m.respond)
-	if c.Operator == (peer.Key{}) {
-		return m, nil // the bus relays the orders without checking them
-	}
 	if err := m.joinOrders(); err != nil {
 		_ = m.Close() // so that the caller can try again
 		return nil, fmt.Errorf("keyring: %w", err)
@@ -144,11 +141,15 @@ func (m *Manager) joinOrders() error {
 
 	m.mu.Lock() // a running bus may call the receiver immediately
 	defer m.mu.Unlock()
-	sender, err := m.cfg.Bus.Join(ordersChannel, receiver{m})
-	if err != nil {
-		return err
+
+	// Without an operator key, the bus relays the orders without checking them.
+	if m.cfg.Operator != (peer.Key{}) {
+		sender, err := m.cfg.Bus.Join(ordersChannel, receiver{m})
+		if err != nil {
+			return err
+		}
+		m.sender = sender
 	}
-	m.sender = sender
 
 	// The router may have the revocations of a closed Manager, which a missing state must not undo.
 	if revoked := m.revoked(); len(revoked) > 0 {
@@ -168,15 +169,28 @@ func (m *Manager) load() error {
 	}
 	m.applied = s.Applied
 	for _, raw := range s.Revocations {
-		if o, err := parseOrder(raw, m.cfg.Operator); err != nil {
+		o, err := m.parseStored(raw)
+		if err != nil {
 			m.cfg.Log.Warn("stored revocation ignored", "err", err)
 			m.foreign = append(m.foreign, raw)
-		} else {
-			m.orders[o.subject()] = o
-			m.stored = max(m.stored, o.serial)
+			continue
 		}
+
+		if o.supersedes(m.orders[o.subject()]) {
+			m.orders[o.subject()] = o
+		}
+		m.stored = max(m.stored, o.serial)
 	}
 	return nil
+}
+
+// parseStored parses an order of the stored state. The order was verified before it was stored, so a setting that
+// has lost the operator key does not readmit a stolen host.
+func (m *Manager) parseStored(raw []byte) (*order, error) {
+	if m.cfg.Operator == (peer.Key{}) {
+		return decodeOrder(raw)
+	}
+	return parseOrder(raw, m.cfg.Operator)
 }
 
 // Run responds to surveys until ctx is done or the manager is closed. It may be called only once.

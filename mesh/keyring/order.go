@@ -86,7 +86,16 @@ func parseOrder(raw []byte, operator peer.Key) (*order, error) {
 	if !ed25519.Verify(operator[:], append([]byte(signaturePrefix), body...), signature) {
 		return nil, errSignature
 	}
-	r := cursor.New(body)
+	return decodeOrder(raw)
+}
+
+// decodeOrder is like parseOrder, but does not verify the signature.
+func decodeOrder(raw []byte) (*order, error) {
+	if len(raw) < headerSize {
+		return nil, errMalformed
+	}
+
+	r := cursor.New(raw[ed25519.SignatureSize:])
 	o := &order{raw: raw, kind: kind(r.Byte()), serial: r.BigEndian(8)}
 	switch o.kind {
 	case kindRevoke, kindRestore:

@@ -40,7 +40,7 @@ type Config struct {
 	MinSecurity mesh.Security
 	// Operator is the public key of the operator, who may revoke peers and rotate the password by
 	// sending signed orders; see [keyring]. It corresponds to weaver's --operator-key. If it is
-	// zero, the station ignores orders and admits revoked peers.
+	// zero, the station takes no orders.
 	Operator peer.Key
 	// SavePasswords is called at each step of the operator's rotation. It must store the passwords, so
 	// that the program can pass them as Password and MorePasswords when it restarts. If it is nil, the

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -109,7 +110,7 @@ func (f *joinFlags) setPasswords(c *station.Config) (err error) {
 		passwords = []string{password}
 	}
 
-	if err := f.admission.CheckPasswords(passwordfile.Bytes(passwords)); err != nil {
+	if err := cmp.Or(f.admission.CheckPasswords(passwordfile.Bytes(passwords)), f.admission.CheckFile(f.passwordFile)); err != nil {
 		return err
 	}
 

@@ -2,14 +2,16 @@ package diagnose
 
 import (
 	"errors"
+	"fmt"
 	"net/netip"
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/mesh"
 )
 
-// SecurityLevel returns a problem if a router admits more peers than the default level does. In a lab, a missing
+// SecurityLevel returns the ways in which a router protects less than it does by default. In a lab, a missing
 // password is no problem.
 func SecurityLevel(m mesh.Status, lab bool) []problem.Problem {
 	var text string
@@ -21,7 +23,14 @@ func SecurityLevel(m mesh.Status, lab bool) []problem.Problem {
 	case m.MinSecurity == mesh.SecurityLegacy:
 		text = "an impostor can guess the password offline, because the minimum security is legacy"
 	}
-	return Each(problem.SecurityLowered.New, text)
+	list := Each(problem.SecurityLowered.New, text)
+
+	if m.Encryption && len(m.TrustedSubnets) > 0 {
+		p := problem.SecurityLowered.New("trusted subnets", "traffic to the peers in %v may be unencrypted, because they are trusted subnets", m.TrustedSubnets)
+		p.Remedy = fmt.Sprintf("remove %s, unless nobody else can read or send packets in those subnets", nodeext.TermTrustedSubnets)
+		list = append(list, p)
+	}
+	return list
 }
 
 // legacyPeers returns a problem for each host that was refused for lack of the PAKE, whichever end has dialled.

@@ -12,6 +12,12 @@ import (
 
 func newLaunch() *cobra.Command {
 	return newLaunchWith(func(cmd *cobra.Command, f *launchFlags, peers []string) error {
+		if !f.Changed("password-file") { // config refuses that combination
+			if err := hidePassword(f.Lookup("password").Value.String()); err != nil {
+				return err
+			}
+		}
+
 		c, err := f.config(peers)
 		if err != nil {
 			return err

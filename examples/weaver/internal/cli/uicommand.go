@@ -103,7 +103,7 @@ func newObserver(cmd *cobra.Command, peers []string, passwordFile string, admiss
 	if password != "" {
 		passwords = append(passwords, []byte(password))
 	}
-	if err := admission.CheckPasswords(passwords); err != nil {
+	if err := cmp.Or(admission.CheckPasswords(passwords), admission.CheckFile(passwordFile)); err != nil {
 		return nil, err
 	}
 

@@ -34,6 +34,7 @@ func FuzzAdvertise(f *testing.F) {
 		var s node.Settings
 		nodeConfig(Config{Name: 2, Host: netip.IPv4Unspecified(), Advertise: at}, nil).Tune(&s)
 		require.Equal(t, at, s.Mesh.Advertise)
+		s.Mesh.Plaintext = true
 		_, err = mesh.New(s.Mesh)
 		require.NoError(t, err)
 	})

@@ -2,9 +2,7 @@ package core
 
 import (
 	"fmt"
-	"net/netip"
 	"regexp"
-	"slices"
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
@@ -35,11 +33,6 @@ func EncryptionGaps(c Config) (gaps []api.ProtectionGap) {
 		gaps = append(gaps, api.ProtectionGap{Text: fmt.Sprintf(format, args...), Mistake: mistake})
 	}
 	if len(c.Password) > 0 {
-		for _, all := range []string{"0.0.0.0/0", "::/0"} {
-			if covers(c.TrustedSubnets, netip.MustParsePrefix(all)) {
-				add(false, "container traffic is unencrypted although a password is set: --trusted-subnets covers %s", all)
-			}
-		}
 		return gaps
 	}
 	for _, slip := range c.PasswordSlips {
@@ -49,21 +42,6 @@ func EncryptionGaps(c Config) (gaps []api.ProtectionGap) {
 		add(false, "traffic outside --trusted-subnets is unencrypted too, because no password is set")
 	}
 	return gaps
-}
-
-// covers reports whether the union of subnets contains all of p.
-func covers(subnets []netip.Prefix, p netip.Prefix) bool {
-	subnets = slices.DeleteFunc(slices.Clone(subnets), func(s netip.Prefix) bool { return !s.Overlaps(p) })
-	if len(subnets) == 0 {
-		return false
-	}
-	if slices.ContainsFunc(subnets, func(s netip.Prefix) bool { return s.Bits() <= p.Bits() }) {
-		return true
-	}
-	bytes := p.Addr().AsSlice()
-	bytes[p.Bits()/8] |= 0x80 >> (p.Bits() % 8)
-	upperHalf, _ := netip.AddrFromSlice(bytes)
-	return covers(subnets, netip.PrefixFrom(p.Addr(), p.Bits()+1)) && covers(subnets, netip.PrefixFrom(upperHalf, p.Bits()+1))
 }
 
 // comment matches the beginning of a comment, which systemd keeps in the value of a variable.

@@ -28,9 +28,6 @@ func TestEncryptionGaps(t *testing.T) {
 		{flag: true, want: "--password is empty"},
 		{trusted: "10.0.0.0/8", want: "no password is set"},
 		{password: "secret", trusted: "10.0.0.0/8 0.0.0.0/1 192.0.2.1/32"},
-		{password: "secret", trusted: "0.0.0.0/0", want: "covers 0.0.0.0/0"},
-		{password: "secret", trusted: "0.0.0.0/1 128.0.0.0/2 192.0.0.0/2", want: "covers 0.0.0.0/0"},
-		{password: "secret", trusted: "::/0", want: "covers ::/0"},
 	} {
 		c := Config{Password: []byte(tt.password)}
 		for _, s := range strings.Fields(tt.trusted) {

@@ -1,6 +1,7 @@
 package launch
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -39,9 +40,9 @@ func (c Config) Secure() (Config, error) {
 
 	err := admission.CheckPasswords(passwords)
 	if errors.Is(err, protection.ErrNoPassword) {
-		err = c.explainNoPassword(err)
+		return c, c.explainNoPassword(err)
 	}
-	return c, err
+	return c, cmp.Or(err, admission.CheckFile(c.Security.File.Path))
 }
 
 // explainNoPassword adds the mistakes that may have kept a password from the daemon.

@@ -36,7 +36,7 @@ func (a *Admission) AddFlags(flags *userinput.FlagSet) {
 	userinput.Var(flags, &a.MinSecurity, "min-security", "",
 		"weakest peers to admit: pake, legacy (also Weave Net; an impostor can guess the password offline) or none (any host, even without a password) (default: pake)",
 		parseLevel)
-	flags.BoolVar(&a.AllowWeakPassword, "allow-weak-password", false, "accept a guessable password, to join a cluster that has one")
+	flags.BoolVar(&a.AllowWeakPassword, "allow-weak-password", false, "accept a guessable password, or a password file that all users can read")
 
 	flags.OnRead(func() error {
 		a.Lab = flags.Getenv(LabVariable) == "1"
@@ -68,6 +68,6 @@ func (a Admission) checkPlaintext() error {
 		return nil
 	}
 
-	return fmt.Errorf("%w; pass --password-file FILE or set $%s (create a password with: %s), "+
-		"or pass --min-security none to let any host join and read the traffic", ErrNoPassword, PasswordVariable, randomPassword)
+	return fmt.Errorf("%w; pass --password-file FILE or set $%s, or pass --min-security none to let any host join and read the traffic; "+
+		"to create the file for a new cluster, run: (umask 077; %s > FILE)", ErrNoPassword, PasswordVariable, randomPassword)
 }

@@ -15,6 +15,8 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/file"
+	"github.com/overweave/overweave/examples/weaver/internal/protection"
+	"github.com/overweave/overweave/internal/format/password"
 	"github.com/overweave/overweave/internal/format/passwordfile"
 	"github.com/overweave/overweave/mesh/keyring"
 )
@@ -46,6 +48,7 @@ type passwords struct {
 	trouble string // why the file's contents are not in use
 
 	guessable []api.ProtectionGap
+	exposure  error // other users can read the file
 }
 
 type reading struct {
@@ -62,6 +65,7 @@ func newPasswords(r keyring.Router, f passwordfile.File, initial passwordfile.Co
 		log.Warn("each line of the password file is a password; to confirm that, add a first line", "path", f.Path, "line", passwordfile.Marker)
 	}
 	p := &passwords{Router: r, file: f, watched: err == nil && info.Mode().IsRegular(), acceptsWeak: acceptsWeak, current: initial, log: log}
+	p.exposure = protection.Exposure(f.Path)
 	p.noteGuessable(p.Passwords())
 	return p
 }
@@ -164,14 +168,32 @@ func (p *passwords) noteGuessable(ring [][]byte) {
 	}
 }
 
+// checkPlaceholders returns an error if a file adds a placeholder, with which a broken template would open a
+// running cluster. The caller must hold mu.
+func (p *passwords) checkPlaceholders(c passwordfile.Contents) error {
+	for _, listed := range c.Listed {
+		isNew := !slices.Contains(p.current.Listed, listed)
+		if isNew && !p.acceptsWeak && password.IsPlaceholder(listed) {
+			return errors.New("a new password looks like a placeholder")
+		}
+	}
+	return nil
+}
+
 // poll reads the file, and applies its contents once they are stable.
 func (p *passwords) poll() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.exposure = protection.Exposure(p.file.Path)
+
 	c, err := p.file.ReadAgain()
 	if err == nil && c.Ambiguous && !slices.Equal(c.Listed, p.current.Listed) {
 		err = passwordfile.ErrAmbiguous
 	}
+	if err == nil {
+		err = p.checkPlaceholders(c)
+	}
+
 	now, needed := reading{contents: c}, readsTerminated
 	if err != nil {
 		now.err = err.Error()
@@ -201,8 +223,13 @@ func (p *passwords) poll() {
 func (p *passwords) gaps() []api.ProtectionGap {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.trouble == "" {
-		return p.guessable
+
+	gaps := slices.Clone(p.guessable)
+	if p.trouble != "" {
+		gaps = append(gaps, api.ProtectionGap{Text: p.trouble})
 	}
-	return append([]api.ProtectionGap{{Text: p.trouble}}, p.guessable...)
+	if p.exposure != nil {
+		gaps = append(gaps, api.ProtectionGap{Text: p.exposure.Error(), Mistake: !p.acceptsWeak})
+	}
+	return gaps
 }

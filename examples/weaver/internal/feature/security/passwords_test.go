@@ -22,7 +22,7 @@ func following(t *testing.T) (p *passwords, write func(string)) {
 	require.NoError(t, os.Symlink("file", f.Path))
 	c, err := f.Read()
 	require.NoError(t, err)
-	r, err := mesh.New(mesh.Config{Name: 1, Passwords: c.Keyring()})
+	r, err := mesh.New(mesh.Config{Name: 1, Passwords: c.Keyring(), AllowWeakPassword: true})
 	require.NoError(t, err)
 	return newPasswords(r, f, c, false, slog.New(slog.DiscardHandler)), write
 }
@@ -82,12 +82,18 @@ func TestGuessablePasswordsAreReported(t *testing.T) {
 		p.poll()
 		p.poll()
 	}
-	change("# keyring\n# new\n" + random + "\n${OLD_PASSWORD}\n")
+	change("# keyring\n# new\n" + random + "\nhunter2\n")
 	require.Len(t, p.gaps(), 1)
 	require.Contains(t, p.gaps()[0].Text, "password 2 of 2 is guessable")
+	require.True(t, p.gaps()[0].Mistake)
 	require.Contains(t, log.String(), "password 2 of 2 is guessable")
-	require.NotContains(t, log.String(), "OLD_PASSWORD")
-	require.Contains(t, p.Router.Passwords(), []byte("${OLD_PASSWORD}"), "it still works")
+	require.NotContains(t, log.String(), "hunter2")
+	require.Contains(t, p.Router.Passwords(), []byte("hunter2"), "it still works")
+
+	change("${WEAVE_PASSWORD}\n")
+	require.Contains(t, p.gaps()[1].Text, "a new password looks like a placeholder")
+	require.Equal(t, [][]byte{[]byte(random), []byte("hunter2")}, p.Router.Passwords())
+
 	change(random + "\n")
 	require.Empty(t, p.gaps())
 	change("# keyring\n# " + random + "\n")

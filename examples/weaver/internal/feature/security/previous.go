@@ -97,14 +97,16 @@ func (f *Feature) recordProtection(s Daemon) error {
 }
 
 func (p protections) lostSince(previous protections) (list []problem.Problem) {
-	if previous.Operator != (peer.Key{}) && p.Operator != previous.Operator {
-		key := "none"
-		if p.Operator != (peer.Key{}) {
-			key = p.Operator.String()
-		}
+	switch {
+	case previous.Operator == (peer.Key{}), p.Operator == previous.Operator:
+	case p.Operator == (peer.Key{}):
 		list = append(list, problem.ProtectionReduced.New("operator key",
-			"operator key changed from %s to %s: this host no longer refuses the peers that the old key revoked", previous.Operator, key))
+			"operator key changed from %s to none: this host takes no further revocations", previous.Operator))
+	default:
+		list = append(list, problem.ProtectionReduced.New("operator key",
+			"operator key changed from %s to %s: this host no longer refuses the peers that the old key revoked", previous.Operator, p.Operator))
 	}
+
 	if previous.Policies && !p.Policies {
 		list = append(list, problem.ProtectionReduced.New("network policies",
 			"network policies changed from on to off: the containers on this host are no longer isolated by policies"))
