@@ -29,6 +29,7 @@ type host struct {
 	owner   *testing.T // the test at whose end daemons are killed; nil means t
 	dir     string
 	args    []string
+	env     []string                    // added to the environment of daemons
 	program string                      // of another version; empty: of this one
 	docker  *docker.Host                // nil without an engine
 	store   *daemontest.DescriptorStore // nil if daemons close their sockets when they end
@@ -56,6 +57,9 @@ func (h *host) command(args ...string) *lab.Cmd {
 		command = h.docker.Command
 	}
 	cmd := command(context.Background(), cmp.Or(h.program, weaverPath(h.t)), append(h.args, args...)...)
+	if h.env != nil {
+		cmd.Env = append(cmd.Environ(), h.env...)
+	}
 	if h.store != nil {
 		h.store.Supervise(cmd.Cmd)
 	}

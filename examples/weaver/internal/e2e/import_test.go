@@ -18,16 +18,7 @@ func TestImport(t *testing.T) {
 	t.Parallel()
 	const name = peer.Name(0x020000000200)
 	h := newServer(t)
-	file := filepath.Join(h.dir, "weavedata.db")
-	start := weavetest.Number(netip.MustParseAddr("10.32.0.0"))
-	require.NoError(t, weavetest.WriteDataFile(file, weavetest.DataFile{
-		Peer: uint64(name),
-		Ring: weavetest.Ring{
-			Start: start, End: start + 1<<20, Peer: uint64(name), Seeds: []uint64{uint64(name)},
-			Entries: []weavetest.Token{{Token: start, Peer: uint64(name), Free: 1<<20 - 1}},
-		},
-		Owned: map[string]weavetest.Owned{"0123456789ab": {Cidrs: []weavetest.CIDR{{Addr: start + 1, PrefixLen: 12}}}},
-	}))
+	file := h.writeWeaveData(name)
 	for flags, want := range map[[2]string]string{
 		{"--ipalloc-range", "10.40.0.0/16"}: "start with --ipalloc-range 10.32.0.0/12",
 		{"--name", "02:00:00:00:09:09"}:     "belongs to peer 02:00:00:00:02:00",
@@ -44,4 +35,19 @@ func TestImport(t *testing.T) {
 		require.EqualValues(t, 1<<20-1, r.IPAM.FreeIPs)
 		end(t, daemon, syscall.SIGTERM)
 	}
+}
+
+// writeWeaveData writes the data file of a Weave Net peer that owns the whole range, and has one container.
+func (h *host) writeWeaveData(name peer.Name) string {
+	file := filepath.Join(h.dir, "weavedata.db")
+	start := weavetest.Number(netip.MustParseAddr("10.32.0.0"))
+	require.NoError(h.t, weavetest.WriteDataFile(file, weavetest.DataFile{
+		Peer: uint64(name),
+		Ring: weavetest.Ring{
+			Start: start, End: start + 1<<20, Peer: uint64(name), Seeds: []uint64{uint64(name)},
+			Entries: []weavetest.Token{{Token: start, Peer: uint64(name), Free: 1<<20 - 1}},
+		},
+		Owned: map[string]weavetest.Owned{"0123456789ab": {Cidrs: []weavetest.CIDR{{Addr: start + 1, PrefixLen: 12}}}},
+	}))
+	return file
 }

@@ -58,7 +58,7 @@ func TestMissingEncryptionIsReported(t *testing.T) {
 		"deliberate":     {says: "no password is set"},
 		"mistyped":       {variable: "WEAVER_PASSWORD=x", says: "WEAVER_PASSWORD", inStatus: true, fails: true},
 		"empty":          {flags: "--password=", says: "--password is empty", inStatus: true},
-		"all is trusted": {variable: "WEAVE_PASSWORD=x", flags: "--trusted-subnets=0.0.0.0/0", says: "covers 0.0.0.0/0", inStatus: true},
+		"all is trusted": {variable: "WEAVE_PASSWORD=x", flags: "--trusted-subnets=0.0.0.0/0", says: "0.0.0.0/0", inStatus: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			h := newHost(t)

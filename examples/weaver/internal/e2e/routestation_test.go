@@ -21,7 +21,7 @@ const actStation = "station"
 func runStation(peer string) (exitCode int) {
 	ctx, cancel := context.WithTimeout(context.Background(), waitAtMost)
 	defer cancel()
-	n, err := station.Join(ctx, station.Config{Peers: []string{peer}, Hostname: "laptop", IPv6: true})
+	n, err := station.Join(ctx, station.Config{Peers: []string{peer}, Plaintext: true, Hostname: "laptop", IPv6: true})
 	if err != nil {
 		fmt.Println(err)
 		return 1

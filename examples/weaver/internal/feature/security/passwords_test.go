@@ -92,7 +92,7 @@ func TestGuessablePasswordsAreReported(t *testing.T) {
 
 	change("${WEAVE_PASSWORD}\n")
 	require.Contains(t, p.gaps()[1].Text, "a new password looks like a placeholder")
-	require.Equal(t, [][]byte{[]byte(random), []byte("hunter2")}, p.Router.Passwords())
+	require.Equal(t, [][]byte{[]byte(random), []byte("hunter2")}, p.Passwords())
 
 	change(random + "\n")
 	require.Empty(t, p.gaps())
