@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"os"
 	"regexp"
+	"slices"
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/docker/proxy"
@@ -211,8 +212,8 @@ type Config struct {
 	// implies FlowRecords.
 	IPFIXCollector string
 
-	// HTTPAddr is the address of the control socket: the path of a Unix socket, or host:port. If it
-	// is empty, there is no control socket.
+	// HTTPAddr is the address of the control socket: the path of a Unix socket, or host:port if
+	// AllowTCPControl is set. If it is empty, there is no control socket.
 	HTTPAddr string
 	// WeaveNetAddr is an optional loopback address, host:port, on which Weave Net's HTTP API is
 	// served to root. Other users get only /status, /ready and /metrics. That API is also served on
@@ -263,9 +264,13 @@ type Docker struct {
 
 	// Proxy enables the proxy for Docker's API, with the settings below. It requires DBPrefix.
 	Proxy bool
-	// Listen lists the addresses of the proxy. The default is [proxy.DefaultAddress].
+	// Listen lists the addresses of the proxy. The default is [proxy.DefaultSocket], or
+	// [proxy.DefaultAddress] if the proxy may use TCP. TCP requires TLS.Verify or AllowOpenProxy.
 	Listen []string
 	TLS    proxy.TLS
+	// AllowOpenProxy lets the proxy listen on TCP without verifying clients. Anybody who reaches it
+	// then has root access to the host.
+	AllowOpenProxy bool
 	// OnlyIfAsked, HostnameLabel, HostnameMatch and HostnameReplacement are as in [proxy.Config].
 	OnlyIfAsked                        bool
 	HostnameLabel, HostnameReplacement string
@@ -340,6 +345,6 @@ func (c Config) load() (launch.Config, error) {
 		}
 		l.UsePasswordFile(l.Security.File, contents)
 	}
-	l.Gaps = append(core.EncryptionGaps(l.Config), l.Docker.Gaps()...)
+	l.Gaps = slices.Concat(core.EncryptionGaps(l.Config), l.ControlGaps(), l.Docker.Gaps())
 	return l, nil
 }

@@ -3,6 +3,7 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/spf13/pflag"
 
@@ -89,7 +90,8 @@ func checkPasted(flags *pflag.FlagSet, peers []string) error {
 func (f *launchFlags) values(peers []string) (launch.Config, error) {
 	err := f.reader.Read()
 	c := f.daemon
-	c.Version, c.Systemd, c.Gaps = version, systemd.FromEnvironment(), append(c.Gaps, c.Docker.Gaps()...)
+	c.Version, c.Systemd = version, systemd.FromEnvironment()
+	c.Gaps = slices.Concat(c.Gaps, c.ControlGaps(), c.Docker.Gaps())
 	for _, p := range input.List(peers...) {
 		target, invalid := input.Target(p)
 		c.Peers, err = append(c.Peers, target), errors.Join(err, invalid)

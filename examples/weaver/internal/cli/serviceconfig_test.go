@@ -130,7 +130,7 @@ func TestEveryFlagIsCompared(t *testing.T) {
 	}
 
 	// The proxy's flags and some others need another flag.
-	const base = "WEAVER_FLAGS=--proxy --listen=tcp://127.0.0.1:1 --expose --tls"
+	const base = "WEAVER_FLAGS=--proxy --listen=tcp://127.0.0.1:1 --allow-open-proxy --expose --tls"
 	newLaunchFlags().VisitAll(func(flag *pflag.Flag) {
 		without := installedAs(base).old.with(layer{unset: []string{flag.Name}})
 		without.invalid = nil

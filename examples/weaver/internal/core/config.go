@@ -173,7 +173,7 @@ func (c Config) validate() error {
 	case c.Range.IsValid() && !c.DefaultSubnet.Overlaps(c.Range):
 		return fmt.Errorf("--ipalloc-default-subnet: %s is not in --ipalloc-range %s", c.DefaultSubnet, c.Range)
 	}
-	return cmp.Or(checkShortcut(c.Shortcut), c.validateIPv6())
+	return cmp.Or(checkShortcut(c.Shortcut), c.validateIPv6(), c.validateControl())
 }
 
 // Passwords returns all passwords, beginning with the password for dialling.

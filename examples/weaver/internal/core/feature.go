@@ -102,7 +102,7 @@ func (s *Startup) Listen(flag, address string, loopback bool) (net.Listener, err
 }
 
 func notLoopback(flag, address string) error {
-	return fmt.Errorf("%s: %s is not a loopback address; this service must not be reachable from other hosts", flag, address)
+	return fmt.Errorf("%s: %s is not a loopback address; use 127.0.0.1, and --status-addr for monitoring from other hosts", flag, address)
 }
 
 // closeSocket closes a socket with the daemon, unless its user has closed it by then.

@@ -49,7 +49,7 @@ func (c *Config) AddLocalFlags(s *userinput.FlagSet, socketUsage string) {
 // AddFlags defines the core's flags of the launch command, which set c. Where Weave Net has the same
 // flag, the name and the default are the same. [Config.WithDefaults] checks the combination of the values.
 func (c *Config) AddFlags(s *userinput.FlagSet) {
-	c.AddLocalFlags(s, "control socket, as a path or host:port; empty disables it")
+	c.AddLocalFlags(s, "path of the control socket, or host:port with --allow-tcp-control; empty disables it")
 	userinput.Var(s, &c.Name, "name", "", "name of this peer, in the form of a MAC address (default: kept from the previous run, or derived from Weave Net, the bridge or the hardware)", input.PeerName)
 	userinput.Var(s, &c.Nickname, "nickname", "", "nickname of this peer (default: the host name)", input.Text)
 	userinput.Var(s, &c.Host, "host", "", "address to listen on for peers (default: all)", input.Addr)

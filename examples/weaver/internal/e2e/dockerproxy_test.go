@@ -150,7 +150,7 @@ func TestDockerProxyOptions(t *testing.T) {
 	t.Parallel()
 	h := withEngines(t, docker.Current, 1)[0]
 	const tcp = "tcp://127.0.0.1:12345"
-	h.startProxy("-H", "unix:///run/other.sock", "-H", tcp, "--no-default-ipalloc", "--no-rewrite-hosts", "--without-dns", "--no-multicast-route")
+	h.startProxy("-H", "unix:///run/other.sock", "-H", tcp, "--allow-open-proxy", "--no-default-ipalloc", "--no-rewrite-hosts", "--without-dns", "--no-multicast-route")
 	require.NotContains(t, h.run("docker", "-H=unix:///run/other.sock", "run", "--rm", "busybox", "ls", "/sys/class/net"), "ethwe")
 	out := h.run("docker", "-H="+tcp, "run", "--rm", "--env", "WEAVE_CIDR=", "--name", "apart", "busybox", "sh", "-c",
 		"ip -4 -o addr show ethwe; ip route; hostname -i; cat /etc/resolv.conf")

@@ -98,7 +98,7 @@ func repeatUnchanged(m *machine) {
 	require.True(t, strings.HasSuffix(m.sh("weaver set --nickname two --dry-run"), "\nResult: changed"))
 	m.refuses("flock /run/weaver-install.lock weaver install --dry-run", "another .* is running")
 
-	m.refuses("weaver set --dry-run --proxy -H tcp://127.0.0.1:2376 --tls --tlscert password --tlskey password", "proxy certificate")
+	m.refuses("weaver set --dry-run --proxy -H tcp://127.0.0.1:2376 --tlsverify --tlscert password --tlskey password", "proxy certificate")
 
 	// The daemon remembers its MTU.
 	m.expect(withRestart, "weaver set --mtu 1300")

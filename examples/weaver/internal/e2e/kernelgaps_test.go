@@ -54,7 +54,7 @@ step() { echo "=== $1"; shift; "$@" 2>&1; echo "exit $?"; }
 w() { weaver "$@" --http-addr $api; }
 check() { w check --timeout 5m --no-dns --resolv-conf /dev/null "$@" | grep -A 3 '^[a-z]* *kernel\|^failed'; }
 launch() {
-	$as weaver launch --http-addr $api --db-prefix /tmp/db/ --name 02::1 --resolv-conf /dev/null --no-dns "$@" 2>> /tmp/log &
+	$as weaver launch --http-addr $api --allow-tcp-control --db-prefix /tmp/db/ --name 02::1 --resolv-conf /dev/null --no-dns "$@" 2>> /tmp/log &
 	daemon=$!
 	until wget -qO /dev/null http://$api/status 2> /dev/null; do kill -0 $daemon || return; sleep 1; done
 }

@@ -154,7 +154,7 @@ func TestLimitsOfFilesReadOnce(t *testing.T) {
 		"--password-file": launch(),
 	}
 	if wait.CheckStatic() == nil { // the proxy requires a static executable
-		readers["--tlscert"] = launch("--proxy", "--tls", "-H=127.0.0.1:12375", "--tlskey=/dev/null")
+		readers["--tlscert"] = launch("--proxy", "--tlsverify", "-H=127.0.0.1:12375", "--tlskey=/dev/null")
 	}
 	for name, path := range badFiles(t) {
 		for flag, args := range readers {
@@ -317,7 +317,7 @@ func TestLimitsOfListeners(t *testing.T) {
 	}
 	args := append(h.args, "--weave-addr", weaveAddr, "--status-addr", statusAddr, "--metrics-addr", metricsAddr, "--ui-addr", uiAddr)
 	if wait.CheckStatic() == nil {
-		args = append(args, "--proxy", "-H", proxyAddr)
+		args = append(args, "--proxy", "-H", proxyAddr, "--allow-open-proxy")
 		servers = append(servers, server{"Docker proxy", proxyAddr, badRequests("POST /containers/create")})
 	}
 	processes := []*lab.Cmd{

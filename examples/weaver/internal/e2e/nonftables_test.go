@@ -30,7 +30,7 @@ b ip addr add 192.0.2.2/24 dev veth0; b ip link set veth0 up; b ip link set lo u
 
 export WEAVE_PASSWORD=Zq3vX8mK1pT6wR9nB4sL
 start() { launch --ipalloc-init seed=02::1,02::2 --no-dns=false "$@"; }
-b weaver launch --http-addr $api --db-prefix /tmp/db2/ --name 02::2 --resolv-conf /dev/null \
+b weaver launch --http-addr $api --allow-tcp-control --db-prefix /tmp/db2/ --name 02::2 --resolv-conf /dev/null \
 	--ipalloc-init seed=02::1,02::2 192.0.2.1 2> /dev/null &
 start --expose --no-masquerade
 until b weaver status connections --http-addr $api | grep -q established; do sleep 1; done

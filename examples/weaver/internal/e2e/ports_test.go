@@ -122,3 +122,27 @@ func TestWeavePrefersSocket(t *testing.T) {
 
 	require.Contains(t, h.output("status"), "Service: router")
 }
+
+// TestControlOnTCP checks that a TCP control socket needs an option, and is then listed as a problem.
+func TestControlOnTCP(t *testing.T) {
+	t.Parallel()
+	h := newHost(t)
+	const address = "127.0.0.1:7000"
+	h.fails("--status-addr for Prometheus", "--http-addr", address)
+	h.fails("--allow-tcp-control", "--http-addr", "0.0.0.0:7000")
+
+	daemon := h.command("--mode=bridge", "--http-addr", address, "--allow-tcp-control")
+	require.NoError(t, daemon.Start())
+	t.Cleanup(func() {
+		_ = daemon.Process.Kill()
+		_ = daemon.Wait()
+	})
+	waitFor(t, func() bool {
+		out, _ := h.Command(t.Context(), weaverPath(t), "status", "problems", "--http-addr", address).CombinedOutput()
+		return strings.Contains(string(out), "anybody who reaches "+address+" controls the daemon")
+	})
+
+	// A reset opens no listener, so it needs no option.
+	out, _ := h.Command(t.Context(), weaverPath(t), "reset", "--http-addr", address, "--db-prefix", h.dir+"/other-").CombinedOutput()
+	require.Contains(t, string(out), "a daemon is running")
+}

@@ -103,6 +103,8 @@ func TestReplaceChecksFirst(t *testing.T) {
 		{"--status-addr: listen on TCP :7000: in use by sleep", []string{"--status-addr", ":7000"}},
 		{"--dns-listen-address: listen on TCP 127.0.0.53:53: in use by sleep", []string{"--no-dns=false", "--dns-listen-address", "127.0.0.53:53"}},
 		{"both use 127.0.0.1:6782", []string{"--status-addr", "127.0.0.1:6782", "--metrics-addr", "127.0.0.1:6782"}},
+		{"--allow-tcp-control", []string{"--http-addr", "127.0.0.1:7001"}},
+		{"--allow-open-proxy", []string{"--proxy", "-H", "tcp://127.0.0.1:12375"}},
 		{"not a loopback address", []string{"--weave-addr", h.underlay.String() + ":6784"}},
 
 		{"weave..local", []string{"--no-dns=false", "--dns-domain", "weave..local"}},
@@ -123,7 +125,7 @@ func TestReplaceChecksFirst(t *testing.T) {
 	} else {
 		mistakes = append(mistakes,
 			mistake{"exists and is not a socket", []string{"--proxy", "-H", junk}},
-			mistake{"proxy certificate", []string{"--proxy", "-H", "tcp://127.0.0.1:12375", "--tls", "--tlscert", junk, "--tlskey", junk}},
+			mistake{"proxy certificate", []string{"--proxy", "-H", "tcp://127.0.0.1:12375", "--tlsverify", "--tlscert", junk, "--tlskey", junk}},
 		)
 	}
 

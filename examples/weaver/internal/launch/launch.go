@@ -40,8 +40,15 @@ func (c Config) withDefaults() (_ Config, err error) {
 	}
 	c.DockerBridge, c.AllowDockerBridge = c.Docker.Bridge, c.Docker.AllowBridge
 	c.NoBackstop = c.NoBackstop || c.Kubernetes.ExcludesBackstop()
-	c.WeaveNet.ReadOnly = c.Kubernetes.Addon != nil // pods on the host's network usually run as root
 	return c, errors.Join(c.Docker.Validate(c.Config), c.HostDNS.Validate(c.Config))
+}
+
+// forCleanup is like withDefaults for a command that opens no listener, so that a host can be reset
+// with addresses on which the daemon would refuse to start.
+func (c Config) forCleanup() (Config, error) {
+	c.AllowTCPControl = true
+	c.Docker.AllowOpenProxy = true
+	return c.withDefaults()
 }
 
 // Validate returns the error with which [Run] would reject the configuration before it looks at the host.
@@ -103,7 +110,8 @@ func features(c Config, history *events.Log) []core.Binding {
 	}
 	diagnosis := diagnostics.New(c.Diagnostics, history, cluster.Enforcer, cluster.TraceServices)
 	flows := flowrecords.New(c.Flows, flowrecords.Sources{Policies: cluster.Enforcer, Container: containers.Identify})
-	weaveNet := weavenet.New(c.WeaveNet, proxyAddresses)
+	readOnly := c.Kubernetes.Addon != nil // pods on the host's network usually run as root
+	weaveNet := weavenet.New(c.WeaveNet, proxyAddresses, readOnly)
 	podman := podmandns.New()
 	keys := security.New(c.Security, c.Kubernetes.Cluster != nil)
 	hostDNS := hostdns.New(c.HostDNS)
@@ -126,7 +134,7 @@ func features(c Config, history *events.Log) []core.Binding {
 
 // Reset removes everything that the core and the features have set up on this host; see [core.Reset].
 func Reset(c Config) error {
-	c, err := c.withDefaults()
+	c, err := c.forCleanup()
 	if err != nil {
 		return err
 	}
@@ -138,7 +146,7 @@ func Reset(c Config) error {
 
 // Downgrade prepares this host for Weave Net and removes the network policies; see [weavenet.Downgrade].
 func Downgrade(c Config, file string) (d weavenet.Downgraded, err error) {
-	if c, err = c.withDefaults(); err != nil {
+	if c, err = c.forCleanup(); err != nil {
 		return d, err
 	}
 	if d, err = weavenet.Downgrade(c.Config, file); err != nil {

@@ -3,6 +3,7 @@ package docker
 import (
 	"errors"
 	"regexp"
+	"slices"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/docker/plugin"
@@ -22,6 +23,7 @@ type Config struct {
 	Proxy                              bool
 	Listen                             []string
 	TLS                                proxy.TLS
+	AllowOpenProxy                     bool
 	OnlyIfAsked                        bool
 	HostnameLabel, HostnameReplacement string
 	HostnameMatch                      *regexp.Regexp
@@ -47,20 +49,40 @@ func (c Config) Validate(daemon core.Config) error {
 	if !c.Proxy && (c.TLS.Enabled || c.TLS.Verify) {
 		return errors.New("--tls and --tlsverify need --proxy, because they protect only the Docker proxy; to encrypt traffic between hosts, set a password")
 	}
+	if c.proxyIsOpen() && !c.AllowOpenProxy {
+		return errors.New("the Docker proxy on TCP would give root access to anybody who reaches it; " +
+			"use its Unix socket by omitting -H tcp:// and --tls, or pass --tlsverify, or accept the risk with --allow-open-proxy")
+	}
 	return nil
 }
 
-// Gaps reports TLS files that were specified for the proxy but are not used. Whoever can connect to
-// an unauthenticated proxy has root access to the host.
-func (c Config) Gaps() []api.ProtectionGap {
+// proxyMayUseTCP reports whether the operator has asked for a proxy on TCP. Without an address, the
+// proxy then uses TCP if Docker does. Docker's address alone is no such request, because Docker may
+// listen on loopback or verify its clients.
+func (c Config) proxyMayUseTCP() bool {
+	if len(c.Listen) > 0 {
+		return slices.ContainsFunc(c.Listen, isTCP)
+	}
+	return c.TLS.Enabled || c.TLS.Verify || c.AllowOpenProxy
+}
+
+// proxyIsOpen reports whether the proxy may serve clients on TCP without authenticating them.
+func (c Config) proxyIsOpen() bool { return c.Proxy && c.proxyMayUseTCP() && !c.TLS.Verify }
+
+// Gaps reports an open proxy, and TLS files that were specified for the proxy but are not used.
+func (c Config) Gaps() (gaps []api.ProtectionGap) {
+	if c.proxyIsOpen() {
+		gaps = append(gaps, api.ProtectionGap{Text: "anybody who reaches the Docker proxy on TCP has root access: --tlsverify is not set"})
+	}
+
 	switch t := c.TLS; {
 	case !c.Proxy || t.Verify:
 	case t.CA != "":
-		return []api.ProtectionGap{{Text: "the Docker proxy accepts any client: --tlscacert has no effect without --tlsverify", Mistake: true}}
+		gaps = append(gaps, api.ProtectionGap{Text: "the Docker proxy accepts any client: --tlscacert has no effect without --tlsverify", Mistake: true})
 	case !t.Enabled && t.Cert+t.Key != "":
-		return []api.ProtectionGap{{Text: "the Docker proxy is unencrypted: --tlscert and --tlskey have no effect without --tls or --tlsverify", Mistake: true}}
+		gaps = append(gaps, api.ProtectionGap{Text: "the Docker proxy is unencrypted: --tlscert and --tlskey have no effect without --tls or --tlsverify", Mistake: true})
 	}
-	return nil
+	return gaps
 }
 
 // AddFlags defines the flags of launch for Docker, which set c. Names and defaults are the same as in Weave Net.
@@ -74,6 +96,7 @@ func (c *Config) AddFlags(s *userinput.FlagSet) {
 	listen := s.StringArrayP("listen", "H", nil, "listen address of the proxy, as unix://PATH or tcp://HOST:PORT (default: unix://"+proxy.DefaultSocket+")")
 	s.BoolVar(&c.TLS.Enabled, "tls", false, "use TLS on the proxy's TCP addresses")
 	s.BoolVar(&c.TLS.Verify, "tlsverify", false, "use TLS and require client certificates")
+	s.BoolVar(&c.AllowOpenProxy, "allow-open-proxy", false, "let the proxy listen on TCP without --tlsverify, although anybody who reaches it has root access")
 	s.StringVar(&c.TLS.CA, "tlscacert", "", "CA certificate for verifying clients (default: ca.pem in $DOCKER_CERT_PATH or ~/.docker)")
 	s.StringVar(&c.TLS.Cert, "tlscert", "", "certificate of the proxy (default: cert.pem in the same directory)")
 	s.StringVar(&c.TLS.Key, "tlskey", "", "private key of the proxy (default: key.pem in the same directory)")

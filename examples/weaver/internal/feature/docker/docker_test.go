@@ -57,7 +57,7 @@ func TestReconcileDockerNetwork(t *testing.T) {
 	}
 	call := func(d *network, method, path string) string {
 		w := httptest.NewRecorder()
-		require.NoError(t, weavenet.New(weavenet.Config{}, nil).Init(d.core.(core.Daemon)))
+		require.NoError(t, weavenet.New(weavenet.Config{}, nil, false).Init(d.core.(core.Daemon)))
 		d.core.Hooks().Control[0](&net.UnixAddr{Net: "unix"}, d.core.Mux()).ServeHTTP(w, httptest.NewRequest(method, path, nil))
 		require.Less(t, w.Code, http.StatusBadRequest, w.Body)
 		return w.Body.String()

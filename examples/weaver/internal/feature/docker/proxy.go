@@ -46,6 +46,10 @@ func (f *Feature) openProxy(waitDir string) error {
 	if err != nil {
 		return err
 	}
+	if len(c.Listen) == 0 && !c.proxyMayUseTCP() && isTCP(proxy.DefaultAddress(upstream)) {
+		f.core.Log().Warn("Docker proxy listens only on its Unix socket; pass --tlsverify to serve TCP as Docker does", "addr", proxy.DefaultSocket)
+	}
+
 	p := proxy.Config{
 		API: f.watcher.API(), CurrentAPI: f.watcher.API, Await: f.watcher.Await, AwaitExec: f.watcher.AwaitExec, WaitDir: waitDir, Domain: f.core.Config().DNSDomain, OnlyIfAsked: c.OnlyIfAsked,
 		HostnameLabel: c.HostnameLabel, HostnameMatch: c.HostnameMatch, HostnameReplacement: c.HostnameReplacement, Log: f.core.Log(),
@@ -76,9 +80,13 @@ func (f *Feature) openProxy(waitDir string) error {
 
 // proxyListeners returns the addresses of a proxy for the Docker at upstream, and its TLS configuration, which may be nil.
 func (c Config) proxyListeners(upstream string) (addresses []string, security *tls.Config, err error) {
-	addresses = c.Listen
-	if len(addresses) == 0 {
+	switch {
+	case len(c.Listen) > 0:
+		addresses = c.Listen
+	case c.proxyMayUseTCP():
 		addresses = []string{proxy.DefaultAddress(upstream)}
+	default:
+		addresses = []string{"unix://" + proxy.DefaultSocket}
 	}
 
 	security, err = c.TLS.Config()

@@ -110,7 +110,7 @@ func TestImportAfterFailedStart(t *testing.T) {
 					}
 					return nil
 				}}
-				f := New(Config{Import: from}, nil)
+				f := New(Config{Import: from}, nil, false)
 				importer := core.Bind(f, func(d core.Daemon) error { return f.Init(d) })
 				s, err := core.Open(t.Context(), c, host.Join, core.Bind(first, first.Init), importer, core.Bind(last, last.Init))
 				require.Equal(t, succeeds, err == nil, err)

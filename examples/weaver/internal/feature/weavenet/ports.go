@@ -19,7 +19,7 @@ import (
 // apiServer returns the server for --weave-addr.
 func (f *Feature) apiServer() *http.Server {
 	mux := f.publicRoutes(f.withProbe(f.mux))
-	if f.cfg.ReadOnly {
+	if f.readOnly {
 		// GET is not always harmless: GET /ring founds the address ring.
 		mux.Handle("/status/", rootOnly(f.mux))
 		mux.Handle("/report", rootOnly(f.mux))

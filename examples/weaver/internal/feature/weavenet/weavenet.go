@@ -23,8 +23,6 @@ type Config struct {
 	// users get only /status, /ready and /metrics. The API is also served on the control socket,
 	// unless other hosts can reach that socket.
 	Addr string
-	// ReadOnly limits root to the status and the report on Addr. It has no flag.
-	ReadOnly bool
 	// StatusAddr is an address, host:port, on which the status and the metrics are served. Only root
 	// on this host also gets the report and the DNS records.
 	StatusAddr string
@@ -50,6 +48,7 @@ func (c *Config) AddFlags(s *userinput.FlagSet) {
 type Feature struct {
 	cfg            Config
 	proxyAddresses func() []string
+	readOnly       bool
 
 	core        Daemon
 	control     string       // address of the control socket
@@ -58,9 +57,9 @@ type Feature struct {
 }
 
 // New returns the feature. ProxyAddresses returns the addresses of the proxy for Docker's API, and is
-// nil if there is no proxy.
-func New(c Config, proxyAddresses func() []string) *Feature {
-	return &Feature{cfg: c, proxyAddresses: proxyAddresses}
+// nil if there is no proxy. ReadOnly limits even root to the status and the report on c.Addr.
+func New(c Config, proxyAddresses func() []string, readOnly bool) *Feature {
+	return &Feature{cfg: c, proxyAddresses: proxyAddresses, readOnly: readOnly}
 }
 
 // Name implements [core.Feature].
