@@ -9,6 +9,7 @@
 //
 //	import (
 //		"context"
+//		"crypto/rand"
 //		"fmt"
 //		"net/netip"
 //
@@ -16,8 +17,9 @@
 //	)
 //
 //	func main() {
-//		start(mesh.Config{Name: 1, Meta: "role=db", Listen: netip.MustParseAddrPort("127.0.0.1:7000")})
-//		web := start(mesh.Config{Name: 2, Meta: "role=web", Targets: []string{"127.0.0.1:7000"}})
+//		password := []byte(rand.Text())
+//		start(mesh.Config{Name: 1, Meta: "role=db", Password: password, Listen: netip.MustParseAddrPort("127.0.0.1:7000")})
+//		web := start(mesh.Config{Name: 2, Meta: "role=web", Password: password, Targets: []string{"127.0.0.1:7000"}})
 //		for _, p := range web.Peers() {
 //			fmt.Println(p.Name, p.Meta)
 //		}
@@ -25,11 +27,11 @@
 //
 //	func start(c mesh.Config) *mesh.Router {
 //		r, err := mesh.New(c)
-//		if err != nil {
-//			panic(err)
+//		if err == nil {
+//			go r.Run(context.Background())
+//			err = r.WaitSync(context.Background())
 //		}
-//		go r.Run(context.Background())
-//		if err := r.WaitSync(context.Background()); err != nil {
+//		if err != nil {
 //			panic(err)
 //		}
 //		return r
@@ -42,15 +44,14 @@
 //
 // # Getting started
 //
-// A [Router] is one peer, and a program usually runs only one. Give it a unique name and the address of
-// any existing peer, and it discovers the rest. A peer that other hosts can reach also needs a password:
+// A [Router] is one peer, and a program usually runs only one. Give it a unique name, the password of
+// the mesh and the address of any existing peer, and it discovers the rest:
 //
 //	mesh.Config{
-//		Name:        peer.Random(),
-//		Listen:      netip.MustParseAddrPort("[::]:6783"),
-//		Password:    password, // random, such as from crypto/rand.Text, and the same on all peers
-//		MinSecurity: mesh.SecurityPAKE,
-//		Targets:     []string{"10.0.0.1"},
+//		Name:     peer.Random(),
+//		Listen:   netip.MustParseAddrPort("[::]:6783"),
+//		Password: password, // random, such as from crypto/rand.Text, and the same on all peers
+//		Targets:  []string{"10.0.0.1"},
 //	}
 //
 // A target is a host with an optional port, a DNS name that lists the replicas, an SRV name such as
@@ -85,9 +86,12 @@
 //
 // # Passwords
 //
-// Peers with a password authenticate each other with a handshake that resists offline guessing, unless
-// one of them is an older version; see Config.MinSecurity. [Router.SetPasswords] changes the passwords
-// while the mesh is running. Package mesh/keyring does so for all peers at once, and revokes peers.
+// Peers prove to each other that they know the password, with a handshake that resists offline guessing.
+// Weave Net peers lack that handshake, and are refused unless [Config.MinSecurity] admits them. A mesh
+// without a password needs [Config.Plaintext].
+//
+// [Router.SetPasswords] changes the passwords while the mesh is running.
+// Package mesh/keyring does so for all peers at once, and revokes peers.
 // Config.Admit lets the program refuse a peer that knows the password.
 //
 // # Membership
@@ -142,8 +146,8 @@
 //   - A running peer is not displaced by a copy with the same name, such as a cloned virtual machine.
 //     The copy is refused instead; see [Router.WaitDuplicate].
 //
-// Peers trust each other. Anyone who knows the password, or anyone who can connect if there is no
-// password, can read and forge gossip.
+// Peers trust each other. Anyone who knows the password, or anyone who can connect to a plaintext
+// mesh, can read and forge gossip.
 //
 // # Testing
 //

@@ -2,6 +2,7 @@ package mesh_test
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"net/netip"
 	"sync"
@@ -24,9 +25,10 @@ func wait(so func() bool) {
 func Example() {
 	ctx, stop := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
+	password := []byte(rand.Text()) // the same on all peers
 	run := func(c mesh.Config) *mesh.Router {
 		c.Listen = netip.MustParseAddrPort("127.0.0.1:0")
-		c.Password = []byte("a secret of both")
+		c.Password = password
 		r, err := mesh.New(c)
 		if err != nil {
 			panic(err)

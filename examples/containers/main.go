@@ -2,7 +2,6 @@
 // services. It can form a cluster with weaver. Run it as root on each host, with the address of another host:
 //
 //	export PASSWORD=$(head -c 24 /dev/urandom | base64) # once; use the same value on all hosts
-//	export MIN_SECURITY=pake                            # prevents offline guessing of the password
 //	containers 192.0.2.1
 //
 // It keeps its files and the control socket in the working directory. The network and the service are optional:
@@ -28,7 +27,6 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/ipam/network"
-	"github.com/overweave/overweave/mesh"
 )
 
 func main() {
@@ -40,11 +38,12 @@ func main() {
 }
 
 func run(ctx context.Context, peers []string, password string) error {
+	if password == "" {
+		return errors.New("PASSWORD is not set; give all hosts the same random password")
+	}
+
 	_ = os.Link("containers.db", "ipam.db") // the allocator's file of earlier releases, if there is one
-	n, err := node.Join(ctx, node.Config{
-		Dir: ".", Peers: peers, Password: password, Plaintext: password == "", Log: slog.Default(),
-		Tune: func(s *node.Settings) { s.Mesh.MinSecurity = mesh.Security(os.Getenv("MIN_SECURITY")) },
-	})
+	n, err := node.Join(ctx, node.Config{Dir: ".", Peers: peers, Password: password, Log: slog.Default()})
 	if err != nil {
 		return err
 	}

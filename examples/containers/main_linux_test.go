@@ -92,10 +92,8 @@ func TestThisKernel(t *testing.T) {
 	twoHosts(t, self, "secret", bestOverlay())
 }
 
-func TestFastdp(t *testing.T) {
-	if labtest.RequireOpenVSwitch(t) {
-		twoHosts(t, self, "", "fastdp2")
-	}
+func TestNeedsPassword(t *testing.T) {
+	require.ErrorContains(t, run(t.Context(), nil, ""), "PASSWORD is not set")
 }
 
 func TestEncryptedFastdp(t *testing.T) {

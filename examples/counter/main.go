@@ -1,5 +1,6 @@
 // Command counter replicates a counter to all peers of a mesh.
 //
+//	export PASSWORD=$(head -c 24 /dev/urandom | base64) # once; use the same value for all peers
 //	counter -name 0a::1 -listen 127.0.0.1:7001
 //	counter -name 0a::2 -listen 127.0.0.1:7002 127.0.0.1:7001
 //

@@ -3,7 +3,6 @@
 // IP address for the device, and answers DNS queries for the names of all hosts at that address.
 //
 //	export PASSWORD=$(head -c 24 /dev/urandom | base64) # once; use the same value on all hosts
-//	export MIN_SECURITY=pake                            # prevents offline guessing of the password
 //	ethernet anna             # on the first host, as root
 //	ethernet ben 10.0.0.5     # with the address of any other host
 //
@@ -12,8 +11,10 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/netip"
 	"os"
 	"os/signal"
@@ -52,6 +53,11 @@ func main() {
 
 // run returns when ctx ends or a part fails, after all parts have ended. What is open at an earlier error ends with the process.
 func run(ctx context.Context, host string, peers []string) error {
+	password := []byte(os.Getenv("PASSWORD"))
+	if len(password) == 0 {
+		return errors.New("PASSWORD is not set; give all hosts the same random password")
+	}
+
 	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
 	store, err := ipam.OpenStore("ethernet.db")
 	if err != nil {
@@ -87,10 +93,7 @@ func run(ctx context.Context, host string, peers []string) error {
 	if err != nil {
 		return err
 	}
-	router, err := mesh.New(mesh.Config{
-		Name: name, Nickname: host, Listen: listen, Targets: peers, Password: []byte(os.Getenv("PASSWORD")), Switch: sw, Log: log,
-		MinSecurity: mesh.Security(os.Getenv("MIN_SECURITY")),
-	})
+	router, err := mesh.New(mesh.Config{Name: name, Nickname: host, Listen: listen, Targets: peers, Password: password, Switch: sw, Log: log})
 	if err != nil {
 		return err
 	}
@@ -125,11 +128,8 @@ func serve(ctx context.Context, host string, addr netip.Prefix, names *dns.Table
 	if err != nil {
 		return err
 	}
-	a, err := netlink.ParseAddr(addr.String())
-	if err != nil {
-		return err
-	}
-	if err := netlink.AddrAdd(link, a); err != nil {
+	ipNet := &net.IPNet{IP: addr.Addr().AsSlice(), Mask: net.CIDRMask(addr.Bits(), 32)}
+	if err := netlink.AddrAdd(link, &netlink.Addr{IPNet: ipNet}); err != nil {
 		return fmt.Errorf("add %s to %s: %w", addr, device, err)
 	}
 	if err := names.Register(host+"."+names.Domain(), "host", addr.Addr()); err != nil {

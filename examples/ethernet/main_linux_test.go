@@ -85,3 +85,8 @@ func start(t *testing.T, ctx context.Context, h *lab.Host, dir string, args ...s
 		require.NoError(t, cmd.Wait(), "%s", &errs)
 	}
 }
+
+func TestNeedsPassword(t *testing.T) {
+	t.Setenv("PASSWORD", "")
+	require.ErrorContains(t, run(t.Context(), "anna", nil), "PASSWORD is not set")
+}

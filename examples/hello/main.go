@@ -1,5 +1,5 @@
 // Command hello joins the replicas behind a DNS name, greets them, and prints the members. Run it as
-// "PASSWORD=secret MIN_SECURITY=pake hello web.default.svc.cluster.local".
+// "PASSWORD=$(cat password) hello web.default.svc.cluster.local".
 package main
 
 import (
@@ -16,10 +16,14 @@ import (
 )
 
 func main() {
-	ctx, c := context.Background(), mesh.Config{Password: []byte(os.Getenv("PASSWORD")), MinSecurity: mesh.Security(os.Getenv("MIN_SECURITY"))}
+	ctx, c := context.Background(), mesh.Config{Password: []byte(os.Getenv("PASSWORD"))}
 	flag.StringVar(&c.Nickname, "name", must(os.Hostname()), "unique name of this replica")
 	flag.TextVar(&c.Listen, "listen", netip.MustParseAddrPort("[::]:6783"), "address to listen on")
 	flag.Parse()
+	if len(c.Password) == 0 {
+		log.Fatal("PASSWORD is not set; give all replicas the same random password")
+	}
+
 	c.Name = peer.FromString(c.Nickname)
 	router := must(mesh.New(c))
 	topic := must(gossip.OpenTopic(router, "hello", func(_ peer.Name, msg []byte) { fmt.Printf("%s\n", msg) }))

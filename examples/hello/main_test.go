@@ -38,11 +38,19 @@ func TestReplicasGreetEachOther(t *testing.T) {
 	await(t, first, "join web-1", "hello from web-1")
 }
 
-// The documentation states the length.
+func TestNeedsPassword(t *testing.T) {
+	cmd := exec.CommandContext(t.Context(), os.Args[0], "-listen", "127.0.0.1:0")
+	cmd.Env = append(os.Environ(), "HELLO_TEST_REPLICA=1", "PASSWORD=")
+	out, err := cmd.CombinedOutput()
+	require.Error(t, err)
+	require.Contains(t, string(out), "PASSWORD is not set")
+}
+
+// The guide shows the whole program, which should fit on one screen.
 func TestLength(t *testing.T) {
 	source, err := os.ReadFile("main.go")
 	require.NoError(t, err)
-	require.Less(t, bytes.Count(source, []byte("\n")), 40)
+	require.Less(t, bytes.Count(source, []byte("\n")), 45)
 }
 
 // start runs a replica until the test ends, and returns its output.

@@ -1,5 +1,6 @@
 // Command kv is a replicated key-value service. Every peer holds all keys and serves them over HTTP.
 //
+//	export PASSWORD=$(head -c 24 /dev/urandom | base64) # once; use the same value for all peers
 //	kv -listen 127.0.0.1:7001 -http 127.0.0.1:8001
 //	kv -listen 127.0.0.1:7002 -http 127.0.0.1:8002 127.0.0.1:7001
 //
@@ -37,6 +38,13 @@ func run(ctx context.Context, args []string, _ io.Writer) error {
 		return err
 	}
 	config.Targets = flags.Args()
+
+	password, err := member.Password()
+	if err != nil {
+		return err
+	}
+	config.Password = password
+
 	router, err := mesh.New(config)
 	if err != nil {
 		return err

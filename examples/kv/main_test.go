@@ -13,6 +13,11 @@ import (
 	"github.com/overweave/overweave/examples/internal/member/membertest"
 )
 
+func TestNeedsPassword(t *testing.T) {
+	t.Setenv("PASSWORD", "")
+	require.ErrorContains(t, run(t.Context(), nil, io.Discard), "PASSWORD is not set")
+}
+
 func TestTwoPeers(t *testing.T) {
 	// expect repeats a request until it gets the wanted response.
 	expect := func(method, url, body string, status int, want string) {

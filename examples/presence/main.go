@@ -1,5 +1,6 @@
 // Command presence shows a live list of the members of a mesh in the terminal.
 //
+//	export PASSWORD=$(head -c 24 /dev/urandom | base64) # once; use the same value for all peers
 //	presence -nick anna -listen 127.0.0.1:7001
 //	presence -nick ben -listen 127.0.0.1:7002 127.0.0.1:7001
 //

@@ -2,9 +2,12 @@ package main
 
 import (
 	"bufio"
+	"io"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/internal/member/membertest"
 )
@@ -18,6 +21,11 @@ func TestWhoIsHere(t *testing.T) {
 	await(t, anna, "2 here", "anna", "ben")
 	leave()
 	await(t, anna, "1 here", "anna")
+}
+
+func TestNeedsPassword(t *testing.T) {
+	t.Setenv("PASSWORD", "")
+	require.ErrorContains(t, run(t.Context(), nil, io.Discard), "PASSWORD is not set")
 }
 
 // await reads until a picture has all these words.

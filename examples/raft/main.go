@@ -93,7 +93,6 @@ func parseConfig(args []string, password string) (config, error) {
 	c.mesh.Nickname = *id
 	c.mesh.Targets = flags.Args()
 	c.mesh.Password = []byte(password)
-	c.mesh.MinSecurity = mesh.SecurityPAKE
 	c.mesh.Log = slog.Default()
 
 	// The mesh should route around a silent link before a follower gives up on its leader.

@@ -111,9 +111,7 @@ var guideFiles = map[string][]string{
 
 // TestGuideShowsHello checks that the mesh guide has the program that the tests of examples/hello run.
 func TestGuideShowsHello(t *testing.T) {
-	// Readers copy the guide's version, so it must not admit the old handshake by default.
-	example := strings.Replace(read(t, "../hello/main.go"), `mesh.Security(os.Getenv("MIN_SECURITY"))`, "mesh.SecurityPAKE", 1)
-	require.Contains(t, example, readGuideFiles(t)["hello/main.go"])
+	require.Contains(t, read(t, "../hello/main.go"), readGuideFiles(t)["hello/main.go"])
 }
 
 // TestGuideFiles builds the complete files, runs their tests, and follows the steps of the SDK guide.

@@ -21,14 +21,12 @@ var mayAdmitOlderPeers = []string{
 }
 
 var (
-	// joins matches a command that joins a cluster. "weaver check" and weaver-station are safe by default.
+	// joins matches a command that joins a cluster.
 	joins       = regexp.MustCompile(`\bweaver? (launch|ui|install|cluster manifest)\b|\bhelm (install|upgrade)\b|WEAVER_FLAGS=`)
 	hasPassword = regexp.MustCompile(`--password|WEAVE_PASSWORD=|passwordSecret=`)
-	minSecurity = regexp.MustCompile(`--min-security[ =](\w+)`)
-	// setsPassword matches Go code with a password that is not a literal, as it would be in a test.
-	setsPassword = regexp.MustCompile(`\bPassword: +[a-z\[]`)
-	// pakeConfig matches the configuration of a pake.Conn, which has no other handshake than the PAKE.
-	pakeConfig = regexp.MustCompile(`\bpake\.Config\{[^}]*\}`)
+	// lowersFlag and lowersField match the settings that admit more peers than the default does.
+	lowersFlag  = regexp.MustCompile(`--min-security[ =](legacy|none)`)
+	lowersField = regexp.MustCompile(`\b(SecurityLegacy|SecurityNone|Plaintext|AllowWeakPassword)\b`)
 )
 
 // TestManualRefusesOldHandshake checks that whoever copies an example with a password gets a cluster
@@ -50,10 +48,10 @@ func TestManualRefusesOldHandshake(t *testing.T) {
 	}
 }
 
-// guessableExamples returns the commands and Go blocks that set a password and admit more than the PAKE.
+// guessableExamples returns the commands with a password, and the Go blocks, that lower the default security.
 func guessableExamples(text string) (list []string) {
 	for _, block := range fencedCode.FindAllString(text, -1) {
-		if setsPassword.MatchString(pakeConfig.ReplaceAllString(block, "")) && !strings.Contains(block, "SecurityPAKE") {
+		if lowersField.MatchString(block) {
 			list = append(list, block)
 		}
 	}
@@ -66,11 +64,7 @@ func guessableExamples(text string) (list []string) {
 		}
 	}
 	for _, command := range commands {
-		safe := true // the PAKE is the default
-		if m := minSecurity.FindStringSubmatch(command); m != nil {
-			safe = m[1] == "pake"
-		}
-		if joins.MatchString(command) && hasPassword.MatchString(command) && !safe {
+		if joins.MatchString(command) && hasPassword.MatchString(command) && lowersFlag.MatchString(command) {
 			list = append(list, strings.TrimSpace(command))
 		}
 	}
@@ -79,17 +73,22 @@ func guessableExamples(text string) (list []string) {
 
 func TestGuessableExamples(t *testing.T) {
 	for text, want := range map[string]int{
-		"    weaver install --password-file f host2":                           0,
-		"    weaver install --password-file f --min-security legacy":           1,
-		"    ExecStart=/usr/bin/weaver launch --password-file f":               0,
-		"Run `weaver launch --password-file f --min-security pake`.":           0,
-		"Run `WEAVE_PASSWORD=x weave launch`.":                                 0,
-		"```console\na$ weaver launch --password-file f\n```":                  0,
-		"```go\nmesh.Config{Password: p}\n```":                                 1,
-		"```go\nmesh.Config{Password: p, MinSecurity: mesh.SecurityPAKE}\n```": 0,
-		"```go\npake.Config{Password: p}\n```":                                 0,
-		"```go\npake.Config{Password: p}\nmesh.Config{Password: p}\n```":       1,
+		"    weaver install --password-file f host2":                                0,
+		"    weaver install --password-file f --min-security legacy":                1,
+		"Run `weaver launch --password-file f --min-security pake`.":                0,
+		"Run `WEAVE_PASSWORD=x weave launch --min-security=none`.":                  1,
+		"```console\na$ weaver launch --password-file f --min-security legacy\n```": 1,
+		"```go\nmesh.Config{Password: p}\n```":                                      0,
+		"```go\nmesh.Config{Password: p, MinSecurity: mesh.SecurityLegacy}\n```":    1,
+		"```go\nnode.Config{Plaintext: true}\n```":                                  1,
 	} {
 		require.Len(t, guessableExamples(text), want, text)
 	}
+}
+
+// TestReadmeNeedsNoSecuritySetting checks that the shortest instructions rely on the defaults.
+func TestReadmeNeedsNoSecuritySetting(t *testing.T) {
+	text, err := os.ReadFile("../../README.md")
+	require.NoError(t, err)
+	require.NotRegexp(t, `(?i)min-?security`, string(text))
 }

@@ -1,9 +1,8 @@
 // Command sandbox runs untrusted commands, each in its own network namespace and with its own access rules. It reads
 // them from a JSON file, keeps its state in the working directory, needs root, and fails if any command fails:
 //
-//	PASSWORD=... MIN_SECURITY=pake sandbox jobs.json [PEER...]
+//	PASSWORD=$(cat password) sandbox jobs.json [PEER...]
 //
-// Without a password, any host can join the network.
 // docs/guides/access-rules.md explains the file. The program isolates only the network and the processes; a real
 // sandbox also needs its own file system and resource limits.
 package main
@@ -27,7 +26,6 @@ import (
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/resolvconf"
 	"github.com/overweave/overweave/ipam/network"
-	"github.com/overweave/overweave/mesh"
 )
 
 // A job is an entry of the JSON file. A list that is missing denies everything, and "any" allows everything.
@@ -65,10 +63,14 @@ func readJobs(file string) (jobs []job, err error) {
 }
 
 func run(ctx context.Context, jobs []job, peers []string, password string) error {
+	plaintext := password == "" && os.Getenv("WEAVER_INSECURE") == "1" // for test labs; any host can join
+	if password == "" && !plaintext {
+		return errors.New("PASSWORD is not set; give all hosts the same random password")
+	}
+
 	n, err := node.Join(ctx, node.Config{
-		Dir: ".", Peers: peers, Password: password, Plaintext: password == "",
+		Dir: ".", Peers: peers, Password: password, Plaintext: plaintext,
 		Tune: func(s *node.Settings) {
-			s.Mesh.MinSecurity = mesh.Security(os.Getenv("MIN_SECURITY"))
 			s.Host.SpoofGuard = true // a rule that names a client is only as good as the client's address
 		},
 		Setup: func(n *node.Node) error {

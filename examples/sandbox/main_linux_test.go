@@ -43,6 +43,11 @@ func TestUnknownKey(t *testing.T) {
 	require.ErrorContains(t, err, `unknown field "allow-to"`)
 }
 
+func TestNeedsPassword(t *testing.T) {
+	t.Setenv("WEAVER_INSECURE", "")
+	require.ErrorContains(t, run(t.Context(), nil, nil, ""), "PASSWORD is not set")
+}
+
 func TestSandbox(t *testing.T) {
 	labtest.RequireUsers(t)
 	if !labtest.RequireKernel(t, lab.BridgeNetfilter, lab.EBPF, lab.NFLog) {

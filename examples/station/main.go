@@ -1,7 +1,7 @@
 // Command station joins an overlay network as a host, and runs a web server and a multicast chat
 // on that network. It needs no privileges. Set IPV6=1 to give it an IPv6 address too.
 //
-//	PASSWORD=$(cat weaver-password) MIN_SECURITY=pake station anna 10.0.0.5
+//	PASSWORD=$(cat weaver-password) station anna 10.0.0.5
 package main
 
 import (
@@ -12,7 +12,6 @@ import (
 	"net/http"
 	"os"
 
-	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/sleeve/station"
 )
 
@@ -20,9 +19,13 @@ func main() {
 	if len(os.Args) < 2 {
 		log.Fatal("usage: station HOSTNAME [PEER...]")
 	}
+	password := os.Getenv("PASSWORD")
+	if password == "" {
+		log.Fatal("PASSWORD is not set; give all hosts the same random password")
+	}
+
 	n, err := station.Join(context.Background(), station.Config{
-		Hostname: os.Args[1], Peers: os.Args[2:], Password: os.Getenv("PASSWORD"), IPv6: os.Getenv("IPV6") != "",
-		MinSecurity: mesh.Security(os.Getenv("MIN_SECURITY")),
+		Hostname: os.Args[1], Peers: os.Args[2:], Password: password, IPv6: os.Getenv("IPV6") != "",
 	})
 	check(err)
 	web, err := n.Listen("tcp", ":80")

@@ -10,15 +10,13 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/ipam/network"
-	"github.com/overweave/overweave/mesh"
 )
 
 // This is a complete daemon. It needs root, so the tests only compile it.
 func Example() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	n, err := node.Join(ctx, node.Config{Dir: "/var/lib/agent", Peers: os.Args[1:], Password: os.Getenv("PASSWORD"),
-		Tune: func(s *node.Settings) { s.Mesh.MinSecurity = mesh.SecurityPAKE }})
+	n, err := node.Join(ctx, node.Config{Dir: "/var/lib/agent", Peers: os.Args[1:], Password: os.Getenv("PASSWORD")})
 	check(err)
 	defer n.Close() // the workloads stay attached
 

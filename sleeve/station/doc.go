@@ -14,8 +14,8 @@
 //
 // A station without [Config.Peers] creates a new network. It listens on the default port, 6783, so
 // other peers need only its IP address. A station with Peers joins an existing network, which may
-// consist of weaver daemons, Weave Net routers or other stations. It accepts direct connections on the
-// first free port from 6790 upwards.
+// consist of weaver daemons, other stations or, with [Config.MinSecurity], Weave Net routers. It accepts
+// direct connections on the first free port from 6790 upwards.
 //
 // Stations that list each other in Peers and set Listen to ":6783" can start in any order. They wait
 // for each other and create the network if it does not exist yet.

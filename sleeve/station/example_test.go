@@ -2,6 +2,7 @@ package station_test
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"io"
 	"log"
@@ -15,7 +16,8 @@ import (
 // the second joins the network and fetches the page by name.
 func Example() {
 	ctx := context.Background()
-	server, err := station.Join(ctx, station.Config{Listen: "127.0.0.1:0", Password: "secret", Hostname: "web"})
+	password := rand.Text()
+	server, err := station.Join(ctx, station.Config{Listen: "127.0.0.1:0", Password: password, Hostname: "web"})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -29,7 +31,7 @@ func Example() {
 	}))
 
 	client, err := station.Join(ctx, station.Config{
-		Peers: []string{server.ListenAddr().String()}, Listen: "127.0.0.1:0", Password: "secret",
+		Peers: []string{server.ListenAddr().String()}, Listen: "127.0.0.1:0", Password: password,
 	})
 	if err != nil {
 		log.Fatal(err)
@@ -48,7 +50,7 @@ func Example() {
 
 func ExampleNode_Resolve() {
 	ctx := context.Background()
-	n, err := station.Join(ctx, station.Config{Listen: "127.0.0.1:0", Hostname: "sensor-7"})
+	n, err := station.Join(ctx, station.Config{Listen: "127.0.0.1:0", Password: rand.Text(), Hostname: "sensor-7"})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -62,7 +64,7 @@ func ExampleNode_Resolve() {
 }
 
 func ExampleNode_ListenPacket() {
-	n, err := station.Join(context.Background(), station.Config{Listen: "127.0.0.1:0", Hostname: "metrics"})
+	n, err := station.Join(context.Background(), station.Config{Listen: "127.0.0.1:0", Password: rand.Text(), Hostname: "metrics"})
 	if err != nil {
 		log.Fatal(err)
 	}

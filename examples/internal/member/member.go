@@ -29,7 +29,16 @@ func Main(command string, run func(ctx context.Context, args []string, out io.Wr
 	}
 }
 
-// New makes a peer from flags and the addresses of peers to connect to.
+// Password returns the password of the mesh from the environment, where other users cannot read it.
+func Password() ([]byte, error) {
+	password := os.Getenv("PASSWORD")
+	if password == "" {
+		return nil, errors.New("PASSWORD is not set; give all peers the same random password")
+	}
+	return []byte(password), nil
+}
+
+// New makes a peer from flags, the addresses of peers to connect to, and [Password].
 func New(args []string) (*mesh.Router, error) {
 	c := mesh.Config{Name: peer.Random()}
 	hostname, _ := os.Hostname() // a nickname may be empty
@@ -41,6 +50,12 @@ func New(args []string) (*mesh.Router, error) {
 		return nil, err
 	}
 	c.Targets = fs.Args()
+
+	password, err := Password()
+	if err != nil {
+		return nil, err
+	}
+	c.Password = password
 	return mesh.New(c)
 }
 

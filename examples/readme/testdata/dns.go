@@ -14,7 +14,7 @@ import (
 
 func main() {
 	addr := netip.MustParsePrefix(map[string]string{"host1": "10.32.0.1/12", "host2": "10.32.0.2/12"}[host])
-	router, err := mesh.New(mesh.Config{Name: name, Listen: listen, Targets: []string{other}})
+	router, err := mesh.New(mesh.Config{Name: name, Listen: listen, Targets: []string{other}, Password: password})
 	check(err)
 	// readme_test.go inserts the example from the documentation here.
 	resolver := net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {

@@ -12,7 +12,7 @@ import (
 )
 
 func main() {
-	router, err := mesh.New(mesh.Config{Name: name})
+	router, err := mesh.New(mesh.Config{Name: name, Password: password})
 	check(err)
 	_, err = gossip.NewMap(gossip.MapConfig{Bus: router, Channel: "services"})
 	check(err)

@@ -15,7 +15,6 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/nodetest"
-	"github.com/overweave/overweave/mesh"
 )
 
 // This file has the code of docs/guides/node.md, and the tests that run it.
@@ -93,7 +92,6 @@ func TestManualBackend(t *testing.T) {
 
 func configure(config *node.Config) {
 	config.Tune = func(s *node.Settings) {
-		s.Mesh.MinSecurity = mesh.SecurityPAKE
 		s.Host.MTU = 8900 // for an underlay with jumbo frames
 	}
 	config.Setup = func(n *node.Node) error {

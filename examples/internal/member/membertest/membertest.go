@@ -20,8 +20,11 @@ func FreeAddr(t *testing.T) string {
 	return l.Addr().String()
 }
 
-// Start runs a command until stop is called, or the test ends, and returns what it prints.
+// Start runs a command until stop is called, or the test ends, and returns what it prints. All commands get
+// the same password.
 func Start(t *testing.T, run func(ctx context.Context, args []string, out io.Writer) error, args ...string) (lines *bufio.Scanner, stop func()) {
+	t.Setenv("PASSWORD", "k8Tz0qLw5RbN3vXe7HcJ1mYd")
+
 	ctx, cancel := context.WithCancel(t.Context())
 	r, w := io.Pipe()
 	done := make(chan error, 1)
