@@ -21,6 +21,10 @@ var (
 	// setting matches the start of a line from a configuration file, such as "export PASSWORD=".
 	setting = lazyPattern(`(?i)^(export )?[\w.-]*(pass|pwd|secret|key)[\w.-]*\s*[=:]\s*`)
 
+	// padded matches at least 13 encoded bytes with padding, and emptySetting matches the names that people give to settings.
+	padded       = lazyPattern(`^[\w-]{18,}=+$`)
+	emptySetting = lazyPattern(`^([A-Z_-]+|[a-z_-]+)=$`)
+
 	// placeholder matches text that a tool should have replaced with the password, or has printed instead.
 	placeholder = lazyPattern(`(?s)^(` + strings.Join([]string{
 		`[$%#]\{.*\}`, `\$\(.*\)`, "`.*`", `\$([A-Z_]+|[a-z_]+|env:\w+)`, // shells, Terraform, Puppet
@@ -61,12 +65,21 @@ func isRandomBytes(password string) bool {
 func secretPart(password string) string {
 	var secret []string
 	for line := range strings.Lines(password) {
-		line = unwrap(setting().ReplaceAllString(unwrap(line), ""))
+		line = unwrap(line)
+		if !isPadded(line) {
+			line = unwrap(setting().ReplaceAllString(line, ""))
+		}
 		if line != "" && !placeholder().MatchString(line) && !comment().MatchString(line) {
 			secret = append(secret, line)
 		}
 	}
 	return strings.Join(secret, "")
+}
+
+// isPadded reports whether the "=" at the end of a line is the padding of base64 or base32. Such a line can contain
+// "key" or "pwd" by chance, and would then look like a setting without a value.
+func isPadded(line string) bool {
+	return len(line)%4 == 0 && padded().MatchString(line) && !emptySetting().MatchString(line)
 }
 
 // Weakness returns why a password is guessable, as a phrase such as "is short or predictable", or "" if

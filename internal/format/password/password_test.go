@@ -1,13 +1,18 @@
 package password
 
 import (
+	cryptorand "crypto/rand"
+	"encoding/base32"
 	"encoding/base64"
 	"encoding/hex"
 	"math/rand/v2"
 	"strings"
 	"testing"
+	"testing/cryptotest"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
 const random = "k8Tz0qLw5RbN3vXe7HcJ1mYd"
@@ -46,6 +51,59 @@ func TestStrong(t *testing.T) {
 			require.Empty(t, Weakness(p), "%q", p)
 		}
 	}
+}
+
+func TestIsPlaceholder(t *testing.T) {
+	for _, p := range []string{
+		"${WEAVE_PASSWORD}", "$PASSWORD\n", "{{ .Values.password }}", "<no value>", `""`, "/run/secrets/overlay-token",
+		"WEAVE_PASSWORD=", "OVERLAY_NETWORK_PASSWORD_OF_PRODUCTION_=", "password=${TOKEN}", "# put the generated value here",
+	} {
+		require.True(t, IsPlaceholder(p), "%q", p)
+	}
+
+	// A weak password is no placeholder, and neither is an encoded password that happens to contain "key" or "pwd".
+	for _, p := range []string{
+		"x", "secret", "${PREFIX}" + random, "password=" + random,
+		"k8Tz0qLw5RbN3vXe7HcJ1mYdKeY4sPu9AfG2oWi6BnE=", "K4TZ2QLW5RBN3VXE7HCJPWDMYD4SPU6AFG2OWIA=",
+	} {
+		require.False(t, IsPlaceholder(p), "%q", p)
+	}
+}
+
+// TestRandomPasswordIsNoPlaceholder covers the usual ways to generate a password. The SDK refuses a placeholder, so a
+// mistake here would keep a program from starting.
+func TestRandomPasswordIsNoPlaceholder(t *testing.T) {
+	cryptotest.SetGlobalRandom(t, 1)
+
+	for range labtest.Size(t, 2000, 50000) {
+		passwords := []string{cryptorand.Text()}
+
+		for _, size := range []int{16, 20, 24, 32} {
+			b := make([]byte, size)
+			_, _ = cryptorand.Read(b) // never fails
+			passwords = append(passwords,
+				string(b), hex.EncodeToString(b), base32.StdEncoding.EncodeToString(b),
+				base64.StdEncoding.EncodeToString(b)+"\n", base64.URLEncoding.EncodeToString(b),
+			)
+		}
+
+		for _, p := range passwords {
+			if IsPlaceholder(p) {
+				t.Fatalf("%q counts as a placeholder", p)
+			}
+		}
+	}
+}
+
+func FuzzIsPlaceholder(f *testing.F) {
+	f.Add("export PASSWORD='${TOKEN}'")
+	f.Add("k8Tz0qLw5RbN3vXe7HcJ1mYdKeY4sPu9AfG2oWi6BnE=")
+	f.Fuzz(func(t *testing.T, p string) {
+		if IsPlaceholder(p) {
+			require.NotEmpty(t, Weakness(p))
+		}
+		require.False(t, IsPlaceholder(p+"\n"+random), "a document with a real password is no placeholder")
+	})
 }
 
 func FuzzWeakness(f *testing.F) {
