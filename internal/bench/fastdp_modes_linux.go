@@ -161,7 +161,8 @@ func setupFastDP(mtu int, bridged, encrypt bool) func(context.Context, *pair) er
 			if err := p.attachFastDP(ctx, i, n, bridged); err != nil {
 				return err
 			}
-			if configs[i].Switch = n.sw; encrypt {
+			configs[i] = mesh.Config{Switch: n.sw, Plaintext: !encrypt}
+			if encrypt {
 				configs[i].Password = []byte(benchPassword)
 			}
 		}

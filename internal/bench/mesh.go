@@ -114,7 +114,7 @@ func (m *meshBench) build() error {
 	for i := m.o.first; i < m.o.first+m.o.count; i++ {
 		c := mesh.Config{
 			Name: peer.Name(0x020000000001 + i), Nickname: "host" + strconv.Itoa(i), Listen: clusterAddress(i), DefaultPort: clusterAddress(i).Port(),
-			ConnLimit: cmp.Or(m.o.limit, -1),
+			ConnLimit: cmp.Or(m.o.limit, -1), Plaintext: true,
 		}
 		if i > 0 {
 			c.Targets = []string{clusterAddress((i - 1) / 2).String()}

@@ -18,8 +18,8 @@ import (
 
 const (
 	underlayMTU   = 1500
-	setupTimeout  = 3 * time.Minute // a guest kernel on a busy machine needs more than 30 s
-	benchPassword = "a password of the bench"
+	setupTimeout  = 3 * time.Minute            // a guest kernel on a busy machine needs more than 30 s
+	benchPassword = "k8Tz0qLw5RbN3vXe7HcJ1mYd" // the daemon refuses a guessable password
 	pollInterval  = 50 * time.Millisecond
 )
 

@@ -15,6 +15,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/daemon"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -94,6 +95,9 @@ func runWeaver(ctx context.Context, c weaverConfig) error {
 		NoDNS: c.DNSListen == "", DNSListen: c.DNSListen, ResolvConf: c.ResolvConf, Expose: c.Expose, HTTPAddr: c.Socket, DBPrefix: c.Socket + "-",
 		SpoofGuard: c.SpoofGuard, Leaf: c.Leaf, UplinkRate: c.UplinkRate, Log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: c.LogLevel})),
 	}
+	if c.Password == "" {
+		config.MinSecurity = mesh.SecurityNone
+	}
 	if c.Handover {
 		config.Handover = os.NewFile(3, "handover")
 	}
@@ -124,6 +128,7 @@ func (c weaverConfig) commandLine() []string {
 
 	add(c.Host.IsValid(), "--host="+c.Host.String())
 	add(c.Password != "", "--password="+c.Password)
+	add(c.Password == "", "--min-security=none")
 	add(c.Overlay != "", "--overlays="+c.Overlay)
 	add(c.Mode != "", "--mode="+c.Mode)
 	add(c.Shortcut != "", "--shortcut="+c.Shortcut)

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"crypto/ed25519"
+	"crypto/sha256"
 	"log"
 	"net"
 	"slices"
@@ -51,7 +53,7 @@ func (c *cluster) dial(from, to *host) (*conn, error) {
 		return nil, err
 	}
 	k := &conn{c.transport.Open(c.ctx, socket, true), from, to}
-	err = k.Handshake(wire.Handshake{MinVersion: wire.MaxVersion, Password: []byte(c.password), Self: wire.Features{
+	err = k.Handshake(wire.Handshake{MinVersion: wire.MaxVersion, Password: []byte(c.password), Identity: from.identity(), Self: wire.Features{
 		Name: from.name, Nickname: from.nickname(), UID: from.uid, ConnID: uint64(peer.NewUID()),
 		ShortID: from.shortID, HasShortID: true, Port: from.addr().Port(), Details: from.details(),
 		Overlays: idleOverlay{}.Name(), Delta: true, GCM: true, Level: wire.Level,
@@ -69,6 +71,12 @@ func (c *cluster) dial(from, to *host) (*conn, error) {
 		}))
 	}()
 	return k, nil
+}
+
+// identity returns the key that the PAKE requires. It follows from the peer name, so that a host keeps its key.
+func (h *host) identity() ed25519.PrivateKey {
+	seed := sha256.Sum256([]byte(h.name.String()))
+	return ed25519.NewKeyFromSeed(seed[:])
 }
 
 // receive handles a topology message on the connection's goroutine.
