@@ -11,6 +11,7 @@ import (
 
 	"github.com/overweave/overweave/internal/engine/lifecycle"
 	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/internal/auth"
 	"github.com/overweave/overweave/mesh/internal/reason"
 )
 
@@ -25,8 +26,8 @@ var (
 // the whole list, use [Router.WaitSync].
 //
 // It returns an error early if waiting is pointless: the router has stopped, this peer is a
-// duplicate (see [DuplicateError]), or no peer is connected and every target has failed with [ErrPassword]
-// or [ErrNameTaken]. After [ErrNotAdmitted] it keeps waiting, because that decision may change.
+// duplicate (see [DuplicateError]), or no peer is connected and every target has failed with [ErrPassword],
+// [ErrNoPAKE] or [ErrNameTaken]. After [ErrNotAdmitted] it keeps waiting, because that decision may change.
 // If ctx is done first, the error wraps the context's error and
 // explains why each target has failed.
 func (r *Router) WaitPeers(ctx context.Context, n int) error {
@@ -138,7 +139,12 @@ func (r *Router) cannotGrow(have int) error {
 	if have > 0 {
 		return nil
 	}
-	errs, all := r.targetErrors(reason.Misconfigured)
+
+	// With a lower minimum, ErrNoPAKE comes from a public address or a backup uplink, and the usual path may return.
+	admitsLegacy := r.keys.policy.Load().Min < auth.PAKE
+	errs, all := r.targetErrors(func(err error) bool {
+		return reason.Misconfigured(err) && !(admitsLegacy && errors.Is(err, ErrNoPAKE))
+	})
 	if !all {
 		return nil
 	}

@@ -64,8 +64,9 @@ type Node struct {
 // Join joins or creates a network, and returns once the station has an address and a name. The
 // context applies only to joining; call [Node.Close] to leave.
 //
-// The error wraps [mesh.ErrPassword] if the password is wrong, [ErrNameTaken] if another host has
-// the name, and [ipam.ErrExhausted] if no address is free. If ctx is canceled first, the error
+// The error wraps [mesh.ErrPassword] if the password is wrong, [mesh.ErrNoPAKE] if the peers run
+// Weave Net and Config.MinSecurity does not admit them, [ErrNameTaken] if another host has the name,
+// and [ipam.ErrExhausted] if no address is free. If ctx is canceled first, the error
 // wraps the context's error and explains why no peer could be reached.
 func Join(ctx context.Context, c Config) (*Node, error) {
 	c, err := c.withDefaults()

@@ -67,7 +67,7 @@ func unreachable(m mesh.Status, t mesh.TargetStatus) problem.Problem {
 	if errors.Is(t.Err, mesh.ErrOutdated) {
 		p.Remedy = "upgrade that host to release 0.9"
 	}
-	if errors.Is(t.Err, mesh.ErrNoPAKE) {
+	if errors.Is(t.Err, mesh.ErrNoPAKE) && m.MinSecurity == mesh.SecurityPAKE {
 		p.Remedy = problem.PeerLacksPAKE.New("", "").Remedy
 	}
 	if errors.Is(t.Err, mesh.ErrOtherCluster) {

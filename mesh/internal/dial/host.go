@@ -229,7 +229,7 @@ func (p *Planner) summarizeHost(t *Target) *Target {
 
 // fromStranger keeps the text of an error, but does not let it count as a refusal by the host.
 func fromStranger(err error) error {
-	if errors.Is(err, reason.ErrPassword) || errors.Is(err, reason.ErrOtherCluster) {
+	if errors.Is(err, reason.ErrPassword) || errors.Is(err, reason.ErrNoPAKE) || errors.Is(err, reason.ErrOtherCluster) {
 		return errors.New(err.Error())
 	}
 	return err

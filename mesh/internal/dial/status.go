@@ -145,8 +145,8 @@ func (p *Planner) failure(name *Target) error {
 }
 
 // HasUndecidedName reports whether a configured host name lists a host that has not refused this peer
-// because of a password or a name. One family of addresses may be unreachable, so it is enough that all
-// addresses of the other family have refused.
+// because of a password, a name or the minimum security. One family of addresses may be unreachable, so it
+// is enough that all addresses of the other family have refused.
 func (p *Planner) HasUndecidedName() bool {
 	for _, e := range p.targets.direct {
 		name := p.targets.configured(e)

@@ -85,9 +85,10 @@ func Explain(err error) error {
 	return err
 }
 
-// Misconfigured reports whether err will persist until an operator changes a password or a name.
+// Misconfigured reports whether err will persist until an operator changes a password, a name or the
+// minimum security.
 func Misconfigured(err error) bool {
-	return errors.Is(err, ErrPassword) || errors.Is(err, ErrNameTaken)
+	return errors.Is(err, ErrPassword) || errors.Is(err, ErrNameTaken) || errors.Is(err, ErrNoPAKE)
 }
 
 // Refused reports whether the two ends reached each other but cannot work together.
