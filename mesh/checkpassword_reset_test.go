@@ -85,12 +85,15 @@ func TestRefusalByReset(t *testing.T) {
 				_, _ = io.ReadFull(c, make([]byte, len(flagAndKey)+1))
 			},
 			password: "a",
+			least:    SecurityLegacy,
 			want:     "password does not match",
 		},
 		"no PAKE there": {
-			peer:     func(c net.Conn) { sendLate(c, []byte(weaveNet), len(weaveNet)) },
+			peer: func(c net.Conn) {
+				exchangeHeaders(c, weaveNet)
+				sendLate(c, flagAndKey, 1)
+			},
 			password: "a",
-			least:    SecurityPAKE,
 			want:     "the minimum security is pake",
 		},
 		"no password here, and the flag is lost": {

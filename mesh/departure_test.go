@@ -88,7 +88,7 @@ func TestLeaveBeforeTheRouterHasStarted(t *testing.T) {
 				network := meshtest.NewNetwork(time.Millisecond)
 				other := start(t, inMemory(network, 1))
 				c := inMemory(network, 2, 1)
-				c.Network = slowListen{c.Network}
+				c.Network, c.Plaintext = slowListen{c.Network}, true
 				r, err := New(c)
 				require.NoError(t, err)
 				listener, err := r.Listen("web")
@@ -114,7 +114,7 @@ func TestLeaveBeforeTheRouterHasStarted(t *testing.T) {
 func TestLeaveWithoutRunClosesTheListener(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	r, err := New(Config{Name: name(1), Listener: listener})
+	r, err := New(Config{Name: name(1), Plaintext: true, Listener: listener})
 	require.NoError(t, err)
 	require.ErrorIs(t, r.Leave(t.Context()), ErrClosed)
 	require.ErrorIs(t, listener.Close(), net.ErrClosed)

@@ -141,7 +141,7 @@ func TestStalledWriter(t *testing.T) {
 // TestStatusBesideJoin: status may be asked for while channels join, and what it hands out is the caller's.
 func TestStatusBesideJoin(t *testing.T) {
 	trusted := netip.MustParsePrefix("10.0.0.0/8")
-	r, err := New(Config{Name: 1, TrustedSubnets: []netip.Prefix{trusted}})
+	r, err := New(Config{Name: 1, Plaintext: true, TrustedSubnets: []netip.Prefix{trusted}})
 	require.NoError(t, err)
 	var wg sync.WaitGroup
 	wg.Go(func() {

@@ -230,10 +230,11 @@ func TestPrivateAddressLeadsElsewhere(t *testing.T) {
 	strangers := map[string]func(*Config){
 		"another password": func(c *Config) { c.Password = []byte("other") },
 		"no password":      func(c *Config) { c.Password = nil },
+		"Weave Net":        func(c *Config) { c.NoDeltas = true },
 		"same password":    func(*Config) {},
 		"same nickname":    func(c *Config) { c.Nickname, c.Cluster = "node2", "green" },
 	}
-	for _, leadsTo := range []string{"nothing", "itself", "a member", "no daemon", "another password", "no password", "same password", "same nickname"} {
+	for _, leadsTo := range []string{"nothing", "itself", "a member", "no daemon", "another password", "no password", "Weave Net", "same password", "same nickname"} {
 		t.Run(leadsTo, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCloud(t)
@@ -322,7 +323,7 @@ func TestStrangerDuringOutage(t *testing.T) {
 				c := newCloud(t)
 				a, b := c.add(1, 1, 1), c.add(2, 2, 7)
 				rb := b.start()
-				ra := a.start(b)
+				ra := start(t, admittingWeaveNet(a.config(b)))
 				time.Sleep(time.Minute)
 				require.Equal(t, b.public(), connected(ra)[name(2)])
 
@@ -425,7 +426,7 @@ func TestOlderPeerAtThePrivateAddress(t *testing.T) {
 		a, b := c.add(1, 1, 1), c.add(2, 1, 2)
 		older := b.config()
 		older.NoDeltas = true
-		ra := a.start(b)
+		ra := start(t, admittingWeaveNet(a.config(b)))
 		time.Sleep(time.Minute)
 
 		rb := start(t, older)

@@ -403,7 +403,7 @@ func TestStrangerAtRememberedAddress(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					password := []byte("a password for this test")
 					co := newCompany(t, 3)
-					co.configure = func(_ int, c *Config) { c.Password = password }
+					co.configure = func(_ int, c *Config) { c.Password, c.MinSecurity = password, SecurityLegacy }
 					co.open()
 
 					co.shutDown([]int{1, 2})

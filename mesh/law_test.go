@@ -224,7 +224,7 @@ func TestVersion1(t *testing.T) {
 			n := meshtest.NewNetwork(0)
 			c := inMemory(n, 1)
 			if password != "" {
-				c.Password = []byte("secret")
+				c.Password, c.MinSecurity = []byte("secret"), SecurityLegacy
 			}
 			r := start(t, c)
 			synctest.Wait()

@@ -30,7 +30,7 @@ func TestConfirmedLinkStays(t *testing.T) {
 		Self: name(1), Overlays: []overlay.Overlay{overlaytest.NewNetwork().Overlay(name(1), "fake")},
 	})
 	require.NoError(t, err)
-	r, err := New(Config{Name: name(1), Switch: sw})
+	r, err := New(Config{Name: name(1), Plaintext: true, Switch: sw})
 	require.NoError(t, err)
 	var links []*neighbour
 	for _, uid := range []uint64{9, 5} { // the smaller one stays
@@ -51,7 +51,7 @@ func TestConfirmedLinkStays(t *testing.T) {
 
 // TestStateAfterView: a new link gets the states of channels when the view has it. What a channel sent in between would go nowhere.
 func TestStateAfterView(t *testing.T) {
-	r, err := New(Config{Name: name(1)})
+	r, err := New(Config{Name: name(1), Plaintext: true})
 	require.NoError(t, err)
 	_, err = gossip.NewState(r, "names", gossip.Set{}, gossip.DecodeSet, nil)
 	require.NoError(t, err)
@@ -88,7 +88,7 @@ func TestPeerWithoutDataPlane(t *testing.T) {
 func TestRoutesWithoutChange(t *testing.T) {
 	sw, err := overlay.NewSwitch(overlay.SwitchConfig{Self: name(1), Overlays: []overlay.Overlay{&fakeOverlay{}}})
 	require.NoError(t, err)
-	r, err := New(Config{Name: name(1), Switch: sw})
+	r, err := New(Config{Name: name(1), Plaintext: true, Switch: sw})
 	require.NoError(t, err)
 	r.routing.refresh()
 	routes := sw.Forwarder().Routes()
@@ -168,7 +168,7 @@ func TestLimitOfStar(t *testing.T) {
 
 // TestLimitWithoutSurplus: a peer that needs all its links, far above the limit, does not search for others all the time.
 func TestLimitWithoutSurplus(t *testing.T) {
-	r, err := New(Config{Name: name(1), ConnLimit: dial.MinConnLimit})
+	r, err := New(Config{Name: name(1), Plaintext: true, ConnLimit: dial.MinConnLimit})
 	require.NoError(t, err)
 	s, now := r.connector.shedder, time.Now()
 	for i := range 100 {
@@ -181,7 +181,7 @@ func TestLimitWithoutSurplus(t *testing.T) {
 // TestControlMessageLost: a link of the data plane that cannot send a control message loses the connection with it, since what
 // follows would make no sense to the remote.
 func TestControlMessageLost(t *testing.T) {
-	r, err := New(Config{Name: name(1)})
+	r, err := New(Config{Name: name(1), Plaintext: true})
 	require.NoError(t, err)
 	l := idleNeighbour(t, r, 0, wire.Features{Name: name(2)})
 	require.NoError(t, l.sendControl(7, make([]byte, sendq.MaxUrgent)))

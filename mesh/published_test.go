@@ -155,9 +155,9 @@ func TestPublishedAddressGetsOnlyThePAKE(t *testing.T) {
 			var attempts atomic.Int64
 			go func() {
 				for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
-					_, _ = conn.Write([]byte("weave\x01\x02"))
+					_, _ = conn.Write([]byte(legacyGreeting))
 					got, _ := io.ReadAll(conn)
-					assert.Equal(t, "weave\x03\x03", string(got))
+					assert.Len(t, got, len(legacyGreeting), "the router must send nothing after its public key")
 					attempts.Add(1)
 					_ = conn.Close()
 				}
@@ -212,14 +212,15 @@ func TestObservedPrivateAddressGetsOnlyThePAKE(t *testing.T) {
 		s.forward(host(3), host(9))
 		c := s.proxied(4, host(100))
 		c.Listen = netip.AddrPort{}
-		start(t, c)
+		start(t, admittingWeaveNet(c))
 
+		// Only a router that requires the PAKE omits version 1 from its header.
 		headers := map[string]bool{}
 		for conn, err := stranger.Accept(); err == nil; conn, err = stranger.Accept() {
 			header, _ := io.ReadAll(io.LimitReader(conn, 7))
 			headers[string(header)] = true
 			_ = conn.Close()
 		}
-		require.Equal(t, map[string]bool{"weave\x03\x03": true}, headers)
+		require.Equal(t, map[string]bool{"weave\x02\x03": true}, headers)
 	})
 }

@@ -32,7 +32,7 @@ func TestResumeIgnoresForeignState(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r, err := New(Config{Name: 1, Targets: []string{"192.0.2.2"}})
+				r, err := New(Config{Name: 1, Plaintext: true, Targets: []string{"192.0.2.2"}})
 				require.NoError(t, err)
 				s := sampleResumeState()
 				c.change(&s)

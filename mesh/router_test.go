@@ -38,6 +38,13 @@ func start(t testing.TB, c Config, join ...func(*Router)) *running {
 	if testing.Verbose() && os.Getenv("MESHLOG") != "" {
 		c.Log = slog.New(slog.NewTextHandler(os.Stderr, nil)).With("self", c.Name)
 	}
+
+	// Most tests are not about passwords, and have none. A peer with NoDeltas stands in for Weave Net.
+	c.Plaintext = len(c.Password) == 0 && len(c.Passwords) == 0
+	if c.NoDeltas && c.MinSecurity == "" {
+		c.MinSecurity = SecurityLegacy
+	}
+
 	r, err := New(c)
 	require.NoError(t, err)
 	if !soaking() { // an attempt that happens to coincide with a step of a test must do so in every run, or in none
@@ -138,7 +145,7 @@ func TestPortTaken(t *testing.T) {
 	ra := start(t, loopback(1))
 	eventually(t, "listening", func() bool { return ra.Addr().IsValid() })
 	c := loopback(2)
-	c.Listen = ra.Addr()
+	c.Listen, c.Plaintext = ra.Addr(), true
 	r, err := New(c)
 	require.NoError(t, err)
 	require.ErrorIs(t, r.Run(t.Context()), syscall.EADDRINUSE)

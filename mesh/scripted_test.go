@@ -235,7 +235,7 @@ func TestVectorTieBreak(t *testing.T) {
 	}
 	testvec.Load(t, "duplicate-tie-break", nil, &want)
 	for _, w := range want.Results {
-		r, err := New(Config{Name: 1})
+		r, err := New(Config{Name: 1, Plaintext: true})
 		require.NoError(t, err)
 		open := func(text string) *neighbour {
 			uid, err := peer.ParseUID(text)

@@ -49,6 +49,12 @@ func olderPeer(passwords ...string) func(*Config) {
 	return func(c *Config) { c.NoDeltas, c.Passwords = true, ring(passwords...) }
 }
 
+// admittingWeaveNet returns c with the level that Weave Net's handshake needs.
+func admittingWeaveNet(c Config) Config {
+	c.MinSecurity = SecurityLegacy
+	return c
+}
+
 func identityOf(r *running) peer.Key { return peer.Key(r.cfg.IdentityKey.Public().(ed25519.PublicKey)) }
 
 func onlyConn(t *testing.T, r *running) ConnStatus {
@@ -67,8 +73,7 @@ func TestHandshakeChoice(t *testing.T) {
 		"same password":         {secured("", "a"), secured(SecurityPAKE, "a"), SecurityPAKE, nil},
 		"last in both keyrings": {secured("", "a", "b", "é"), secured("", "d", "e", "é", "d"), SecurityPAKE, nil},
 		"nothing in common":     {secured(SecurityNone, "a", "b"), secured(SecurityNone, "c", "d"), "", ErrPassword},
-		"older peer":            {secured("", "new", "old"), olderPeer("old"), SecurityLegacy, nil},
-		"older peer refused":    {secured(SecurityPAKE, "a"), olderPeer("a"), "", ErrIncompatible},
+		"older peer":            {secured(SecurityLegacy, "new", "old"), olderPeer("old"), SecurityLegacy, nil},
 		"no password refused":   {secured("", "a"), secured(""), "", ErrPassword},
 		"no password admitted":  {secured(SecurityNone, "a"), olderPeer(), SecurityNone, nil},
 		"older peer encrypts":   {secured(SecurityNone, "a"), olderPeer("a"), SecurityLegacy, nil},
@@ -135,6 +140,7 @@ func TestChangedHeaderFails(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			configure := func(c *Config) {
 				c.Password, c.Network = []byte("a"), rewritten{c.Network, versions[0], versions[1]}
+				c.MinSecurity = SecurityLegacy
 			}
 			a, d := connectPair(t, configure, configure)
 			require.Empty(t, a.Status().Connections, versions)
@@ -203,7 +209,7 @@ func TestConnectionOutlivesPassword(t *testing.T) {
 func TestRemovedPasswordEndsConnection(t *testing.T) {
 	for _, lagging := range []func(*Config){secured("", "old"), olderPeer("old")} {
 		synctest.Test(t, func(t *testing.T) {
-			a, d := connectPair(t, lagging, secured("", "old"))
+			a, d := connectPair(t, lagging, secured(SecurityLegacy, "old"))
 			require.NoError(t, d.SetPasswords([]byte("new")))
 			time.Sleep(rekeyTimeout + time.Second)
 			require.Empty(t, a.Status().Connections)
@@ -280,7 +286,7 @@ func TestInvalidKeyrings(t *testing.T) {
 		"more than 8 passwords":  {Passwords: ring("1", "2", "3", "4", "5", "6", "7", "8", "9")},
 		"requires a password":    {MinSecurity: SecurityPAKE},
 		"unknown security level": {MinSecurity: "high"},
-		"IdentityKey has 3":      {IdentityKey: []byte("key")},
+		"IdentityKey has 3":      {IdentityKey: []byte("key"), Plaintext: true},
 	} {
 		c.Name = 1
 		_, err := New(c)
@@ -299,7 +305,7 @@ func TestVersion1NeedsProofOfPassword(t *testing.T) {
 			n := meshtest.NewNetwork(0)
 			ca, cb := inMemory(n, 1), inMemory(n, 2, 1)
 			ca.Passwords, cb.Passwords = ring("secret"), ring("secret")
-			a, b := start(t, ca), start(t, cb)
+			a, b := start(t, admittingWeaveNet(ca)), start(t, cb)
 			time.Sleep(10 * time.Second)
 			before := onlyConn(t, a)
 

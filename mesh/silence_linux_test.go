@@ -20,7 +20,7 @@ import (
 func TestRerouted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ended := func(source string, listen netip.AddrPort) error {
-			r, err := New(Config{Name: name(1), Listen: listen})
+			r, err := New(Config{Name: name(1), Plaintext: true, Listen: listen})
 			require.NoError(t, err)
 			r.connector.transport.Unanswered = func(net.Conn) bool { return true }
 			n := idleNeighbour(t, r, 0, wire.Features{Name: name(2)})

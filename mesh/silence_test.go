@@ -155,7 +155,7 @@ func TestRouteAroundMostRelays(t *testing.T) {
 // TestLinkWithoutAnswer: the address of a peer has changed, and it has given up the old connection before we do. We accept the new one at
 // once, whichever has the lower UID.
 func TestLinkWithoutAnswer(t *testing.T) {
-	r, err := New(Config{Name: name(1)})
+	r, err := New(Config{Name: name(1), Plaintext: true})
 	require.NoError(t, err)
 	add := func(uid uint64) error {
 		return r.connector.table.add(idleNeighbour(t, r, uid, wire.Features{Name: name(2), UID: 7}), time.Now())

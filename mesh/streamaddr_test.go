@@ -72,7 +72,7 @@ func FuzzStreamAddr(f *testing.F) {
 }
 
 func TestDialContextRejects(t *testing.T) {
-	r, err := New(Config{Name: 1})
+	r, err := New(Config{Name: 1, Plaintext: true})
 	require.NoError(t, err)
 	for _, address := range []string{
 		"", "[", "localhost:3128", "127.0.0.1:80", "[::1]:80", "web.000000000001", "000000000001.mesh.alt",

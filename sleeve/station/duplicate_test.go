@@ -11,9 +11,9 @@ import (
 
 // TestCopiedDirectory starts a station from a copy of a running station's directory.
 func TestCopiedDirectory(t *testing.T) {
-	hub := found(t, Config{})
+	hub := found(t, Config{Password: testPassword})
 	dir, copied := t.TempDir(), t.TempDir()
-	c := Config{Peers: []string{hub.ListenAddr().String()}, Dir: dir}
+	c := Config{Password: testPassword, Peers: []string{hub.ListenAddr().String()}, Dir: dir}
 	original := found(t, c)
 	require.NoError(t, os.CopyFS(copied, os.DirFS(dir)))
 

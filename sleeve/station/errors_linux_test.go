@@ -56,7 +56,7 @@ func kernelSockets(*testing.T) *netAPI {
 }
 
 func stationSockets(t *testing.T) *netAPI {
-	n := found(t, Config{Hostname: "a"})
+	n := found(t, Config{Password: testPassword, Hostname: "a"})
 	return &netAPI{n.Addr().String(), n.DialContext, n.Listen, n.ListenPacket, func() { _ = n.Close() }}
 }
 
@@ -68,7 +68,7 @@ func netstackSockets(t *testing.T) *netAPI {
 
 // meshSockets uses the port of an address as the name of a service.
 func meshSockets(t *testing.T) *netAPI {
-	r, err := mesh.New(mesh.Config{Name: 1})
+	r, err := mesh.New(mesh.Config{Name: 1, Plaintext: true})
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	stopped := make(chan struct{})

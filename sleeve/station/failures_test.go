@@ -46,19 +46,32 @@ func requireFails(t *testing.T, ctx context.Context, c Config, want error) error
 	return err
 }
 
+func TestUnusablePassword(t *testing.T) {
+	for password, want := range map[string]string{"": "set Config.Plaintext", "${PASSWORD}": "AllowWeakPassword"} {
+		_, err := Join(t.Context(), Config{Listen: "127.0.0.1:0", Password: password})
+		require.ErrorContains(t, err, want)
+	}
+
+	found(t, Config{Plaintext: true})
+	found(t, Config{Password: "${PASSWORD}", AllowWeakPassword: true})
+
+	n := found(t, Config{Password: testPassword})
+	require.ErrorContains(t, n.SetPasswords("${PASSWORD}"), "placeholder")
+}
+
 func TestWrongPassword(t *testing.T) {
 	a := found(t, Config{Password: "right"})
 	start := time.Now()
 	requireFails(t, t.Context(), Config{Peers: []string{a.ListenAddr().String()}, Password: "wrong"}, mesh.ErrPassword)
 	require.Less(t, time.Since(start), patience)
-	requireFails(t, t.Context(), Config{Peers: []string{a.ListenAddr().String()}}, mesh.ErrPassword)
+	requireFails(t, t.Context(), Config{Peers: []string{a.ListenAddr().String()}, Plaintext: true}, mesh.ErrPassword)
 }
 
 // TestNoPeerReachable: the error says why, unless the deadline was so short that the first attempt had not ended.
 func TestNoPeerReachable(t *testing.T) {
 	for limit := 100 * time.Millisecond; ; limit *= 2 {
 		ctx, cancel := context.WithTimeout(t.Context(), limit)
-		err := requireFails(t, ctx, Config{Peers: []string{"127.0.0.1:1"}}, context.DeadlineExceeded)
+		err := requireFails(t, ctx, Config{Password: testPassword, Peers: []string{"127.0.0.1:1"}}, context.DeadlineExceeded)
 		cancel()
 		if errors.Is(err, syscall.ECONNREFUSED) {
 			return
@@ -79,18 +92,18 @@ func TestNoNameServer(t *testing.T) {
 	}}
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 	defer cancel()
-	requireFails(t, ctx, Config{Peers: []string{"peer.example"}}, context.DeadlineExceeded)
+	requireFails(t, ctx, Config{Password: testPassword, Peers: []string{"peer.example"}}, context.DeadlineExceeded)
 	require.False(t, gaveUp.Load())
 }
 
 func TestHostnameTaken(t *testing.T) {
-	a := found(t, Config{Hostname: "web"})
-	requireFails(t, t.Context(), Config{Peers: []string{a.ListenAddr().String()}, Hostname: "WEB.weave.local."}, ErrNameTaken)
+	a := found(t, Config{Password: testPassword, Hostname: "web"})
+	requireFails(t, t.Context(), Config{Password: testPassword, Peers: []string{a.ListenAddr().String()}, Hostname: "WEB.weave.local."}, ErrNameTaken)
 }
 
 // TestRangeExhausted has a network with room for two hosts. A third one can join when the second has left.
 func TestRangeExhausted(t *testing.T) {
-	small := Config{Network: netip.MustParsePrefix("10.9.0.0/30")}
+	small := Config{Password: testPassword, Network: netip.MustParsePrefix("10.9.0.0/30")}
 	a := found(t, small)
 	small.Listen, small.Peers = "127.0.0.1:0", []string{a.ListenAddr().String()}
 	b, err := Join(t.Context(), small)
@@ -120,7 +133,7 @@ func TestCancelledMidway(t *testing.T) {
 }
 
 func TestCloseDuringDial(t *testing.T) {
-	a, err := Join(t.Context(), Config{Listen: "127.0.0.1:0"})
+	a, err := Join(t.Context(), Config{Password: testPassword, Listen: "127.0.0.1:0"})
 	require.NoError(t, err)
 	dialled := make(chan error, 1)
 	go func() {
@@ -147,7 +160,7 @@ func TestDamagedDir(t *testing.T) {
 		},
 		"peer": func(path string) { require.NoError(t, os.WriteFile(path, nil, 0o600)) },
 	} {
-		c := Config{Listen: "127.0.0.1:0", Dir: t.TempDir()}
+		c := Config{Password: testPassword, Listen: "127.0.0.1:0", Dir: t.TempDir()}
 		path := filepath.Join(c.Dir, file)
 		damage(path)
 		_, err := Join(t.Context(), c)

@@ -14,12 +14,12 @@ import (
 
 // joinTogether starts three stations at the same moment and returns those that joined.
 func joinTogether(t *testing.T, hostname string) (joined []*Node) {
-	first := found(t, Config{Hostname: "first"})
+	first := found(t, Config{Password: testPassword, Hostname: "first"})
 	nodes, errs := make([]*Node, 3), make([]error, 3)
 	var wg sync.WaitGroup
 	for i := range nodes {
 		wg.Go(func() {
-			nodes[i], errs[i] = Join(t.Context(), Config{Listen: "127.0.0.1:0", Peers: []string{first.ListenAddr().String()}, Hostname: hostname})
+			nodes[i], errs[i] = Join(t.Context(), Config{Password: testPassword, Listen: "127.0.0.1:0", Peers: []string{first.ListenAddr().String()}, Hostname: hostname})
 		})
 	}
 	wg.Wait()

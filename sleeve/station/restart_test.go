@@ -90,8 +90,8 @@ func freeAddress(t *testing.T) string {
 
 // TestKilledAgainAndAgain: programs that store nothing do not use up the addresses, and start as quickly as the first one.
 func TestKilledAgainAndAgain(t *testing.T) {
-	n := found(t, Config{Network: netip.MustParsePrefix("10.9.0.0/24")})
-	c := Config{Peers: []string{n.ListenAddr().String()}, Network: n.cfg.Network, Listen: freeAddress(t)}
+	n := found(t, Config{Password: testPassword, Network: netip.MustParsePrefix("10.9.0.0/24")})
+	c := Config{Password: testPassword, Peers: []string{n.ListenAddr().String()}, Network: n.cfg.Network, Listen: freeAddress(t)}
 	seen := map[netip.Addr]bool{}
 	for range *kills {
 		seen[startAndKill(t, c)] = true
@@ -111,8 +111,8 @@ func TestKilledAgainAndAgain(t *testing.T) {
 // TestStoredIdentity: a program that stores its identity has it on any port, after it was killed and after Close.
 func TestStoredIdentity(t *testing.T) {
 	labtest.Heavy(t)
-	n := found(t, Config{})
-	c := Config{Peers: []string{n.ListenAddr().String()}, Dir: filepath.Join(t.TempDir(), "state"), Listen: "127.0.0.1:0", Hostname: "sensor"}
+	n := found(t, Config{Password: testPassword})
+	c := Config{Password: testPassword, Peers: []string{n.ListenAddr().String()}, Dir: filepath.Join(t.TempDir(), "state"), Listen: "127.0.0.1:0", Hostname: "sensor"}
 	first := startAndKill(t, c)
 	require.Equal(t, first, startAndKill(t, c))
 	for range 2 {
@@ -128,9 +128,9 @@ func TestStoredIdentity(t *testing.T) {
 
 // TestFounderReturns kills the program that has founded the network, while another one stays.
 func TestFounderReturns(t *testing.T) {
-	founder := Config{Listen: freeAddress(t)}
+	founder := Config{Password: testPassword, Listen: freeAddress(t)}
 	first, kill := start(t, founder)
-	n, err := Join(t.Context(), Config{Listen: "127.0.0.1:0", Peers: []string{founder.Listen}, Hostname: "other"})
+	n, err := Join(t.Context(), Config{Password: testPassword, Listen: "127.0.0.1:0", Peers: []string{founder.Listen}, Hostname: "other"})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, n.Close()) }()
 	requireGreeting(t, n, first)

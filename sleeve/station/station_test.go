@@ -28,6 +28,9 @@ func TestMain(m *testing.M) {
 // patience is for what happens soon, on a busy machine too.
 const patience = time.Minute
 
+// testPassword is for the tests that use real sockets, but are not about passwords.
+const testPassword = "secret"
+
 func TestTwoPrograms(t *testing.T) {
 	a := found(t, Config{Password: "secret", Hostname: "a"})
 	b, err := Join(t.Context(), Config{Listen: "127.0.0.1:0", Peers: []string{a.ListenAddr().String()}, Password: "secret", Hostname: "b"})
@@ -75,7 +78,7 @@ func TestSameConfigEverywhere(t *testing.T) {
 	var g errgroup.Group
 	for i := range nodes {
 		g.Go(func() (err error) {
-			nodes[i], err = Join(t.Context(), Config{Listen: addrs[i], Peers: addrs, Hostname: fmt.Sprint("host", i)})
+			nodes[i], err = Join(t.Context(), Config{Password: testPassword, Listen: addrs[i], Peers: addrs, Hostname: fmt.Sprint("host", i)})
 			return err
 		})
 	}

@@ -76,7 +76,7 @@ func TestFirstAttachBesideWeaveNet(t *testing.T) {
 
 		// The stand-in owns the whole range, and has neither the protocol extensions nor the node's channels.
 		router, err := mesh.New(mesh.Config{
-			Name: 1, NoDeltas: true, Password: []byte("secret"),
+			Name: 1, NoDeltas: true, Password: []byte("secret"), MinSecurity: mesh.SecurityLegacy,
 			Network: network.Host("weave").TCP(), Listen: netip.AddrPortFrom(netip.IPv4Unspecified(), mesh.DefaultPort),
 		})
 		require.NoError(t, err)

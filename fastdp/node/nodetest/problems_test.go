@@ -36,6 +36,25 @@ func (c *cluster) start(host string, config node.Config) *node.Node {
 	return n
 }
 
+// startWeaveNet starts a peer that has the password, but only the legacy handshake.
+func (c *cluster) startWeaveNet(host string, targets ...string) (stop func()) {
+	router, err := mesh.New(mesh.Config{
+		Name: peer.Random(), Network: c.Host(host).TCP(), Listen: netip.AddrPortFrom(netip.IPv4Unspecified(), mesh.DefaultPort),
+		Targets: targets, Password: []byte("secret"), NoDeltas: true, MinSecurity: mesh.SecurityLegacy,
+	})
+	require.NoError(c.t, err)
+
+	ctx, cancel := context.WithCancel(c.t.Context())
+	var running sync.WaitGroup
+	running.Go(func() { _ = router.Run(ctx) })
+	c.t.Cleanup(running.Wait)
+
+	return func() {
+		cancel()
+		running.Wait()
+	}
+}
+
 // pair starts the hosts a and b as one cluster.
 func (c *cluster) pair(tuneB func(*node.Settings)) (a, b *node.Node) {
 	c.Host("b")
@@ -56,6 +75,20 @@ var provocations = map[problem.Code]provocation{
 		a := c.start("a", node.Config{Peers: []string{"b"}})
 		time.Sleep(time.Minute)
 		return a.Status().Mesh.Targets[0].Address, func() { require.NoError(t, a.Forget("b")) }
+	},
+	problem.PeerLacksPAKE: func(t *testing.T, c *cluster) (string, func()) {
+		c.start("a", node.Config{})
+		stop := c.startWeaveNet("weave", "a")
+		time.Sleep(time.Second)
+
+		return c.nodes["a"].Status().Mesh.Ended[0].Address.Addr().String(), func() {
+			stop()
+			c.start("weave", node.Config{Peers: []string{"a"}}) // the host is migrated
+		}
+	},
+	problem.SecurityLowered: func(t *testing.T, c *cluster) (string, func()) {
+		a := c.start("a", node.Config{Tune: func(s *node.Settings) { s.Mesh.MinSecurity = mesh.SecurityLegacy }})
+		return "", func() { require.NoError(t, a.Parts().Router.SetMinSecurity(mesh.SecurityPAKE)) }
 	},
 	problem.PeerReplaced: func(t *testing.T, c *cluster) (string, func()) {
 		a, b := c.pair(nil)

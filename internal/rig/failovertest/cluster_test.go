@@ -121,7 +121,8 @@ func (c *cluster) startWith(n int, spec hostSpec) {
 	h.router, err = mesh.New(mesh.Config{
 		Name: name, Listen: netip.AddrPortFrom(uplink(0, n), 6783), Network: c.tcp.Host(uplink(0, n)), Switch: h.sw,
 		Password: []byte(c.password), NoDeltas: spec.legacy, Log: slog.New(slog.NewTextHandler(c, &slog.HandlerOptions{Level: slog.LevelDebug})),
-		Advertise: public,
+		Advertise:   public,
+		MinSecurity: mesh.SecurityLegacy, // some tests add a legacy host
 	})
 	require.NoError(c.t, err)
 	for _, other := range spec.targets {

@@ -130,7 +130,8 @@ func (c *cluster) start(h *Host, port overlay.Port, options ...func(*mesh.Config
 	require.NoError(c.t, err)
 	cfg := mesh.Config{
 		Name: m.name, Listen: netip.AddrPortFrom(netip.IPv6Unspecified(), mesh.DefaultPort), Network: m.tcp, Switch: m.sw,
-		Password: []byte(c.password),
+		Password: []byte(c.password), Plaintext: c.password == "",
+		MinSecurity: mesh.SecurityLegacy, // some tests add a peer without extensions
 	}
 	for _, option := range options {
 		option(&cfg)

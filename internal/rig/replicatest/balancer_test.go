@@ -95,9 +95,10 @@ func (b *balancer) start(t *testing.T, random *rand.Rand) (routers []*mesh.Route
 	for i := range 2 + random.IntN(5) {
 		addr := address(i + 1)
 		router, err := mesh.New(mesh.Config{
-			Name:    peer.Name(1 + random.Uint64N(1<<40)),
-			Listen:  netip.AddrPortFrom(netip.IPv4Unspecified(), mesh.DefaultPort),
-			Network: backend{b.network.Host(addr), b, addr, rand.New(rand.NewPCG(random.Uint64(), 0))},
+			Name:      peer.Name(1 + random.Uint64N(1<<40)),
+			Listen:    netip.AddrPortFrom(netip.IPv4Unspecified(), mesh.DefaultPort),
+			Network:   backend{b.network.Host(addr), b, addr, rand.New(rand.NewPCG(random.Uint64(), 0))},
+			Plaintext: true,
 		})
 		require.NoError(t, err)
 		routers = append(routers, router)
@@ -142,10 +143,11 @@ func TestRoundRobinBalancer(t *testing.T) {
 			for i, targets := range [][]string{nil, {target}} {
 				addr := address(i + 1)
 				router, err := mesh.New(mesh.Config{
-					Name:    peer.Name(i + 1),
-					Listen:  netip.AddrPortFrom(addr, mesh.DefaultPort),
-					Network: backend{b.network.Host(addr), b, addr, rand.New(rand.NewPCG(0, 0))},
-					Targets: targets,
+					Name:      peer.Name(i + 1),
+					Listen:    netip.AddrPortFrom(addr, mesh.DefaultPort),
+					Network:   backend{b.network.Host(addr), b, addr, rand.New(rand.NewPCG(0, 0))},
+					Targets:   targets,
+					Plaintext: true,
 				})
 				require.NoError(t, err)
 				runEngine(t, router.Run)

@@ -121,10 +121,11 @@ func (s *scenario) newRouter(t *testing.T, host int, random *rand.Rand) *mesh.Ro
 		s.network.Cut(self, address(firstStale+k))
 	}
 	router, err := mesh.New(mesh.Config{
-		Name:    peer.Name(1 + random.Uint64N(1<<40)),
-		Targets: []string{"replicas.example"},
-		Listen:  netip.AddrPortFrom(netip.IPv4Unspecified(), mesh.DefaultPort),
-		Network: resolver{Network: s.network.Host(self), scenario: s, cache: host % 3, random: rand.New(rand.NewPCG(random.Uint64(), 0))},
+		Name:      peer.Name(1 + random.Uint64N(1<<40)),
+		Targets:   []string{"replicas.example"},
+		Listen:    netip.AddrPortFrom(netip.IPv4Unspecified(), mesh.DefaultPort),
+		Network:   resolver{Network: s.network.Host(self), scenario: s, cache: host % 3, random: rand.New(rand.NewPCG(random.Uint64(), 0))},
+		Plaintext: true,
 	})
 	require.NoError(t, err)
 	return router

@@ -52,7 +52,7 @@ func TestSRVWithRealSockets(t *testing.T) {
 	for range 3 {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		require.NoError(t, err)
-		router, err := mesh.New(mesh.Config{Name: peer.Random(), Listener: l})
+		router, err := mesh.New(mesh.Config{Name: peer.Random(), Listener: l, Plaintext: true})
 		require.NoError(t, err)
 		routers = append(routers, router)
 		ports = append(ports, l.Addr().(*net.TCPAddr).AddrPort().Port())

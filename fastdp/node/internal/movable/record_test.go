@@ -20,7 +20,7 @@ const sample = `{"id":"vm","born":1,"term":2,"revision":0,"host":"02:00:00:00:00
 	`"identity":{"addresses":["10.32.0.1/12"],"allowTo":"@unheard-of","later":true}}`
 
 func open(t *testing.T, s *store.Store) *Directory {
-	router, err := mesh.New(mesh.Config{Name: 1})
+	router, err := mesh.New(mesh.Config{Name: 1, Plaintext: true})
 	require.NoError(t, err)
 	d, err := Open(Config{Bus: router, Store: s, Changed: func(string) {}, Log: slog.New(slog.DiscardHandler)})
 	require.NoError(t, err)

@@ -17,7 +17,7 @@ func TestStoredHostTargets(t *testing.T) {
 
 	list, err := Open(s, []string{"Web@10.0.0.2+192.0.2.2"}, false, "")
 	require.NoError(t, err)
-	list.Router, err = mesh.New(mesh.Config{Name: 1, Targets: list.Current()})
+	list.Router, err = mesh.New(mesh.Config{Name: 1, Targets: list.Current(), Plaintext: true})
 	require.NoError(t, err)
 	require.NoError(t, list.Connect(false, []string{"db@10.0.0.3", "old@10.0.0.4"}))
 	require.NoError(t, list.Forget([]string{"10.0.0.4"}))
