@@ -17,24 +17,22 @@
 //	)
 //
 //	func main() {
-//		password := []byte(rand.Text())
-//		start(mesh.Config{Name: 1, Meta: "role=db", Password: password, Listen: netip.MustParseAddrPort("127.0.0.1:7000")})
-//		web := start(mesh.Config{Name: 2, Meta: "role=web", Password: password, Targets: []string{"127.0.0.1:7000"}})
+//		ctx, password := context.Background(), []byte(rand.Text())
+//		db := must(mesh.New(mesh.Config{Name: 1, Meta: "role=db", Password: password, Listen: netip.MustParseAddrPort("127.0.0.1:7000")}))
+//		web := must(mesh.New(mesh.Config{Name: 2, Meta: "role=web", Password: password, Targets: []string{"127.0.0.1:7000"}}))
+//		go db.Run(ctx)
+//		go web.Run(ctx)
+//		must(0, web.WaitSync(ctx))
 //		for _, p := range web.Peers() {
 //			fmt.Println(p.Name, p.Meta)
 //		}
 //	}
 //
-//	func start(c mesh.Config) *mesh.Router {
-//		r, err := mesh.New(c)
-//		if err == nil {
-//			go r.Run(context.Background())
-//			err = r.WaitSync(context.Background())
-//		}
+//	func must[T any](v T, err error) T {
 //		if err != nil {
 //			panic(err)
 //		}
-//		return r
+//		return v
 //	}
 //
 // It prints:
