@@ -25,12 +25,15 @@ func TestPlaceholderIsRefused(t *testing.T) {
 	})
 }
 
-// A refused target has one problem, whose remedy names the setting.
+// A refused address has one problem, whose remedy names the setting.
 func TestWeaveNetAsTarget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{nodetest.NewNetwork(t, time.Millisecond), t, map[string]*node.Node{}}
 		c.startWeaveNet("weave")
-		a := c.start("a", node.Config{Peers: []string{"weave"}})
+		addrs, err := c.Host("a").TCP().Resolve(t.Context(), "weave")
+		require.NoError(t, err)
+
+		a := c.start("a", node.Config{Peers: []string{addrs[0].String()}})
 		time.Sleep(time.Minute)
 
 		remedies := map[problem.Code]string{}
