@@ -82,11 +82,11 @@ func TestStationsWithoutIPv6(t *testing.T) {
 	defer cancel()
 
 	// A station has its own TCP/IP stack, so it can use IPv6 on the overlay in any case.
-	server, err := station.Join(ctx, station.Config{Listen: "[::]:0", IPv6: true})
+	server, err := station.Join(ctx, station.Config{Listen: "[::]:0", Plaintext: true, IPv6: true})
 	require.NoError(t, err)
 	defer server.Close()
 	peers := []string{netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), server.ListenAddr().Port()).String()}
-	client, err := station.Join(ctx, station.Config{Peers: peers, IPv6: true})
+	client, err := station.Join(ctx, station.Config{Peers: peers, Plaintext: true, IPv6: true})
 	require.NoError(t, err)
 	defer client.Close()
 
@@ -99,7 +99,7 @@ func TestStationsWithoutIPv6(t *testing.T) {
 		require.NoError(t, conn.Close())
 	}
 
-	router, err := mesh.New(mesh.Config{Name: peer.Random(), Listen: netip.MustParseAddrPort("[::]:0"), Targets: peers})
+	router, err := mesh.New(mesh.Config{Name: peer.Random(), Listen: netip.MustParseAddrPort("[::]:0"), Targets: peers, Plaintext: true})
 	require.NoError(t, err)
 	go router.Run(ctx)
 	require.NoError(t, router.WaitPeers(ctx, 1))

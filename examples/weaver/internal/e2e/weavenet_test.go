@@ -142,7 +142,8 @@ func (h *weaveHost) runWeaveNet() {
 	require.NoError(h.t, err)
 	router, err := mesh.New(mesh.Config{
 		Name: h.name, Listen: netip.AddrPortFrom(netip.IPv4Unspecified(), mesh.DefaultPort), Targets: h.peers, NoDeltas: true,
-		Password: []byte(h.password), Switch: sw, Network: labNetwork{h.Host},
+		Password: []byte(h.password), Plaintext: h.password == "", MinSecurity: mesh.SecurityLegacy,
+		Switch: sw, Network: labNetwork{h.Host},
 	})
 	require.NoError(h.t, err)
 	addresses, err := ipam.New(ipam.Config{Bus: router, Universe: weaveRange, Store: store})

@@ -128,9 +128,10 @@ func TestWeaveLaunchReplacesWeaveNet(t *testing.T) {
 		return err
 	}))
 	router, err := mesh.New(mesh.Config{
-		Name:    name,
-		Listen:  netip.AddrPortFrom(netip.IPv4Unspecified(), mesh.DefaultPort),
-		Network: labNetwork{h.Host},
+		Name:      name,
+		Listen:    netip.AddrPortFrom(netip.IPv4Unspecified(), mesh.DefaultPort),
+		Network:   labNetwork{h.Host},
+		Plaintext: true,
 	})
 	require.NoError(t, err)
 	ctx, stopRouter := context.WithCancel(t.Context())
