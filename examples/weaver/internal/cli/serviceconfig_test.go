@@ -64,6 +64,9 @@ func TestServiceConfig(t *testing.T) {
 		"--min-security legacy":   {err: "needs a password"},
 		"--password-file missing": {err: "no such file"},
 		"--password secret --tls": {err: "need --proxy"},
+
+		"--min-security none --http-addr 127.0.0.1:7000":    {err: "--allow-tcp-control"},
+		"--min-security none --proxy -H tcp://0.0.0.0:2375": {err: "--allow-open-proxy"},
 	} {
 		var c serviceChange
 		err := chooseInstall(t, &c, strings.Fields(line)...)

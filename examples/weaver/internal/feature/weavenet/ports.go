@@ -14,7 +14,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/status"
 )
 
-// This file decides who may request what on the two TCP ports, which every local user can reach.
+// This file holds the access rules of the two TCP ports, which every local user can reach.
 
 // apiServer returns the server for --weave-addr.
 func (f *Feature) apiServer() *http.Server {
