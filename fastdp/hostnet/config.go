@@ -107,6 +107,10 @@ type Config struct {
 	// PeerPort is the TCP and UDP port on which this host talks to its peers; the default is 6783.
 	// VXLAN uses the next UDP port.
 	PeerPort uint16
+	// GuardPeerPorts drops the packets that containers send to those ports of this host, or via this host to
+	// those ports of any machine outside the overlay. Set it if the mesh admits peers without a password,
+	// because a container could otherwise join as a peer. Traffic between containers is not affected.
+	GuardPeerPorts bool
 
 	// Attached lists containers that were attached before Open. The Host finds the ports that it
 	// created by itself, so you need this field only to adopt another program's ports and to restore
@@ -210,6 +214,7 @@ func (c Config) forEngine() (engine.Config, error) {
 		IPv6:              c.IPv6,
 		DockerBridge:      c.DockerBridge,
 		AllowDockerBridge: c.AllowDockerBridge,
+		GuardPeerPorts:    c.GuardPeerPorts,
 		NetworksExist:     c.NetworksExist,
 		Attached:          attached,
 	}, nil

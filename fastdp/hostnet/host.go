@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"runtime"
 	"slices"
+	"strings"
 
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/internal/host/engine"
@@ -123,7 +124,7 @@ type Status struct {
 	Port     string `json:"port"`               // how the switch is connected, such as "tap" or "packet socket"
 	Fallback string `json:"fallback,omitempty"` // why a faster mode or port is not used
 
-	Unguarded  string `json:"unguarded,omitempty"`  // why Config.RAGuard has no effect
+	Unguarded  string `json:"unguarded,omitempty"`  // why Config.RAGuard or Config.GuardPeerPorts has no effect
 	Unisolated string `json:"unisolated,omitempty"` // why Config.Networks has no effect
 	Unfiltered string `json:"unfiltered,omitempty"` // why the firewall cannot fully guard encrypted tunnels
 	Unbacked   string `json:"unbacked,omitempty"`   // why a protection would not survive a flush of nftables
@@ -142,6 +143,8 @@ type FirewallStatus struct {
 	Repairs int            `json:"repairs"`           // how often the rules were restored since Open
 	// Restricted says that the host forwards only what its routes permit, because it is or was a gateway.
 	Restricted bool `json:"restricted,omitempty"`
+	// GuardedPeerPort is Config.PeerPort while Config.GuardPeerPorts applies, and otherwise 0.
+	GuardedPeerPort uint16 `json:"guardedPeerPort,omitempty"`
 	// Warnings describe errors, and rules or settings of other programs that may block traffic.
 	Warnings []string `json:"warnings,omitempty"`
 }
@@ -160,7 +163,7 @@ func (h *Host) Status() Status {
 		Adopted:    bridge.Adopted,
 		Port:       bridge.Kind,
 		Fallback:   bridge.Note,
-		Unguarded:  errorText(e.Gate().Unguarded),
+		Unguarded:  strings.ReplaceAll(errorText(errors.Join(e.Gate().Unguarded, e.UnguardedPeers())), "\n", "; "),
 		Unisolated: errorText(e.Unisolated()),
 		Unfiltered: rules.Unfiltered,
 		Unbacked:   errorText(e.Unbacked()),
@@ -170,6 +173,8 @@ func (h *Host) Status() Status {
 			Repairs:    rules.Repairs,
 			Restricted: rules.Restricted,
 			Warnings:   firewall.Texts(rules.Trouble),
+
+			GuardedPeerPort: e.GuardedPeerPort(),
 		},
 	}
 	st.Repairs, st.Faults = e.Repairs()

@@ -26,6 +26,7 @@ import (
 	"github.com/overweave/overweave/internal/format/boltfile"
 	"github.com/overweave/overweave/internal/host/wiring"
 	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/mesh"
 )
 
 // builder holds the state that is needed only while a node is being built.
@@ -193,6 +194,8 @@ func (b *builder) hostConfig() hostnet.Config {
 	c := s.Host
 	c.Self = b.identity.Name
 	c.PeerPort = s.Mesh.Listen.Port()
+	admitsStrangers := b.config.Password == "" || s.Mesh.MinSecurity == mesh.SecurityNone
+	c.GuardPeerPorts = admitsStrangers && !s.AllowWorkloadPeers
 	c.IPv6 = b.ipv6
 	c.Networks = s.IPAM.Universe
 	c.Log = b.log

@@ -80,6 +80,10 @@ type Settings struct {
 	NoShortcut bool
 	// Overlays restricts the overlays that are offered to peers, by name. The default is all that are available.
 	Overlays []string
+	// AllowWorkloadPeers lets workloads reach the peer ports of the hosts, and so join the cluster as fully trusted
+	// peers. By default, a node that starts without a password, or with [mesh.SecurityNone], drops such packets; see
+	// [hostnet.Config.GuardPeerPorts]. Other nodes never drop them.
+	AllowWorkloadPeers bool
 	// PortMapping asks the NAT gateway to forward the UDP port to this host.
 	PortMapping bool
 	// UplinkRate, if not zero, paces the traffic to other hosts, in bits per second. Set it slightly below
@@ -149,7 +153,7 @@ const (
 // wiredFields lists the fields of the engines' configurations that the node sets itself.
 var wiredFields = [][2]string{
 	{"Mesh", "UID ShortID Listener Password Plaintext IdentityKey Targets DefaultPort Switch Network Log"},
-	{"Host", "Self CheckVXLAN IPv6 Networks NetworksExist PeerPort Attached State SaveState Log"},
+	{"Host", "Self CheckVXLAN IPv6 Networks NetworksExist PeerPort GuardPeerPorts Attached State SaveState Log"},
 	{"Datapath", "Self Forwarder Name Bridge Shortcut Port MTU UserPort HostPort Protector Log"},
 	{"Shortcut", "Subnets Networks Veto Skip Log"},
 	{"IPAM", "Bus Store Adopt Log"},

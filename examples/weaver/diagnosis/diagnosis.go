@@ -42,6 +42,8 @@ type Config struct {
 	AwaitCaptures func(context.Context)
 	// Decide, if not nil, lets traces explain access rules; see [trace.Config].
 	Decide func(allow.Connection) allow.Decision
+	// GuardedPeerPort, if not nil, lets traces explain the guard of the peer ports; see [trace.Config].
+	GuardedPeerPort func() uint16
 }
 
 // Service answers diagnostic requests from this host's clients and from other peers.
@@ -76,7 +78,7 @@ func New(c Config) (*Service, error) {
 	service.Outage = s.outage
 	s.agent = trace.NewAgent(trace.Config{
 		Bus: c.Bus, RPC: service, Report: c.Overview, Switch: c.Switch, Policies: c.Policies, Log: c.Log, Resolve: s.resolve,
-		AwaitCaptures: c.AwaitCaptures, Decide: c.Decide,
+		AwaitCaptures: c.AwaitCaptures, Decide: c.Decide, GuardedPeerPort: c.GuardedPeerPort,
 	})
 	s.events = events.NewRecorder(s.state)
 	c.History.Record(s.events)

@@ -23,7 +23,8 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// Config configures an [Agent]. All fields except Policies, Log, Resolve, AwaitCaptures and Decide are required.
+// Config configures an [Agent]. All fields except Policies, Log, Resolve, AwaitCaptures, Decide and GuardedPeerPort
+// are required.
 type Config struct {
 	Bus      gossip.Bus
 	RPC      *rpc.Service
@@ -39,6 +40,8 @@ type Config struct {
 	AwaitCaptures func(context.Context)
 	// Decide returns what the access rules of this host's containers do with a connection, as node.Node.Decide does.
 	Decide func(allow.Connection) allow.Decision
+	// GuardedPeerPort returns the field of hostnet.FirewallStatus with that name.
+	GuardedPeerPort func() uint16
 }
 
 // Methods of package rpc.
@@ -133,6 +136,8 @@ func (a *Agent) source(r watchRequest) (api.Attachment, error) {
 		switch d := a.decide(r); {
 		case d.Denied:
 			return att, fmt.Errorf("%s is outside the overlay, and the connection is denied: %s", r.To.Addr, d.Reason)
+		case a.peerPortFault(r) != "" && isWorkload(report, att):
+			return att, fmt.Errorf("%s is outside the overlay, and the connection is denied: %s", r.To.Addr, a.peerPortFault(r))
 		case att.AllowTo != "":
 			return att, fmt.Errorf("%s is outside the overlay, where no probe is sent; the connection is allowed: %s", r.To.Addr, d.Reason)
 		}

@@ -53,6 +53,9 @@ func (a *Agent) explain(r watchRequest) *explanation {
 		}
 	}
 	if r.To.Peer == self {
+		if a.explainPeerPorts(e, report, r) {
+			return e
+		}
 		a.explainPolicy(e, connection, policy.Ingress)
 		if att, found := a.attachment(report, r.To.Addr); found {
 			a.explainList(e, r, att, true)

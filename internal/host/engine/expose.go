@@ -33,6 +33,7 @@ func (h *Host) Expose(e Exposure) error {
 		h.observers.notify("")
 	}
 	_, _ = h.applyRouting() // Run retries
+	h.followPeerGuard()
 	_ = h.firewall.Check()
 	return err
 }

@@ -81,6 +81,7 @@ func (h *Host) wantedFirewall() firewall.Rules {
 	rules.Subnets = h.defaultSubnets
 	rules.IPv6 = h.cfg.IPv6
 	rules.PeerPort = h.cfg.PeerPort
+	rules.GuardPeers = h.GuardedPeerPort() != 0
 
 	if !h.cfg.AllowDockerBridge {
 		rules.Isolated = h.cfg.DockerBridge

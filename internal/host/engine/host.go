@@ -41,6 +41,7 @@ type Config struct {
 	IPv6              bool
 	DockerBridge      string
 	AllowDockerBridge bool
+	GuardPeerPorts    bool
 	NetworksExist     func() bool
 	Attached          []Attachment
 }
@@ -63,13 +64,14 @@ type Host struct {
 	firewall   *firewall.Keeper
 	gate       *gate.Keeper
 	routing    *routing.Keeper
-	routingMu  sync.Mutex // held by applyRouting
+	routingMu  sync.Mutex // held by applyRouting and followPeerGuard
 	ports      portTable
 	exposure   exposure
 	devices    *repair.Group // the repair tasks of the ports, by device name
 	uplinks    bridgedUplinks
-	maintained []*repair.Group // the tasks of Maintain
-	shared     portSettings    // belongs to the running pass
+	lanPort    atomic.Pointer[string] // see findLANPort
+	maintained []*repair.Group        // the tasks of Maintain
+	shared     portSettings           // belongs to the running pass
 	observers  observers
 	addresses  func() *addressTracker // for ContainerAddresses; created on first use
 	reused     chan netip.Addr        // see ObserveClaim
@@ -146,6 +148,11 @@ func (h *Host) keep(records []record, links wiring.Links) (err error) {
 	h.watchUplinks(links)
 	h.reconciler.ObserveLinks(h.deviceChanged)
 	h.adoptTunnelGuard()
+
+	if err := h.findLANPort(); err != nil {
+		return err
+	}
+	h.followPeerGuard()
 	return nil
 }
 

@@ -24,9 +24,10 @@ type portSettings struct {
 func (h *Host) markPorts(context.Context) ([]string, error) {
 	links, err := h.reconciler.Select(h.bridge.Name)
 	mtu, errMTU := h.bridge.ReadPortMTU()
-	if err := errors.Join(err, errMTU); err != nil {
+	if err := errors.Join(err, errMTU, h.findLANPort()); err != nil {
 		return nil, err
 	}
+	h.followPeerGuard()
 	h.gate.SetNetworksExist(h.networksExist())
 	if now := (portSettings{true, links.ByName[h.bridge.Name].Index, mtu}); now != h.shared {
 		h.shared = now

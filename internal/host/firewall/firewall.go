@@ -53,6 +53,9 @@ type Rules struct {
 	Isolated string
 	// PeerPort is the TCP and UDP port for peers. The next UDP port, for VXLAN, is isolated too.
 	PeerPort uint16
+	// GuardPeers drops the packets that workloads send to those ports of this host, or via this host to those ports of
+	// any machine outside the overlay. A kernel without nftables does without it; see [Status.PeersUnguarded].
+	GuardPeers bool
 	// IPv6 adds the rules for routed IPv6 traffic. An exposed IPv6 subnet implies it. IPv6 traffic
 	// within the bridge is always accepted, because containers may have addresses of their own.
 	IPv6 bool
@@ -82,7 +85,7 @@ func (f Rules) Equal(g Rules) bool {
 	return f.Bridge == g.Bridge && f.lapsed == g.lapsed && f.Masquerade == g.Masquerade && f.IPv6 == g.IPv6 && f.Isolated == g.Isolated && f.PeerPort == g.PeerPort &&
 		slices.Equal(f.Exposed, g.Exposed) && slices.Equal(f.Routed, g.Routed) && slices.Equal(f.Local, g.Local) && f.Docker == g.Docker &&
 		slices.EqualFunc(f.Networks, g.Networks, Network.equal) && slices.Equal(f.Routes, g.Routes) && slices.Equal(f.Workloads, g.Workloads) &&
-		f.Restrictions.equal(g.Restrictions)
+		f.Restrictions.equal(g.Restrictions) && f.GuardPeers == g.GuardPeers
 }
 
 // filterTable returns the table for [Rules.Isolated] and for a gateway. It covers both IP versions, because
@@ -251,6 +254,9 @@ type Status struct {
 	Repairs    int            // how often missing rules were restored
 	Trouble    []Trouble      // rules and settings that may block the overlay's traffic
 	Unfiltered string         // why the guard of encrypted tunnels is missing or incomplete
+
+	// PeersUnguarded says that the kernel cannot have the rules for [Rules.GuardPeers].
+	PeersUnguarded bool
 
 	// Blocked describes a rule that is certain to drop every TCP connection between containers over
 	// IPv4, or is empty. Other trouble may be intended, or may affect nobody. In the run that replaces Weave Net's

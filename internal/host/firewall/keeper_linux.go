@@ -74,6 +74,8 @@ type Keeper struct {
 	locked    error            // why the last inspection could not change iptables-legacy; wraps errLocked
 	retry     *time.Timer      // starts another inspection after that, or is nil
 
+	cannotGuardPeers bool // the kernel has refused the filter table while Rules.GuardPeers was set
+
 	statusMu sync.Mutex
 	status   Status
 }
@@ -173,6 +175,7 @@ func (k *Keeper) Check() error {
 	defer k.mu.Unlock()
 	want := k.wanted()
 	want.Tunnels, want.lapsed = k.rules.Tunnels, time.Since(k.lapsed) < lapseTime
+	want.GuardPeers = want.GuardPeers && !k.cannotGuardPeers
 	written := k.restored || len(k.done.Added) > 0 // by the tables' own tasks
 	if k.foreignChange.Swap(false) || written || !want.Equal(k.rules) || time.Since(k.inspected) >= inspectInterval {
 		k.report(k.apply(want))
@@ -197,6 +200,14 @@ func (k *Keeper) apply(want Rules) (done Result, err error) {
 		}
 		err = errors.Join(err, table.Err())
 	}
+
+	// The guard is on by default, so it must not cost a host without nftables its health or its routing.
+	if want.GuardPeers && errors.Is(k.tables[filterKind].Err(), errors.ErrUnsupported) {
+		k.cannotGuardPeers = true
+		want.GuardPeers = false
+		return k.apply(want)
+	}
+
 	if k.inspected.IsZero() {
 		k.applyBridged()
 	}
@@ -303,6 +314,7 @@ func (k *Keeper) report(done Result, err error) {
 		k.status.Blocked = cmp.Or(done.Blocked, done.stranded)
 	}
 	k.status.Inspected = true
+	k.status.PeersUnguarded = k.cannotGuardPeers
 	if err != nil {
 		return
 	}

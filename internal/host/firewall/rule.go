@@ -98,12 +98,19 @@ const (
 	// bridged matches the frames that pass from one port of a bridge to another, and that were not
 	// addressed to the host before DNAT. It works only at natHook.
 	bridged
+	// opening matches a TCP segment without the ACK flag. No other segment can open a connection.
+	opening
+	// fromClientPort matches a packet whose source port is in the range from which Linux takes the ports of clients.
+	fromClientPort
+	// toGroup matches a packet that has arrived in a multicast frame.
+	toGroup
 )
 
 var stateOptions = [...]string{
 	established: "-m conntrack --ctstate RELATED,ESTABLISHED", reply: "-m conntrack --ctdir REPLY", related: "-m conntrack --ctstate RELATED",
 	published: "-m conntrack --ctstate DNAT", resumedByServer: "! --syn -m conntrack --ctstate NEW",
 	bridged: "-m physdev --physdev-is-bridged -m conntrack ! --ctstate DNAT",
+	opening: "--tcp-flags ACK NONE", fromClientPort: "--sport 32768:65535", toGroup: "-m pkttype --pkt-type multicast",
 }
 
 type verdict uint8

@@ -77,6 +77,10 @@ func (l link) compile(name nft.Field) nft.Expr {
 }
 
 func (s state) compile() nft.Expr {
+	const syn, ack = 0x02, 0x10
+	tcpFlags := nft.Transport(13, 1)
+	firstEphemeral := binary.BigEndian.AppendUint16(nil, 32768) // Linux takes the ports of clients from this number upwards
+
 	switch s {
 	case established: // only for the chain of iptables; see withoutXtables
 		info := &xt.ConntrackMtinfo3{}
@@ -89,10 +93,8 @@ func (s state) compile() nft.Expr {
 	case published:
 		return nft.HasStatus(conntrack.StatusDestinationNAT | conntrack.StatusExpected)
 	case resumedByServer:
-		// Only the ports tell the ends apart. Linux takes the ports of clients from this number upwards.
-		const flagsAt, syn = 13, 0x02
-		firstEphemeral := binary.BigEndian.AppendUint16(nil, 32768)
-		return slices.Concat(nft.Transport(flagsAt, 1).Masked(syn).Is(0), nft.SourcePort.Compare(expr.CmpOpLt, firstEphemeral...),
+		// Only the ports tell the ends apart.
+		return slices.Concat(tcpFlags.Masked(syn).Is(0), nft.SourcePort.Compare(expr.CmpOpLt, firstEphemeral...),
 			nft.DestinationPort.Compare(expr.CmpOpGte, firstEphemeral...), nft.InState(expr.CtStateBitNEW))
 	case bridged:
 		// The physdev match would need further modules, and would load br_netfilter. A routed packet has an
@@ -101,6 +103,12 @@ func (s state) compile() nft.Expr {
 		noInput := nft.Meta(expr.MetaKeyIIF, 4).Is(0, 0, 0, 0)
 		hasHeader := nft.Link(0, 1).Compare(expr.CmpOpGte, 0)
 		return slices.Concat(noInput, hasHeader, nft.LacksStatus(conntrack.StatusDestinationNAT))
+	case opening:
+		return tcpFlags.Masked(ack).Is(0)
+	case fromClientPort:
+		return nft.SourcePort.Compare(expr.CmpOpGte, firstEphemeral...)
+	case toGroup:
+		return nft.Meta(expr.MetaKeyPKTTYPE, 1).Is(unix.PACKET_MULTICAST)
 	}
 	return nil
 }

@@ -35,6 +35,13 @@ func addTable(b *nft.Batch, kind int, f Rules, ended *conntrack.Ended) map[nft.R
 	if kind == filterKind && !f.Tunnels.Empty() {
 		f.Tunnels.Add(b, f.Bridge)
 	}
+
+	// The chain for denied connections turns on connection tracking, which the guard of the peer ports does not need.
+	deniesConnections := t.has(forwardHook)
+	if kind == filterKind {
+		t.chains = append(t.chains, f.peerGuard()...)
+	}
+
 	for _, set := range t.sets {
 		ip := nft.IPv4
 		if set.v6 {
@@ -53,7 +60,7 @@ func addTable(b *nft.Batch, kind int, f Rules, ended *conntrack.Ended) map[nft.R
 			}
 		}
 	}
-	if t.has(forwardHook) {
+	if deniesConnections {
 		addDeniedChain(b, f.Bridge, ended)
 	}
 	return rules

@@ -37,6 +37,17 @@ func (k *Keeper) Filter(name string, index int) (repaired bool, err error) {
 	return repaired || resealed, err
 }
 
+// SetPeerGuard replaces the PeerGuard, and reports whether it has changed. The caller must then call Filter for the
+// bridge and the host's interfaces.
+func (k *Keeper) SetPeerGuard(g PeerGuard) (changed bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	changed = g.Port != k.peerGuard.Port || !slices.Equal(g.Own, k.peerGuard.Own)
+	k.peerGuard = g
+	return changed
+}
+
 // Filtered reports whether the Keeper has given a device any filter.
 func (k *Keeper) Filtered(index int) bool { return k.hooks.Has(index) }
 
@@ -102,6 +113,10 @@ func (k *Keeper) filtered(p Port) checks.Port {
 	c.Spoof = host.Spoof || demands.guarded() && p.MAC != nil
 	c.PinMAC = p.PinMAC && p.Network.IsValid()
 	c.IsBridge = p.Name == k.cfg.Bridge
+	if c.IsBridge || c.IsHost {
+		c.PeerPort = k.peerGuard.Port
+		c.Exposed = k.peerGuard.Own
+	}
 	if k.networksExist || p.Network.IsValid() {
 		c.Range = k.isolated
 	}

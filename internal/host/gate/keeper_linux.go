@@ -38,6 +38,7 @@ type Keeper struct {
 	guards                     nftchecks.Guards // the guards that are on for the whole host
 	isolated                   netip.Prefix     // the range of all networks, or zero without isolation
 	networksExist              bool
+	peerGuard                  PeerGuard
 	warnedOfClamp              bool
 
 	// checkReceived keeps the isolation's second hook after the last member has left, until the cluster has no networks.

@@ -25,6 +25,7 @@ func (*Keeper) Filtered(int) bool                 { return false }
 func (*Keeper) Unfilter(string, int) error        { return nil }
 func (*Keeper) Unprotect(string, int) error       { return nil }
 func (*Keeper) SetNetworksExist(bool)             {}
+func (*Keeper) SetPeerGuard(PeerGuard) bool       { return false }
 func (*Keeper) RemoveIsolation() error            { return nil }
 func (*Keeper) PinnedMAC(string) net.HardwareAddr { return nil }
 func (*Keeper) Gaps() error                       { return nil }

@@ -33,6 +33,13 @@ type Config struct {
 	Log     *slog.Logger
 }
 
+// A PeerGuard describes the tc filters that keep workloads away from the peer ports. They are on the host's own
+// interfaces, and not on the workloads' ports. The zero value needs no filter.
+type PeerGuard struct {
+	Port uint16
+	Own  []netip.Prefix // the host's addresses on the bridge
+}
+
 // A Port is the record of a bridge port. Its device need not exist.
 type Port struct {
 	Name string

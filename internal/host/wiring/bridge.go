@@ -148,6 +148,9 @@ func (b *Bridge) KeepFirewall(wanted func() firewall.Rules) (*firewall.Keeper, e
 	return firewall.Keep(b.host.Loop, b.Name, wanted, b.host.log), nil
 }
 
+// IsOwn reports whether a daemon has created the bridge, and not another program.
+func (b *Bridge) IsOwn() bool { return b.own }
+
 // TAP returns the name of the TAP device, which is a port of the bridge or of the datapath.
 func (b *Bridge) TAP() string { return b.devices.tap }
 

@@ -34,6 +34,7 @@ func nodeConfig(c Config, hostExists func(netip.Addr) bool) node.Config {
 			RAGuard: c.RAGuard, NoRAGuard: c.NoRAGuard, SpoofGuard: c.SpoofGuard, NoBackstop: c.NoBackstop,
 		}
 		s.Datapath.HostExists, s.Overlays, s.PortMapping = hostExists, c.Overlays, c.PortMapping
+		s.AllowWorkloadPeers = c.AllowWorkloadPeers
 		s.UplinkRate, s.PreferNear = c.UplinkRate, c.PreferNear
 		s.Shortcut = shortcut.Config{
 			UseIPStack: c.Shortcut == shortcutOn, Encapsulate: c.Shortcut == shortcutEncapsulate, Decapsulate: c.Shortcut == shortcutDirect,

@@ -13,7 +13,6 @@ func DHCP() Chain {
 		destinationPort := packet(4*words+2, 2)
 		ports.Rules = append(ports.Rules, drop(headerLength, destinationPort.is(dhcp.ServerPort, dhcp.ClientPort)))
 	}
-	firstFragment := fragmentation.masked([]byte{0x1f, 0xff}, []byte{0, 0})
 	server := dhcp.ServerAddr().AsSlice()
 	inIPv4 := chain("dhcp-ipv4",
 		drop(destination4.equals(server)),

@@ -33,6 +33,7 @@ var (
 
 	withoutOptions = versionAndLength.is(0x45)
 	unfragmented   = fragmentation.masked([]byte{0x3f, 0xff}, []byte{0, 0})
+	firstFragment  = fragmentation.masked([]byte{0x1f, 0xff}, []byte{0, 0}) // or an unfragmented packet
 
 	// ports4 holds the source port and the destination port, but only in a packet without options.
 	ports4 = packet(20, 4)
@@ -60,7 +61,7 @@ const ipv4, arp, ipv6, vlan, qinq = 0x0800, 0x0806, 0x86dd, 0x8100, 0x88a8
 
 // IP protocols and IPv6 extension headers.
 const (
-	igmp, udp, icmpv6                               = 2, 17, 58
+	igmp, tcp, udp, icmpv6                          = 2, 6, 17, 58
 	hopByHop, routing, fragment, destinationOptions = 0, 43, 44, 60
 )
 

@@ -6,6 +6,7 @@
 //	networks.go   the isolation of named networks
 //	dhcp.go       DHCP on the port of a virtual machine
 //	broadcast.go  broadcast to a port with a network policy
+//	peers.go      packets that pass from the overlay into the host, and to the ports of peers
 //
 // Each check is a [Chain] of rules over the fields in fields.go, and a frame must pass all checks of its
 // port. [Port.Sent] and [Port.Received] list them. Package tcchecks renders the checks as tc programs, which
@@ -45,6 +46,10 @@ type Port struct {
 	Network6 netip.Prefix
 	// IsBridge is set for the bridge's own interface, through which the host is in the default network.
 	IsBridge bool
+
+	// PeerPort, if not 0, turns on [PeerPorts] if IsHost or IsBridge is set. Exposed are the host's addresses on the bridge.
+	PeerPort uint16
+	Exposed  []netip.Prefix
 }
 
 // Sent returns the checks for the frames that the workload sends.
@@ -60,6 +65,9 @@ func (p Port) Sent() (list []Chain) {
 		list = append(list, ForgedQueries(), LLDP(), Member(p.Network))
 	default:
 		list = append(list, ForgedQueries(), Outsider(p.Range))
+	}
+	if p.IsBridge && p.PeerPort != 0 { // the ingress hook of a bridge sees the frames for the host
+		list = append(list, PeerPorts(p.PeerPort, p.Exposed))
 	}
 	if p.PinMAC {
 		list = append(list, PinMAC())
@@ -89,6 +97,9 @@ func (p Port) Received() (list []Chain) {
 	default:
 		list = append(list, Outsider(p.Range))
 	}
+	if p.IsHost && p.PeerPort != 0 {
+		list = append(list, PeerPorts(p.PeerPort, nil))
+	}
 	return list
 }
 
@@ -112,7 +123,8 @@ func (p Port) Equal(q Port) bool {
 	return p.Name == q.Name && bytes.Equal(p.MAC, q.MAC) && slices.Equal(p.Addrs, q.Addrs) &&
 		p.Spoof == q.Spoof && p.RA == q.RA && p.DHCP == q.DHCP && p.Broadcast == q.Broadcast &&
 		p.Range == q.Range && p.Network == q.Network && p.PinMAC == q.PinMAC &&
-		p.IsHost == q.IsHost && p.Network6 == q.Network6 && p.IsBridge == q.IsBridge
+		p.IsHost == q.IsHost && p.Network6 == q.Network6 && p.IsBridge == q.IsBridge &&
+		p.PeerPort == q.PeerPort && slices.Equal(p.Exposed, q.Exposed)
 }
 
 // UplinkPrefixes start the names of the ports that lead to the overlay. These ports have no checks, because

@@ -84,6 +84,7 @@ func (f *Feature) Init(s Daemon) (err error) {
 	f.service, err = diagnosis.New(diagnosis.Config{
 		Version: s.Config().Version, Bus: s.Router(), Switch: s.Switch(), Policies: f.policies(), Decide: s.Decide,
 		Report: withoutEnded(s.Host().Ports, s.Report), Overview: withoutEnded(s.Host().Ports, s.Overview), Log: s.Log(), History: f.history,
+		GuardedPeerPort: func() uint16 { return s.Host().Status().Firewall.GuardedPeerPort },
 		AwaitCaptures: func(ctx context.Context) {
 			if s.Shortcut() != nil { // packet sockets on the containers' ports must see all frames
 				s.Shortcut().Refresh(ctx)
