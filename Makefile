@@ -169,7 +169,7 @@ test-all: ## run the quick tier of every package, and then the heavy tier
 	@OVERWEAVE_TIER=all GOGC=400 $(RUNTESTS) -timeout=45m -p=4 -parallel=8 $(SLOW) $(PACKAGES)
 
 # The tests that no faster guest can run, and one test of each package that needs a guest.
-QEMU ?= TestIntegrationMiss|TestIntegrationDispatch|TestIntegrationTwoHosts|TestKernelPackets|TestBadUnderlay|TestUDPSegments|TestKernelStations|TestGuestRunsCommands|TestRequire.*|TestResults.*|TestHostsTalk|TestLikeTheTool|TestKernelDemo|TestKernelFlows|TestKernelVXLANEncrypted|TestLoadBridgeNetfilter|TestKernelGaps|TestWithoutNFTables|TestLockedMemory|TestBridgeDropsDecryptedPackets
+QEMU ?= TestIntegrationMiss|TestIntegrationDispatch|TestIntegrationTwoHosts|TestKernelPackets|TestBadUnderlay|TestUDPSegments|TestKernelStations|TestGuestRunsCommands|TestRequire.*|TestResults.*|TestHostsTalk|TestLikeTheTool|TestKernelDemo|TestKernelFlows|TestKernelVXLANEncrypted|TestLoadBridgeNetfilter|TestKernelGaps|TestWithoutNFTables|TestPeerGuardWithoutNFTables|TestLockedMemory|TestBridgeDropsDecryptedPackets
 
 test-qemu: ## run some tests on Debian's stock kernel, with two emulated CPUs and modules
 	@$(FETCH) $(LAB_TOOLS) docker linux-5.10

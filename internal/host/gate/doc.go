@@ -15,6 +15,8 @@
 //	bridge postrouting          checks the network, and releases the frame      tables_linux.go, passage_linux.go
 //	tc at the receiver's port   the stateless checks, and requires the release  filters_linux.go
 //
+// A frame for the host's own IP stack meets the [PeerGuard] last.
+//
 // Package checks describes the stateless checks. Each step for the lists needs a proof from another layer, so the loss
 // of a table cuts a restricted workload off instead of opening it. docs/design/gate.md explains the design.
 package gate

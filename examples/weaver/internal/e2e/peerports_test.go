@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/internal/host/nft/nfttest"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
 // openCluster starts two exposed hosts without a password. The container of the first host uses its host as the gateway.
@@ -103,6 +104,7 @@ func TestPeerGuardComesAndGoes(t *testing.T) {
 	restart := func(program string, flags ...string) {
 		a.peers = append(flags, base...)
 		a.run(program)
+		a.awaitExposed() // the control socket opens before the node has started
 	}
 	for _, flags := range [][]string{{"--allow-workload-peers"}, {password}} {
 		restart(weaverPath(t), flags...)
@@ -124,4 +126,23 @@ func TestPeerGuardComesAndGoes(t *testing.T) {
 	require.NoError(t, err)
 	defer l.Close()
 	a.requirePeerPorts(true, "10.99.0.1")
+}
+
+// The guard is on by default, so it must not make a host unhealthy that cannot have its nftables rules.
+func TestPeerGuardWithoutNFTables(t *testing.T) {
+	requireQemuTier(t)
+	steps := runMachine(t, toolbox.DefaultKernel(), map[string][]byte{}, `
+for name in nf_tables.ko 'nft_*.ko' openvswitch.ko; do find /lib/modules -name "$name" | xargs rm; done; depmod
+launch --min-security none --expose --no-masquerade
+step "attach" attach --default-route
+gateway=$(nsenter -n$ns ip route | awk '/default/ { print $3 }')
+step "host" nsenter -n$ns ping -c 1 -w 60 $gateway
+step "peer port" nsenter -n$ns wget -T 3 -O /dev/null http://$gateway:6783
+step "status" w status
+`)
+
+	expectStep(t, steps, "host", "0")
+	expectStep(t, steps, "peer port", "1", "timed out")
+	expectStep(t, steps, "status", "0", "Firewall: open for the overlay")
+	require.NotContains(t, steps["status"], "nftables")
 }
