@@ -50,6 +50,9 @@ func TestSplit(t *testing.T) {
 		"Kubernetes.File",                                                            // only --network-policies follows a file
 		"Kubernetes.ExemptSecondary",                                                 // only the command has this setting
 		"Config.ClusterID", "Config.Admit", "Kubernetes.Found", "Kubernetes.Refusal", // only the Kubernetes add-on knows its cluster
+		"Security.WeaveNet", "Security.Joining", "WeaveNet.ReadOnly", // only the Kubernetes add-on has these
+		"Config.PasswordSlips",             // found in the environment of the command
+		"WeaveNet.Level",                   // set by launch.Config.Secure
 		"Kubernetes.ProbesStatus",          // depends on the add-on's manifest
 		"Config.Gaps", "Security.Contents", // set by load
 		"Kubernetes.Addon", "Kubernetes.IsNode", "Kubernetes.Backends", "Flows.Services", // callbacks of the Kubernetes add-on
@@ -73,5 +76,5 @@ func TestPasswordFile(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "new", string(l.Password))
 	require.Contains(t, l.MorePasswords, []byte("old"))
-	require.Len(t, l.Gaps, 1)
+	require.Equal(t, mesh.SecurityNone, l.MinSecurity)
 }

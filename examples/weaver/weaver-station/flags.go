@@ -27,11 +27,11 @@ type joinFlags struct {
 	reader    *userinput.FlagSet // its Read method sets admission
 	admission protection.Admission
 
-	peers, ranges                   []string
-	passwordFile, operator          string
-	network, domain, uplinkRate     string
-	mtu                             int
-	ipv6, leaf, preferNear, verbose bool
+	peers, ranges                               []string
+	passwordFile, operator                      string
+	network, domain, uplinkRate                 string
+	mtu                                         int
+	otherUsers, ipv6, leaf, preferNear, verbose bool
 }
 
 func addJoinFlags(cmd *cobra.Command) *joinFlags {
@@ -43,6 +43,7 @@ func addJoinFlags(cmd *cobra.Command) *joinFlags {
 	s.StringVar(&f.passwordFile, "password-file", "", "`file` with the cluster's password (default: the password in WEAVE_PASSWORD)")
 	s.StringVar(&f.network, "network", "", "isolated network for short names and routes (default: the default network)")
 	f.admission.AddFlags(f.reader)
+	s.BoolVar(&f.otherUsers, "allow-other-users", false, "let all users of this machine connect to the loopback ports")
 	s.StringVar(&f.operator, "operator-key", "", "public key that may revoke peers, as on the daemons")
 	s.StringArrayVar(&f.ranges, "ipalloc-range", []string{station.DefaultNetwork}, "address `ranges`, as on the daemons")
 	s.BoolVar(&f.ipv6, "ipv6", false, "also get an IPv6 address, as on the daemons")

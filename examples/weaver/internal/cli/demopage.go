@@ -73,7 +73,7 @@ func showDemo(ctx context.Context, l net.Listener, cluster *demo.Cluster, out io
 	})
 	page := ui.New(ui.Client{Client: cluster.Hosts[0].Client})
 	running.Go(func() { _ = httpapi.Serve(ctx, l, &http.Server{Handler: page}, slog.Default()) }) // the demo goes on without its page
-	openBrowser(out, page.URL(l.Addr().String())+"#view=workloads")
+	openBrowser(ctx, out, page.URL(l.Addr().String())+"#view=workloads")
 	last := cluster.Hosts[len(cluster.Hosts)-1]
 	fmt.Fprintf(out, "%s will disconnect after %v and reconnect %v later; press Ctrl-C to stop the demo\n", last.Name, connectedTime, disconnectedTime)
 	for {

@@ -4,13 +4,11 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"log/slog"
 	"net"
 	"net/http"
 	"net/netip"
 	"os"
-	"os/exec"
 
 	"github.com/spf13/cobra"
 
@@ -55,7 +53,7 @@ password from --password-file or $WEAVE_PASSWORD.`,
 			if *noBrowser {
 				fmt.Fprintln(cmd.OutOrStdout(), url)
 			} else {
-				openBrowser(cmd.OutOrStdout(), url)
+				openBrowser(ctx, cmd.OutOrStdout(), url)
 			}
 		}
 		if len(peers) > 0 {
@@ -124,7 +122,7 @@ func servePage(ctx context.Context, address string, source ui.Source, show func(
 		return err
 	}
 	page := ui.New(source)
-	show(page.URL(reachable(l.Addr().(*net.TCPAddr).AddrPort()).String()))
+	go show(page.URL(reachable(l.Addr().(*net.TCPAddr).AddrPort()).String()))
 	return httpapi.Serve(ctx, l, &http.Server{Handler: page}, slog.Default())
 }
 
@@ -140,15 +138,4 @@ func reachable(listener netip.AddrPort) netip.AddrPort {
 		}
 	}
 	return listener
-}
-
-// openBrowser prints a URL, and opens it if there is a desktop.
-func openBrowser(out io.Writer, url string) {
-	fmt.Fprintln(out, "The topology page:", url)
-	if os.Getenv("DISPLAY") == "" && os.Getenv("WAYLAND_DISPLAY") == "" {
-		return
-	}
-	if cmd := exec.Command("xdg-open", url); cmd.Start() == nil {
-		go func() { _ = cmd.Wait() }()
-	}
 }

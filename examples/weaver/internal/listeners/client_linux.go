@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// errClosed is the error for a connection whose addresses no longer identify its client.
-var errClosed = errors.New("the client has closed its socket")
+// ErrClientClosed is the error for a connection whose addresses no longer identify its client.
+var ErrClientClosed = errors.New("the client has closed its socket")
 
 // ClientUID returns the user who created the socket at the other end of an accepted connection. It
 // fails unless that socket is in the caller's network namespace and is still open.
@@ -33,7 +33,7 @@ func ClientUID(conn *net.TCPConn) (uint32, error) {
 	// A client that has only shut down its sending side is in one of the FIN_WAIT states.
 	connected := theirs.State == stateEstablished || theirs.State == stateFinWait1 || theirs.State == stateFinWait2
 	if !connected || theirs.Inode == 0 {
-		return 0, errClosed
+		return 0, ErrClientClosed
 	}
 
 	// After a reset, the client's request is still readable, and another user may connect from the
@@ -47,7 +47,7 @@ func ClientUID(conn *net.TCPConn) (uint32, error) {
 		return 0, err
 	}
 	if ours.Inode != inode {
-		return 0, errClosed
+		return 0, ErrClientClosed
 	}
 
 	return theirs.UID, nil
