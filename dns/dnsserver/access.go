@@ -20,8 +20,8 @@ type access struct {
 
 // isStranger reports whether a client of some sockets is a stranger, as the package comment defines it.
 func (a *access) isStranger(client netip.Addr, via *Sockets) bool {
-	// A program that names an address, even "0.0.0.0", has chosen who can reach the server.
-	if !via.private {
+	// A program that names one of the host's addresses has chosen who can reach the server.
+	if !via.wildcard {
 		return false
 	}
 	if client.IsLoopback() || client.IsPrivate() || client.IsLinkLocalUnicast() {

@@ -49,14 +49,14 @@ func setHostAddrs(a *access, addr string) {
 func TestWhoIsAStranger(t *testing.T) {
 	var a access
 	setHostAddrs(&a, "192.0.2.1")
-	private, specific := listenOn(t, ":0"), listenLoopback(t)
+	wildcard, specific := listenOn(t, ":0"), listenLoopback(t)
 
 	for want, clients := range map[bool]string{
 		false: "127.0.0.1 127.1.2.3 ::1 10.0.0.1 172.31.0.1 192.168.0.1 fd00::1 169.254.0.1 fe80::1 192.0.2.1",
 		true:  "192.0.2.2 172.32.0.1 100.64.0.1 2001:db8::1 64:ff9b::a00:1 0.0.0.0 ::",
 	} {
 		for client := range strings.FieldsSeq(clients) {
-			require.Equal(t, want, a.isStranger(netip.MustParseAddr(client), private), client)
+			require.Equal(t, want, a.isStranger(netip.MustParseAddr(client), wildcard), client)
 			require.False(t, a.isStranger(netip.MustParseAddr(client), specific), client)
 		}
 	}
@@ -75,9 +75,12 @@ func TestAccessDefaults(t *testing.T) {
 	}{
 		{":0", private, Config{}, true, true},
 		{":0", public, Config{}, false, false},
-		{"0.0.0.0:0", public, Config{}, true, true},
-		{"[::]:0", public, Config{}, true, true},
-		{"[::]:0", public, Config{Allow: []netip.Prefix{}}, true, false},
+		{"0.0.0.0:0", private, Config{}, true, true},
+		{"0.0.0.0:0", public, Config{}, false, false},
+		{"0.0.0.0:0", public, Config{Allow: listed}, true, true},
+		{"[::]:0", public, Config{}, false, false},
+		{"[::ffff:0.0.0.0]:0", public, Config{}, false, false},
+		{"[::]:0", public, Config{Allow: []netip.Prefix{}}, false, false},
 		{":0", public, Config{AllowZone: all}, true, false},
 		{":0", private, Config{AllowZone: nobody}, true, true},
 		{":0", public, Config{Allow: listed}, true, true},

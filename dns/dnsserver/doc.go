@@ -12,9 +12,9 @@
 //
 // # Who gets answers
 //
-// If the listen address has no host, as in ":53", the server refuses strangers by default. It is
-// therefore not an open resolver, and does not reveal the zone to the Internet. A stranger is a client
-// whose source address is not in this list:
+// On a wildcard address, such as ":53", "0.0.0.0:53" or "[::]:53", the server refuses strangers by default.
+// It is therefore not an open resolver, and does not reveal the zone to the Internet. A stranger is a
+// client whose source address is not in this list:
 //
 //   - loopback addresses, and the addresses of the host's interfaces, which are at most 5 seconds out of date
 //   - private addresses: 10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16 and fc00::/7
@@ -28,8 +28,8 @@
 // [Config.AllowZone] decides which of the remaining clients may use the zone. To admit only some
 // private networks, set both.
 //
-// If the listen address has a host, even "0.0.0.0" or "[::]", the server answers every client by default.
-// If the Internet can reach that address, set both Allow and AllowZone.
+// On a specific address, such as "10.32.0.1:53", the server answers every client by default. If the
+// Internet can reach that address, set both Allow and AllowZone.
 //
 // On Linux, a wildcard socket sends each response from the address that the query was sent to. On macOS
 // and Windows, the system selects the source address, so bind each address of a multi-homed host.

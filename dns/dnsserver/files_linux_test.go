@@ -4,6 +4,7 @@ import (
 	"os"
 	"testing"
 
+	"github.com/miekg/dns"
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/internal/engine/fdstore"
@@ -35,18 +36,19 @@ func TestFileSockets(t *testing.T) {
 	}
 }
 
-func TestFileSocketsRememberStrangers(t *testing.T) {
-	for addr, private := range map[string]bool{":0": true, "[::]:0": false, "0.0.0.0:0": false, "127.0.0.1:0": false} {
-		sockets := listenOn(t, addr)
-		for range 2 {
-			files, err := sockets.Files()
-			require.NoError(t, err)
-			defer fdstore.Close(files)
+func TestInheritedWildcardRefusesStrangers(t *testing.T) {
+	for addr, refused := range map[string]bool{":0": true, "[::]:0": true, "0.0.0.0:0": true, "127.0.0.1:0": false} {
+		files, err := listenOn(t, addr).Files()
+		require.NoError(t, err)
+		defer fdstore.Close(files)
 
-			sockets, err = FileSockets(files)
-			require.NoError(t, err)
-			defer sockets.Close()
-			require.Equal(t, private, sockets.private, addr)
-		}
+		sockets, err := FileSockets(files)
+		require.NoError(t, err)
+		defer sockets.Close()
+
+		s := newServer(t, Config{Sockets: sockets})
+		setHostAddrs(&s.access, "192.0.2.1")
+		response := replyTo(t, s, "203.0.113.1", "one.weave.local.", dns.TypeA)
+		require.Equal(t, refused, response.Rcode == dns.RcodeRefused, addr)
 	}
 }

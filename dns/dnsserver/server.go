@@ -97,9 +97,9 @@ type Config struct {
 	// names, which may change before their TTLs expire.
 	CacheSize int
 	// Allow lists the clients that may resolve all names, including the names that the server forwards. A nil
-	// slice allows all clients except strangers, which the package comment defines. If the listen
-	// address has a host, no client is a stranger, so set Allow if that address is public. An empty slice
-	// allows no client.
+	// slice allows all clients except strangers, which the package comment defines. Only a wildcard
+	// address has strangers, so set Allow if the server listens on a specific public address. An empty
+	// slice allows no client.
 	Allow []netip.Prefix
 	// AllowZone reports whether a client that Allow does not admit may look up names in the zone. If it
 	// returns false, every query of that client gets REFUSED. It is called concurrently, once for each

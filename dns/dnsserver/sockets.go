@@ -21,9 +21,9 @@ import (
 // Sockets is a pair of UDP and TCP sockets bound to the same address. It is safe for concurrent
 // use.
 type Sockets struct {
-	udp     *net.UDPConn
-	tcp     *net.TCPListener
-	private bool // the address had no host, so a server refuses strangers
+	udp      *net.UDPConn
+	tcp      *net.TCPListener
+	wildcard bool // bound to all addresses, so a server refuses strangers
 
 	closeOnce sync.Once
 	closeErr  error
@@ -36,7 +36,7 @@ const listenTries = 16
 // the form "host:port", as in "10.32.0.1:53", "[::1]:53", "localhost:53" or ":53".
 //
 // If the host is empty or "[::]", the sockets listen on all addresses of both IP versions, or of IPv4
-// if the system lacks IPv6. Unlike in package net, "0.0.0.0" listens only on IPv4. If the host is empty,
+// if the system lacks IPv6. Unlike in package net, "0.0.0.0" listens only on IPv4. In all three cases,
 // a server refuses strangers by default; see the package comment.
 //
 // If the port is 0, Listen picks a port that is free for both protocols, and [Sockets.Addr] returns it.
@@ -89,14 +89,13 @@ func listen(c *net.ListenConfig, addr net.TCPAddr) (*Sockets, error) {
 		return nil, err
 	}
 
-	s := newSockets(udp.(*net.UDPConn), tcp.(*net.TCPListener))
-	s.private = addr.IP == nil
-	return s, nil
+	return newSockets(udp.(*net.UDPConn), tcp.(*net.TCPListener)), nil
 }
 
 func newSockets(udp *net.UDPConn, tcp *net.TCPListener) *Sockets {
 	s := &Sockets{udp: udp, tcp: tcp}
-	if s.Addr().Addr().IsUnspecified() {
+	s.wildcard = s.Addr().Addr().IsUnspecified()
+	if s.wildcard {
 		noteDestinations(udp)
 	}
 	return s
@@ -122,22 +121,12 @@ func FileSockets(files []*os.File) (*Sockets, error) {
 		_ = s.Close()
 		return nil, fmt.Errorf("dnsserver: sockets are bound to different addresses, %s and %s", udp.LocalAddr(), tcp.Addr())
 	}
-
-	if s.private, err = isMarkedPrivate(udp); err != nil {
-		_ = s.Close()
-		return nil, fmt.Errorf("dnsserver: %w", err)
-	}
 	return s, nil
 }
 
 // Files returns duplicates of the sockets' descriptors, for [FileSockets]. While the files are open,
 // the kernel queues queries instead of refusing them, even after Close. It works only on Linux.
 func (s *Sockets) Files() ([]*os.File, error) {
-	if s.private {
-		if err := markPrivate(s.udp); err != nil {
-			return nil, fmt.Errorf("dnsserver: %w", err)
-		}
-	}
 	return fdstore.Dup[syscall.Conn](s.udp, s.tcp)
 }
 
