@@ -49,11 +49,11 @@ func (p *cutting) ReadFrames(frames []Frame) (int, error) {
 		p.bufs, p.sizes = make([][]byte, len(frames)), make([]int, len(frames))
 	}
 	for i := range frames {
-		p.bufs[i] = frames[i].Data
+		p.bufs[i] = frames[i].Data[:cap(frames[i].Data)]
 	}
 	n, err := p.Read(p.bufs[:len(frames)], p.sizes[:len(frames)])
 	for i := range frames[:n] {
-		frames[i].Data = frames[i].Data[:p.sizes[i]]
+		frames[i].Data, frames[i].Segments = p.bufs[i][:p.sizes[i]], Segments{}
 	}
 	return n, err
 }

@@ -123,10 +123,9 @@ type SegmentedPort interface {
 	// frames as a buffer, and sets its length and Segments. It may return before it has read all
 	// available frames.
 	//
-	// Only the length of a buffer counts, and not its capacity. A caller that reuses frames must
-	// therefore restore each length before the next call, or the port drops longer frames:
-	//
-	//	frames[i].Data = frames[i].Data[:cap(frames[i].Data)]
+	// A frame may fill the whole capacity of its buffer, whatever the buffer's length, so a caller can
+	// pass the same frames again. Buffers that are cut from one allocation must have limited capacities,
+	// as in slab[i:j:j].
 	ReadFrames(frames []Frame) (int, error)
 	// WriteFrames is like Write, but accepts GSO frames, whose Data it may modify.
 	WriteFrames(frames []Frame) error

@@ -31,6 +31,31 @@ func TestBorrowingDoesNotBypassWrappers(t *testing.T) {
 	}
 }
 
+// scriptedPort returns frames of the given sizes, and drops frames that exceed the buffer.
+type scriptedPort struct {
+	Port
+	sizes []int
+}
+
+func (p *scriptedPort) Read(bufs [][]byte, sizes []int) (int, error) {
+	for {
+		sizes[0], p.sizes = p.sizes[0], p.sizes[1:]
+		if sizes[0] <= len(bufs[0]) {
+			return 1, nil
+		}
+	}
+}
+
+func TestReusedBatchOfPlainPort(t *testing.T) {
+	port := asSegmented(&scriptedPort{sizes: []int{60, 1500, 1501, 50}})
+	frames := []Frame{{Data: make([]byte, 1500)}}
+	for _, want := range []int{60, 1500, 50} {
+		_, err := port.ReadFrames(frames)
+		require.NoError(t, err)
+		require.Len(t, frames[0].Data, want)
+	}
+}
+
 func (*lendingPort) Name() string             { return "lending" }
 func (*lendingPort) QueueStatus() QueueStatus { return QueueStatus{Marked: 7} }
 

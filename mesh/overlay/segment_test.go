@@ -110,7 +110,7 @@ func (p *segmentedPort) ReadFrames(frames []overlay.Frame) (int, error) {
 	if !ok {
 		return 0, net.ErrClosed
 	}
-	f.Data = frames[0].Data[:copy(frames[0].Data, f.Data)]
+	f.Data = append(frames[0].Data[:0], f.Data...)
 	frames[0] = f
 	return 1, nil
 }

@@ -5,13 +5,10 @@
 //
 // # Reading frames
 //
-// ReadFrames uses the length of each buffer, and shortens the buffer to its frame. Restore the
-// buffers before each call:
+// ReadFrames uses the capacity of each buffer, and shortens the buffer to its frame. The same
+// batch therefore serves every call:
 //
 //	for {
-//		for i := range frames {
-//			frames[i].Data = frames[i].Data[:cap(frames[i].Data)]
-//		}
 //		n, err := p.ReadFrames(frames)
 //		if err != nil {
 //			return err
@@ -19,11 +16,8 @@
 //		handle(frames[:n])
 //	}
 //
-// Otherwise the port drops every frame that is longer than the previous frame in the same buffer,
-// and counts it in [Status.TooLong]. Each port reports the first such drop with [log/slog.Warn].
-//
-// If you cut the buffers from one allocation, limit their capacity with slab[i:j:j]. Otherwise the
-// restored buffers overlap.
+// If you cut the buffers from one allocation, limit their capacity with slab[i:j:j], so that they do
+// not overlap.
 //
 // # Offloads
 //
@@ -72,7 +66,6 @@ import (
 	"sync/atomic"
 
 	"github.com/overweave/overweave/sleeve/internal/fq"
-	"github.com/overweave/overweave/sleeve/port/internal/shortbuf"
 )
 
 // TAPConfig configures a TAP device.
@@ -95,8 +88,7 @@ type PacketConfig struct {
 
 // Status holds the state of a port and counts the frames dropped since it was opened.
 type Status struct {
-	// TooLong counts frames that did not fit into the buffer of the reader. With ReadFrames, the
-	// usual cause is a buffer whose length was not restored after the previous call.
+	// TooLong counts frames that did not fit into the buffer of the reader.
 	TooLong uint64 `json:"too_long"`
 	// Malformed counts frames from the kernel with an inconsistent virtio network header.
 	Malformed uint64 `json:"malformed"`
@@ -116,7 +108,6 @@ const inUse = "in use"
 type counters struct {
 	tooLong, malformed, overflows, refused atomic.Uint64
 	queue                                  fq.Counters
-	shortened                              shortbuf.Warning
 }
 
 func (c *counters) status() Status {

@@ -152,13 +152,12 @@ func describesUDP() bool {
 
 // ReadFrames is like Read, but returns GSO frames intact; see [overlay.SegmentedPort]. Do not mix
 // calls to Read and ReadFrames. ReadFrames blocks while the interface is down, and returns an error
-// if the interface is removed. It shortens each buffer to its frame, so restore the buffers before
-// the next call; the package documentation shows how.
+// if the interface is removed.
 func (p *Packet) ReadFrames(frames []overlay.Frame) (int, error) {
 	if p.closed.Load() {
 		return 0, p.fail("read", nil)
 	}
-	return p.direct.read(p.name, frames, func() ([]overlay.Frame, error) { return p.BorrowFrames(p, 0) })
+	return p.direct.read(frames, func() ([]overlay.Frame, error) { return p.BorrowFrames(p, 0) })
 }
 
 // BorrowFrames is like [TAP.BorrowFrames]. A packet socket has only queue 0.

@@ -66,20 +66,20 @@ func (r *reader) schedule(batch []overlay.Frame) {
 	r.queue.Serve(now)
 }
 
-// read copies borrowed frames into the buffers of the caller. port is the name of the device.
-func (r *reader) read(port string, frames []overlay.Frame, borrow func() ([]overlay.Frame, error)) (n int, err error) {
+// read copies borrowed frames into the buffers of the caller.
+func (r *reader) read(frames []overlay.Frame, borrow func() ([]overlay.Frame, error)) (n int, err error) {
 	for n < len(frames) && err == nil && (n == 0 || len(r.pending) > 0) {
 		if len(r.pending) == 0 {
 			r.pending, err = borrow()
 			continue
 		}
 		from, to := &r.pending[0], &frames[n]
-		if r.pending = r.pending[1:]; len(from.Data) > len(to.Data) {
+		r.pending = r.pending[1:]
+		if len(from.Data) > cap(to.Data) {
 			r.counters.tooLong.Add(1)
-			r.counters.shortened.Dropped(port, len(from.Data), to.Data)
 			continue
 		}
-		to.Data, to.Segments = to.Data[:copy(to.Data, from.Data)], from.Segments
+		to.Data, to.Segments = append(to.Data[:0], from.Data...), from.Segments
 		n++
 	}
 	return n, err

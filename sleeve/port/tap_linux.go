@@ -260,8 +260,7 @@ func (t *TAP) Status() Status {
 }
 
 // ReadFrames is like Read, but returns GSO frames intact; see [overlay.SegmentedPort]. Both methods
-// read queue 0. Do not mix calls to Read and ReadFrames. ReadFrames shortens each buffer to its
-// frame, so restore the buffers before the next call; the package documentation shows how.
+// read queue 0. Do not mix calls to Read and ReadFrames.
 func (t *TAP) ReadFrames(frames []overlay.Frame) (int, error) { return t.ReadQueue(0, frames) }
 
 // Queues returns the number of queues. It is 1, regardless of [TAPConfig.Queues], if the kernel or
@@ -275,7 +274,7 @@ func (t *TAP) ReadQueue(queue int, frames []overlay.Frame) (int, error) {
 	if t.closed.Load() {
 		return 0, t.fail("read", nil)
 	}
-	return t.queues[queue].direct.read(t.name, frames, func() ([]overlay.Frame, error) { return t.BorrowFrames(t, queue) })
+	return t.queues[queue].direct.read(frames, func() ([]overlay.Frame, error) { return t.BorrowFrames(t, queue) })
 }
 
 // BorrowFrames is like ReadQueue, but returns frames in the port's own memory, which saves a copy.

@@ -113,7 +113,7 @@ func requireFrame(t testing.TB, b *host.Bridge, from *lab.Namespace) {
 	defer func() { cancel(); _ = b.Port.Close(); readers.Wait() }()
 	for queue := range b.Port.Queues() {
 		readers.Go(func() {
-			for frames := []overlay.Frame{{Data: make([]byte, 1<<17)}}; ; frames[0].Data = frames[0].Data[:1<<17] {
+			for frames := []overlay.Frame{{Data: make([]byte, 1<<17)}}; ; {
 				if _, err := b.Port.ReadQueue(queue, frames); err != nil {
 					return
 				}

@@ -59,9 +59,8 @@ func copyFrames(to, from *netstack.Port) {
 	}
 }
 
-// ReadFrames shortens each buffer to the length of its frame. This loop restores the buffers before
-// each call. Otherwise the port would drop every frame that is longer than the previous frame in the
-// same buffer. TAP devices and packet sockets are read in the same way.
+// One batch of buffers serves every call of ReadFrames. TAP devices and packet sockets are read in the
+// same way.
 func ExamplePort_ReadFrames() {
 	p, err := netstack.Open(netstack.Config{Addresses: []netip.Prefix{netip.MustParsePrefix("10.32.0.1/12")}})
 	if err != nil {
@@ -86,9 +85,6 @@ func ExamplePort_ReadFrames() {
 
 	// The stack sends an ARP announcement, and then the three datagrams.
 	for total := 0; total < 4; {
-		for i := range frames {
-			frames[i].Data = frames[i].Data[:cap(frames[i].Data)]
-		}
 		n, err := p.ReadFrames(frames)
 		if err != nil {
 			log.Fatal(err)

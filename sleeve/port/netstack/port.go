@@ -22,7 +22,6 @@ import (
 
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/sleeve/port/internal/plain"
-	"github.com/overweave/overweave/sleeve/port/internal/shortbuf"
 )
 
 const (
@@ -82,7 +81,6 @@ type Port struct {
 	plain *plain.Reader
 
 	tooLong, malformed atomic.Uint64
-	shortened          shortbuf.Warning
 
 	listenMu  sync.Mutex
 	listeners []*socket // may include closed sockets

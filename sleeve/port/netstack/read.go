@@ -11,10 +11,6 @@ import (
 
 // ReadFrames blocks until the stack has sent at least one frame, and returns TCP GSO frames intact;
 // see [overlay.SegmentedPort]. Do not mix calls to Read and ReadFrames.
-//
-// ReadFrames shortens each buffer to its frame, so restore the buffers before the next call, as the
-// example does. A frame that fits only into the capacity of its buffer is dropped, and the first such
-// drop is reported with [log/slog.Warn].
 func (p *Port) ReadFrames(frames []overlay.Frame) (int, error) {
 	if len(p.batch) < len(frames) {
 		p.batch = make([]*stack.PacketBuffer, len(frames))
@@ -45,9 +41,8 @@ func (p *Port) errClosed() error { return fmt.Errorf("netstack: port %s: %w", p.
 // succeeded.
 func (p *Port) copyFrame(f *overlay.Frame, packet *stack.PacketBuffer) bool {
 	size := packet.Size()
-	if size > len(f.Data) {
+	if size > cap(f.Data) {
 		p.tooLong.Add(1)
-		p.shortened.Dropped(p.name, size, f.Data)
 		return false
 	}
 	f.Data = f.Data[:size]

@@ -1,11 +1,7 @@
 package netstack_test
 
 import (
-	"bytes"
-	"log"
 	"net/netip"
-	"os"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -14,32 +10,24 @@ import (
 	"github.com/overweave/overweave/sleeve/port/netstack"
 )
 
-// TestReusedBatch is not parallel, because it redirects the default logger.
 func TestReusedBatch(t *testing.T) {
-	var logged bytes.Buffer
-	log.SetOutput(&logged)
-	defer log.SetOutput(os.Stderr)
-
 	p, err := netstack.Open(netstack.Config{Addresses: []netip.Prefix{netip.MustParsePrefix("10.32.0.1/12")}})
 	require.NoError(t, err)
 	defer p.Close()
 	conn, err := p.DialContext(t.Context(), "udp", "239.1.2.3:9")
 	require.NoError(t, err)
 	defer conn.Close()
-	for _, size := range []int{1000, 1000, 0} {
+	for _, size := range []int{1000, 1001, 0} {
 		_, err := conn.Write(make([]byte, size))
 		require.NoError(t, err)
 	}
 
-	// The stack's ARP announcement shortens the buffer to 42 bytes, which just hold the empty datagram.
-	frames := []overlay.Frame{{Data: make([]byte, 2000)}}
-	for range 2 {
+	// The stack's ARP announcement shortens the buffer to 42 bytes. The second datagram exceeds its capacity.
+	frames := []overlay.Frame{{Data: make([]byte, 1042)}}
+	for _, want := range []int{42, 1042, 42} {
 		_, err := p.ReadFrames(frames)
 		require.NoError(t, err)
-		require.Len(t, frames[0].Data, 42)
+		require.Len(t, frames[0].Data, want)
 	}
-
-	require.EqualValues(t, 2, p.Status().TooLong)
-	require.Equal(t, 1, strings.Count(logged.String(), "\n"), logged.String())
-	require.Contains(t, logged.String(), "before the next call port=netstack size=1042 len=42 cap=2000")
+	require.EqualValues(t, 1, p.Status().TooLong)
 }

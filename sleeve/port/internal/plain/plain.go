@@ -63,9 +63,6 @@ func (r *Reader) nextBatch() error {
 	for len(r.batch) < batchSize {
 		r.batch = append(r.batch, overlay.Frame{Data: make([]byte, bufferSize)})
 	}
-	for i := range r.batch {
-		r.batch[i].Data = r.batch[i].Data[:bufferSize]
-	}
 	n, err := r.readFrames(r.batch)
 	r.pending = r.batch[:n]
 	return err

@@ -25,7 +25,7 @@ func TestRead(t *testing.T) {
 		batch := batches[0]
 		batches = batches[1:]
 		for i, f := range batch {
-			frames[i].Data, frames[i].Segments = frames[i].Data[:copy(frames[i].Data, f.Data)], f.Segments
+			frames[i].Data, frames[i].Segments = append(frames[i].Data[:0], f.Data...), f.Segments
 		}
 		return len(batch), nil
 	}, &tooLong, &malformed)
