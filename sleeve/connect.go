@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/overweave/overweave/internal/format/password"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/sleeve/internal/control"
@@ -28,6 +29,9 @@ type LinkConfig struct {
 	// Password authenticates the peers to each other. It is required, and must be the same at both ends,
 	// byte for byte. One password may serve any number of links, because each link gets a new key.
 	Password string
+	// AllowWeakPassword permits a password that looks like a placeholder, such as "${PASSWORD}". It is
+	// refused by default, because it usually means that a template was not filled in.
+	AllowWeakPassword bool
 	// RemoteAddr is the address of the peer's UDP socket, which need not resemble the address of the
 	// control connection. At least one end must set it, usually the end that dialled. Each end replies to
 	// the source of the datagrams that it receives, so only one end needs to be reachable from behind NAT.
@@ -82,6 +86,10 @@ func (o *Overlay) connect(ctx context.Context, conn net.Conn, c LinkConfig) (*Li
 	if c.Password == "" || c.Receive == nil {
 		return nil, errors.New("LinkConfig.Password and LinkConfig.Receive are required")
 	}
+	if password.IsPlaceholder(c.Password) && !c.AllowWeakPassword {
+		return nil, errors.New("the password looks like a placeholder; use a random password, or set LinkConfig.AllowWeakPassword")
+	}
+
 	s, err := o.handshake(ctx, conn, c)
 	if err != nil {
 		return nil, err

@@ -149,6 +149,9 @@ func TestConnectFailsAtBothEnds(t *testing.T) {
 		"both peers have the name": func(t *testing.T, network *sleevetest.Network, _, b *standalone) {
 			*b = *newStandalone(t, network, nameA, netip.MustParseAddrPort("192.0.2.9:1"))
 		},
+		"looks like a placeholder": func(_ *testing.T, _ *sleevetest.Network, a, b *standalone) {
+			a.config.Password, b.config.Password = "${PASSWORD}", "${PASSWORD}"
+		},
 		"are required": func(_ *testing.T, _ *sleevetest.Network, a, b *standalone) {
 			a.config.Password, b.config.Receive = "", nil
 		},
@@ -162,6 +165,16 @@ func TestConnectFailsAtBothEnds(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestConnectAllowsWeakPassword(t *testing.T) {
+	withStandalones(t, func(t *testing.T, _ *sleevetest.Network, a, b *standalone) {
+		for _, end := range []*standalone{a, b} {
+			end.config.Password, end.config.AllowWeakPassword = "${PASSWORD}", true
+		}
+		connectBoth(t, a, b)
+		requireCarries(t, a, b)
+	})
 }
 
 func TestConnectWithoutUDP(t *testing.T) {

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/overweave/overweave/internal/format/password"
 )
 
 // defaultHandshakeTimeout leaves time for several retransmissions on a bad path.
@@ -22,6 +24,10 @@ type Config struct {
 	// to [MaxPasswords]. A client uses only Password. To replace a password without an outage, add the
 	// new password to the servers, then switch the clients to it, and then remove the old password.
 	Passwords []string `json:"-"`
+
+	// AllowWeakPassword permits passwords that look like placeholders, such as "${PASSWORD}". They are
+	// refused by default, because they usually mean that a template was not filled in.
+	AllowWeakPassword bool
 
 	// Context optionally names the application's protocol, so that an attacker cannot redirect a client
 	// to another service that has the same password. It is not sent. If the two ends have different
@@ -51,14 +57,19 @@ func (c Config) validate() error {
 	if n := 1 + len(c.Passwords); n > MaxPasswords {
 		return fmt.Errorf("Config has %d passwords, want at most %d", n, MaxPasswords)
 	}
+
+	isPlaceholder := password.IsPlaceholder(c.Password) || slices.ContainsFunc(c.Passwords, password.IsPlaceholder)
+	if isPlaceholder && !c.AllowWeakPassword {
+		return errors.New("a password looks like a placeholder; use a random password, or set Config.AllowWeakPassword")
+	}
 	return nil
 }
 
 // accepted returns the passwords that a server accepts.
 func (c Config) accepted() [][]byte {
 	list := [][]byte{[]byte(c.Password)}
-	for _, password := range c.Passwords {
-		list = append(list, []byte(password))
+	for _, p := range c.Passwords {
+		list = append(list, []byte(p))
 	}
 	return list
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/engine/ratelimit"
 	"github.com/overweave/overweave/internal/gcmchain"
 )
 
@@ -57,10 +58,18 @@ func Client(conn net.Conn, config Config) *Conn {
 
 // Server is like [Client], but returns the server end.
 //
-// Server handles a single connection, so it cannot limit the rate at which an attacker guesses
-// passwords. To accept connections from a network, use [NewListener] instead.
+// Server limits password guessing as [NewListener] does. All its calls in a process count against the same
+// limits, whereas each listener has limits of its own.
 func Server(conn net.Conn, config Config) *Conn {
-	return newConn(conn, handshake{config: config, entropy: systemEntropy()})
+	return newServer(conn, config, &serverGuesses)
+}
+
+// serverGuesses limits the handshakes of Server. It has to be package-level state: each guess arrives on
+// a new connection, and a Config is a value, so two calls of Server have nothing else in common.
+var serverGuesses ratelimit.Guesses
+
+func newServer(conn net.Conn, config Config, guesses *ratelimit.Guesses) *Conn {
+	return newConn(conn, handshake{config: config, entropy: systemEntropy(), guesses: guesses})
 }
 
 func newConn(conn net.Conn, h handshake) *Conn {

@@ -635,15 +635,29 @@ type fromIP struct {
 func (f fromIP) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.ParseIP(f.ip)} }
 
 func TestListenerLimitsGuesses(t *testing.T) {
+	inner := new(fakeListener)
+	l := NewListener(inner, testConfig)
+	requireLimitedGuesses(t, func(conn net.Conn) *Conn {
+		inner.next = conn
+		server, err := l.Accept()
+		require.NoError(t, err)
+		return server.(*Conn)
+	})
+}
+
+// The second bubble starts its clock again, as the next test of a program would.
+func TestServerLimitsGuesses(t *testing.T) {
+	for range 2 {
+		requireLimitedGuesses(t, func(conn net.Conn) *Conn { return Server(conn, testConfig) })
+	}
+}
+
+// requireLimitedGuesses checks the limit on the server ends that serve returns.
+func requireLimitedGuesses(t *testing.T, serve func(net.Conn) *Conn) {
 	synctest.Test(t, func(t *testing.T) {
-		inner := new(fakeListener)
-		l := NewListener(inner, testConfig)
 		accept := func(ip string) (net.Conn, *Conn) {
 			a, b := pipePair(t)
-			inner.next = fromIP{b, ip}
-			server, err := l.Accept()
-			require.NoError(t, err)
-			return a, server.(*Conn)
+			return a, serve(fromIP{b, ip})
 		}
 		try := func(count int, ip, password string, want error) time.Duration {
 			began := time.Now()
@@ -666,6 +680,23 @@ func TestListenerLimitsGuesses(t *testing.T) {
 		require.Equal(t, time.Second, try(10, "192.0.2.1", "wrong", ErrPassword))
 		require.Zero(t, try(1, "192.0.2.2", testConfig.Password, nil))
 	})
+}
+
+func TestPlaceholderIsRefused(t *testing.T) {
+	for _, config := range []Config{{Password: "${PASSWORD}"}, {Password: testConfig.Password, Passwords: []string{"{{ password }}"}}} {
+		a, b := pipePair(t)
+		clientErr, serverErr := shakeHands(Client(a, config), Server(b, config))
+		require.ErrorContains(t, clientErr, "looks like a placeholder")
+		require.ErrorContains(t, serverErr, "looks like a placeholder")
+		_, err := NewListener(nil, config).Accept()
+		require.ErrorContains(t, err, "looks like a placeholder")
+
+		config.AllowWeakPassword = true
+		a, b = pipePair(t)
+		clientErr, serverErr = shakeHands(Client(a, config), Server(b, config))
+		require.NoError(t, clientErr)
+		require.NoError(t, serverErr)
+	}
 }
 
 func TestSecretsAreNotPrinted(t *testing.T) {

@@ -15,6 +15,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/engine/ratelimit"
 )
 
 // A specRun is a second implementation of docs/protocol/conn.md. It shares only the key exchange with
@@ -113,7 +115,7 @@ func TestConnVectors(t *testing.T) {
 	for _, roles := range [][2]string{{"client", "server"}, {"server", "client"}} {
 		own, remote := roles[0], roles[1]
 		wire := &memoryConn{input: bytes.NewReader(spec.streams[remote])}
-		conn := newConn(wire, handshake{config: config, client: own == "client", entropy: random})
+		conn := newConn(wire, handshake{config: config, client: own == "client", entropy: random, guesses: new(ratelimit.Guesses)})
 
 		for range specRecords {
 			require.NoError(t, writeErr(conn, []byte("hello")))

@@ -46,9 +46,9 @@
 //
 // An attacker can still guess online, but needs a new handshake for each attempt:
 //
-//   - A fake client tests one guess against all of the server's passwords. [NewListener] allows each
-//     source address 10 failures per second, and all sources together 650, after an initial burst.
-//     [Server] and [Respond] have no limit, so their callers must limit the rate themselves.
+//   - A fake client tests one guess against all of the server's passwords. [NewListener] and [Server]
+//     allow each source address 10 failures per second, and all sources together 650, after an initial
+//     burst. [Respond] does not know the source of an offer, so its callers must limit the rate themselves.
 //   - A fake server tests up to [MaxPasswords] guesses against the client's password. Only the rate at
 //     which the client reconnects limits this, so back off after a failed handshake.
 //

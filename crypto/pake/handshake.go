@@ -31,7 +31,7 @@ type handshake struct {
 	config  Config
 	client  bool
 	entropy entropy
-	guesses *ratelimit.Guesses // nil if the rate is not limited
+	guesses *ratelimit.Guesses // nil in a client
 }
 
 // run returns the session key. If ctx ends or the timeout expires, it interrupts the exchange by
@@ -92,13 +92,10 @@ func (h handshake) respond(ctx context.Context, conn net.Conn) (Result, error) {
 
 	// The answer tells the client whether its password is right, so the attempt must be counted before
 	// the answer is sent. Counting it any earlier would let silent connections use up the limit.
-	succeeded := func() {}
-	if h.guesses != nil {
-		tcp, _ := conn.RemoteAddr().(*net.TCPAddr)
-		succeeded, err = h.guesses.Begin(ctx, tcp.AddrPort().Addr().Unmap())
-		if err != nil {
-			return Result{}, err
-		}
+	tcp, _ := conn.RemoteAddr().(*net.TCPAddr)
+	succeeded, err := h.guesses.Begin(ctx, tcp.AddrPort().Addr().Unmap())
+	if err != nil {
+		return Result{}, err
 	}
 
 	responder, answer, err := respond(h.config.accepted(), h.context(), offer, h.entropy)

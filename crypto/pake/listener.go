@@ -8,9 +8,9 @@ import (
 	"github.com/overweave/overweave/internal/engine/ratelimit"
 )
 
-// NewListener returns a listener that wraps each connection of inner as [Server] does, and that limits
-// password guessing. Its Accept method returns a [*Conn] without waiting for the handshake, so the
-// client is not yet authenticated. If config is invalid, Accept fails immediately.
+// NewListener returns a listener that wraps each connection of inner as [Server] does. Its Accept method
+// returns a [*Conn] without waiting for the handshake, so the client is not yet authenticated. If config
+// is invalid, Accept fails immediately.
 //
 // Each remote IPv4 address or IPv6 /64 may fail 100 handshakes at once, and then 10 per second. Further
 // handshakes wait for their turn, newest first, for at most [Config.HandshakeTimeout]. Connections other
@@ -22,9 +22,7 @@ func NewListener(inner net.Listener, config Config) net.Listener {
 
 	config.Passwords = slices.Clone(config.Passwords)
 	guesses := new(ratelimit.Guesses)
-	wrap := func(conn net.Conn) *Conn {
-		return newConn(conn, handshake{config: config, entropy: systemEntropy(), guesses: guesses})
-	}
+	wrap := func(conn net.Conn) *Conn { return newServer(conn, config, guesses) }
 	return &listener{Listener: inner, wrap: wrap}
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/crypto"
+	"github.com/overweave/overweave/internal/engine/ratelimit"
 	"github.com/overweave/overweave/internal/gcmchain"
 )
 
@@ -26,6 +27,7 @@ type memoryConn struct {
 	written bytes.Buffer
 }
 
+func (*memoryConn) RemoteAddr() net.Addr { return nil }
 func (m *memoryConn) Read(p []byte) (int, error) {
 	if m.input != nil {
 		return m.input.Read(p)
@@ -172,7 +174,7 @@ const recordedData = "one two"
 
 func seededConn(conn net.Conn, client bool) *Conn {
 	seed := map[bool]string{true: "client", false: "server"}[client]
-	return newConn(conn, handshake{config: testConfig, client: client, entropy: seeded(seed)})
+	return newConn(conn, handshake{config: testConfig, client: client, entropy: seeded(seed), guesses: new(ratelimit.Guesses)})
 }
 
 // A tap keeps a copy of the bytes that are written to a connection.

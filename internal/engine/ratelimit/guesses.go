@@ -38,6 +38,7 @@ type source struct {
 	limit   Limiter
 	waiting list.List   // of chan struct{}, oldest first; each channel is closed when its turn comes
 	refill  *time.Timer // runs while exchanges are waiting
+	served  time.Time   // of the last call of serve
 }
 
 // Begin waits until addr may start a key exchange. The exchange counts as a failure from the start, so
@@ -77,7 +78,14 @@ func (g *Guesses) Begin(ctx context.Context, addr netip.Addr) (succeeded func(),
 // lookup returns the source that limits a prefix, and creates it if necessary. The caller holds mu.
 func (g *Guesses) lookup(prefix netip.Prefix) *source {
 	now := time.Now()
-	maps.DeleteFunc(g.sources, func(_ netip.Prefix, s *source) bool { return s.limit.Full(now) && s.waiting.Len() == 0 })
+	maps.DeleteFunc(g.sources, func(_ netip.Prefix, s *source) bool {
+		// The clock goes back only in tests, when a Guesses is used in a new testing/synctest bubble.
+		// A limit from the previous clock could then block all exchanges for years.
+		if now.Before(s.served) {
+			return true
+		}
+		return s.limit.Full(now) && s.waiting.Len() == 0
+	})
 
 	if g.sources[prefix] == nil && len(g.sources) >= maxSources {
 		prefix = netip.Prefix{}
@@ -96,12 +104,14 @@ func (g *Guesses) lookup(prefix netip.Prefix) *source {
 // when the next token is due. The caller holds mu.
 func (g *Guesses) serve(s *source) {
 	now := time.Now()
+	s.served = now
 	for s.waiting.Len() > 0 && s.limit.Allow(now) {
 		close(s.waiting.Remove(s.waiting.Back()).(chan struct{}))
 	}
 
 	if s.refill != nil {
 		s.refill.Stop()
+		s.refill = nil
 	}
 	if s.waiting.Len() > 0 {
 		s.refill = time.AfterFunc(s.limit.Next(now).Sub(now), func() {
