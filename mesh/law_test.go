@@ -324,7 +324,9 @@ func (f *fakeOverlay) Control(_ byte, payload []byte) {
 	f.control = string(payload)
 }
 
-func (f *fakeOverlay) Status() overlay.LinkStatus { return overlay.LinkStatus{Overlay: "fake"} }
+func (f *fakeOverlay) Status() overlay.LinkStatus {
+	return overlay.LinkStatus{Overlay: "fake", Encrypted: true}
+}
 
 func (f *fakeOverlay) Close() {}
 

@@ -94,7 +94,7 @@ func (s *Switch) Prepare(p Params, send func(tag byte, payload []byte) error, re
 		p.ReportLoss = func(lossy bool) { b.SetLossy(i, lossy) }
 		p.IdleInterval = func(busy bool) time.Duration { return b.IdleInterval(i, busy) }
 		p.HasAlternative = func() bool { return b.HasAlternative(i) }
-		link, err := tableLink(s.overlays[name].Prepare(p))
+		link, err := prepareLink(s.overlays[name], p)
 		b.Add(name, link, err)
 	}
 	if err := b.Start(); err != nil {
@@ -108,11 +108,27 @@ func (e Event) internal() bundle.Event {
 	return bundle.Event{Kind: bundle.EventKind(e.Kind), Err: e.Err}
 }
 
-// tableLink wraps a link that has just been prepared for the path tables. fromTable unwraps it.
-func tableLink(l Link, err error) (*table.Link, error) {
+// errUnencrypted is the reason why the switch refuses a link that ignores its key.
+var errUnencrypted = errors.New("the link does not encrypt, although the mesh has a password; use another overlay, or trust the peer's subnet")
+
+// prepareLink prepares a link of an overlay for the path tables.
+func prepareLink(o Overlay, p Params) (*table.Link, error) {
+	l, err := o.Prepare(p)
 	if err != nil {
 		return nil, err
 	}
+	return tableLink(l, p)
+}
+
+// tableLink wraps a link that has just been prepared with p for the path tables. fromTable unwraps it.
+// If the link ignores its key, tableLink closes it and returns an error.
+func tableLink(l Link, p Params) (*table.Link, error) {
+	// A link gets frames before it is established, so a later check would let some of them leak.
+	if p.Key != nil && !optional.VerifiesEncryption(l) && !l.Status().Encrypted {
+		l.Close()
+		return nil, errUnencrypted
+	}
+
 	return table.NewLink(l, func() (netip.AddrPort, time.Duration) {
 		st := l.Status()
 		return st.Remote, st.RTT

@@ -110,7 +110,9 @@ func (l *stubLink) Control(tag byte, payload []byte) {
 	l.controls = append(l.controls, fmt.Sprintf("%s tag=%d payload=%x", l.overlay.name, tag, payload))
 }
 
-func (l *stubLink) Status() overlay.LinkStatus { return overlay.LinkStatus{Overlay: l.overlay.name} }
+func (l *stubLink) Status() overlay.LinkStatus {
+	return overlay.LinkStatus{Overlay: l.overlay.name, Encrypted: l.Key != nil}
+}
 
 func (l *stubLink) Close() {
 	l.mu.Lock()

@@ -37,7 +37,9 @@ type Params struct {
 	Outbound bool
 	// ConnUID identifies the connection, so that datagrams can be assigned to it. It is the same at both ends.
 	ConnUID uint64
-	// Key is the session key of the connection, or nil if frames are not encrypted.
+	// Key is the session key of the connection, or nil if frames are not encrypted. An overlay that cannot
+	// encrypt must return an error from Prepare if Key is set. A [Switch] refuses a link that was given a
+	// key, unless the link reports [LinkStatus.Encrypted] as soon as Prepare has returned.
 	//
 	// WARNING: every connection needs a new key from a key exchange, such as package crypto/pake. Never
 	// use a configured key or a hash of a password. A link starts its nonces at zero, so two links with
@@ -141,7 +143,7 @@ type Link interface {
 // LinkStatus is a snapshot of a link.
 type LinkStatus struct {
 	Overlay     string         `json:"overlay"`
-	Encrypted   bool           `json:"encrypted"`
+	Encrypted   bool           `json:"encrypted"` // the link sends and accepts only encrypted frames
 	Established bool           `json:"established"`
 	MTU         int            `json:"mtu"` // largest inner IP packet in bytes, 0 while unknown
 	MTUFrom     MTUSource      `json:"mtu_from,omitempty"`

@@ -137,9 +137,10 @@ func (s *Switch) prepareSession(p session.Params) (*table.Link, error) {
 	if p.Overlay == session.TunnelOverlay {
 		params.Local, params.RemoteAddr = p.Local, p.Remote.Tunnel
 		params.HasAlternative = func() bool { return s.forwarder.Reachable(p.Peer) }
-		return tableLink(s.overlays[p.Overlay].Prepare(params))
+		return prepareLink(s.overlays[p.Overlay], params)
 	}
-	return tableLink(s.overlays[p.Overlay].(SessionOverlay).PrepareSession(SessionParams{
+
+	link, err := s.overlays[p.Overlay].(SessionOverlay).PrepareSession(SessionParams{
 		Params: params, AllowDirect: p.AllowDirect,
 		Relay: func(envelopes []Frame) {
 			// Envelopes never take the path of another session, which could wrap them again.
@@ -151,7 +152,11 @@ func (s *Switch) prepareSession(p session.Params) (*table.Link, error) {
 				fromTable(link).Send(envelopes)
 			}
 		},
-	}))
+	})
+	if err != nil {
+		return nil, err
+	}
+	return tableLink(link, params)
 }
 
 // NoteSent records that frames of this host were sent to an address. If they are relayed, that starts

@@ -52,7 +52,7 @@ func dialSession(t *testing.T, s *overlay.Switch, from peer.Name, hello handshak
 				return nil, 0, net.ErrClosed
 			}
 		},
-		Responsive: func(peer.Name) bool { return true }, Encrypted: func() bool { return false }, AllowDirect: true,
+		Responsive: func(peer.Name) bool { return true }, Encrypted: func() bool { return hello.Encrypted }, AllowDirect: true,
 	})
 	near, far := net.Pipe()
 	incoming <- near
@@ -60,6 +60,31 @@ func dialSession(t *testing.T, s *overlay.Switch, from peer.Name, hello handshak
 	r, err := stream.Exchange(hello, from, peerA, true)
 	require.NoError(t, err)
 	return stream, r.Remote
+}
+
+// plainSessionStub ignores the keys of its sessions.
+type plainSessionStub struct{ sessionStub }
+
+func (s *plainSessionStub) PrepareSession(p overlay.SessionParams) (overlay.SessionLink, error) {
+	p.Key = nil
+	return s.sessionStub.PrepareSession(p)
+}
+
+func TestSessionRefusesUnencryptedLink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := &plainSessionStub{sessionStub{stub{name: "test"}}}
+		s := newSwitch(t, nil, o)
+		s.Forwarder().SetRoutes(sparseRoutes{overlaytest.Routes{Hops: map[peer.Name]peer.Name{peerB: peerC, peerC: peerC}}})
+		defer link(t, s, peerC, o.name).Close()
+
+		dialSession(t, s, peerB, handshake.Hello{Overlays: []string{o.name}, Encrypted: true, AllowDirect: true, Sparse: true})
+		synctest.Wait()
+
+		session := o.last()
+		require.Equal(t, peerB, session.Remote)
+		require.Zero(t, session.confirmed)
+		require.Equal(t, 1, session.closed)
+	})
 }
 
 // When a link returns to the routes, the tunnel of the session that replaced it keeps receiving for a moment.

@@ -27,8 +27,10 @@ func (s *directStub) PrepareSession(p overlay.SessionParams) (overlay.SessionLin
 
 type directLink struct{ sessionLink }
 
-func (directLink) Status() overlay.LinkStatus {
-	return overlay.LinkStatus{Remote: netip.MustParseAddrPort("192.0.2.2:6783")}
+func (l directLink) Status() overlay.LinkStatus {
+	st := l.sessionLink.Status()
+	st.Remote = netip.MustParseAddrPort("192.0.2.2:6783")
+	return st
 }
 
 // A returningRelay is a switch whose session with peerB has outlived its stream. Its relay, peerC, has just returned.

@@ -109,3 +109,10 @@ type KernelLink interface {
 	// Wake makes the link call Params.IdleInterval again soon. It takes no lock.
 	Wake()
 }
+
+// VerifiesEncryption reports whether an overlay.Link is a [KernelLink]. With a key, such a link passes no frame
+// before the kernel has that key, but calls itself encrypted only after it has seen the kernel encrypt its probes.
+func VerifiesEncryption(link any) bool {
+	_, ok := link.(KernelLink)
+	return ok
+}

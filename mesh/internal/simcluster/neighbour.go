@@ -88,6 +88,6 @@ func (*idleLink) Send([]overlay.Frame) {}
 func (*idleLink) Control(byte, []byte) {}
 func (l *idleLink) Close()             { l.reporting.Wait() }
 
-func (*idleLink) Status() overlay.LinkStatus {
-	return overlay.LinkStatus{Overlay: idleOverlay{}.Name(), Established: true}
+func (l *idleLink) Status() overlay.LinkStatus {
+	return overlay.LinkStatus{Overlay: idleOverlay{}.Name(), Encrypted: l.params.Key != nil, Established: true}
 }

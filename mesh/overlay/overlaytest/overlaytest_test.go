@@ -38,6 +38,24 @@ func TestConformanceInRealTime(t *testing.T) {
 	})
 }
 
+// clearOverlay stands for an overlay without encryption.
+type clearOverlay struct{ overlay.Overlay }
+
+func (o clearOverlay) Prepare(p overlay.Params) (overlay.Link, error) {
+	if p.Key != nil {
+		return nil, errors.ErrUnsupported
+	}
+	return o.Overlay.Prepare(p)
+}
+
+func TestConformanceWithoutEncryption(t *testing.T) {
+	overlaytest.TestOverlay(t, overlaytest.Carrier{ClearOnly: true, Open: func(t *testing.T) (a, b overlaytest.End) {
+		a, b = open()
+		a.Overlay, b.Overlay = clearOverlay{a.Overlay}, clearOverlay{b.Overlay}
+		return a, b
+	}})
+}
+
 func up(t *testing.T) (a, b *overlaytest.Overlay, c *overlaytest.Conn) {
 	x, y := open()
 	c = overlaytest.Connect(x, y, 7, nil)

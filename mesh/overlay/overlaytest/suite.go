@@ -23,7 +23,7 @@ type Carrier struct {
 	// Real is set for overlays that use real sockets or a kernel, whose tests run in real time.
 	// Other overlays are tested inside a testing/synctest bubble.
 	Real bool
-	// ClearOnly is set for overlays without encryption.
+	// ClearOnly is set for overlays without encryption. Their Prepare method must refuse a key.
 	ClearOnly bool
 	// Wait is the timeout for expected events. 0 means 2 min.
 	Wait time.Duration
@@ -45,9 +45,11 @@ func TestOverlay(t *testing.T, c Carrier) {
 		}
 	}
 	t.Run("clear", func(t *testing.T) { c.runAll(t, false) })
-	if !c.ClearOnly {
-		t.Run("sealed", func(t *testing.T) { c.runAll(t, true) })
+	if c.ClearOnly {
+		c.run(t, "refuses a key", true, (*trial).refusesKey)
+		return
 	}
+	t.Run("sealed", func(t *testing.T) { c.runAll(t, true) })
 }
 
 func (c Carrier) runAll(t *testing.T, sealed bool) {
@@ -69,19 +71,24 @@ func (c Carrier) runAll(t *testing.T, sealed bool) {
 		{"close under load", (*trial).closeUnderLoad},
 		{"connections are kept apart", (*trial).apart},
 	} {
-		inside := func(t *testing.T) {
-			x := &trial{T: t, c: c, sealed: sealed, sent: map[*Side][]overlay.Frame{}}
-			x.a, x.b = c.Open(t)
-			test.run(x)
-		}
-		t.Run(test.name, func(t *testing.T) {
-			if c.Real {
-				inside(t)
-				return
-			}
-			synctest.Test(t, inside)
-		})
+		c.run(t, test.name, sealed, test.run)
 	}
+}
+
+// run runs one test of the suite with a new pair of overlays.
+func (c Carrier) run(t *testing.T, name string, sealed bool, test func(*trial)) {
+	inside := func(t *testing.T) {
+		x := &trial{T: t, c: c, sealed: sealed, sent: map[*Side][]overlay.Frame{}}
+		x.a, x.b = c.Open(t)
+		test(x)
+	}
+	t.Run(name, func(t *testing.T) {
+		if c.Real {
+			inside(t)
+			return
+		}
+		synctest.Test(t, inside)
+	})
 }
 
 // trial is one test of the suite.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -108,9 +109,19 @@ func (x *trial) relayed() {
 	})
 }
 
+func (x *trial) refusesKey() {
+	c := Connect(x.a, x.b, 1, &[32]byte{1})
+	defer c.Close()
+	require.Error(x, c.A.Prepare(), "an overlay without encryption must refuse Params.Key")
+}
+
 func (x *trial) status() {
 	c := x.connect()
 	require.False(x, c.A.Link.Status().Established)
+	if !optional.VerifiesEncryption(c.A.Link) {
+		require.Equal(x, x.sealed, c.A.Link.Status().Encrypted, "LinkStatus.Encrypted before Confirm, which is when a switch checks it")
+	}
+
 	c.A.Confirm()
 	c.B.Confirm()
 	x.awaitEstablished(c.A)
