@@ -18,7 +18,7 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// BlockConfig configures a [BlockAllocator]. Bus and one of Range and IPv4 are required.
+// BlockConfig configures a [BlockAllocator]. Bus, Store and one of Range and IPv4 are required.
 type BlockConfig struct {
 	// Bus carries the allocator's announcements and tracks the peers.
 	Bus gossip.Bus
@@ -31,8 +31,8 @@ type BlockConfig struct {
 	// DefaultSubnet is the subnet used by calls that do not specify a subnet. It requires Range.
 	// Zero means the first /64 of the range.
 	DefaultSubnet netip.Prefix
-	// Store persists the allocations. It must not be shared with an [Allocator]. If it is nil,
-	// addresses that are still in use may be allocated again after a restart. Addresses that were
+	// Store persists the allocations. It must not be shared with an [Allocator]. Use a [MemStore]
+	// only if no address stays in use after the program has exited. Addresses that were
 	// stored under another peer name are set aside, as holdings in 100::/64, until that name returns.
 	Store Store
 	// Adopt lists addresses that are already in use on this host. IPv4 addresses are ignored.
@@ -76,6 +76,9 @@ func NewBlockAllocator(c BlockConfig) (*BlockAllocator, error) {
 		err = errors.New("BlockConfig.Range or BlockConfig.IPv4 is required")
 	case c.DefaultSubnet.IsValid():
 		err = errors.New("BlockConfig.DefaultSubnet requires BlockConfig.Range")
+	}
+	if err == nil && c.Store == nil {
+		err = errors.New("BlockConfig.Store is required; " + storeRemedy)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("ipam: %w", err)
@@ -138,14 +141,13 @@ func holding(owner string, p netip.Prefix) Holding {
 // commit stores a change and then applies it. The caller must have called lock. Readers go on during the
 // commit, because the requests of other peers depend on them.
 func (a *BlockAllocator) commit(c Change) error {
-	if a.cfg.Store != nil {
-		a.mu.Unlock()
-		err := a.cfg.Store.Commit(c)
-		a.mu.Lock()
-		if err != nil {
-			return fmt.Errorf("ipam: %w: %w", ErrStore, err)
-		}
+	a.mu.Unlock()
+	err := a.cfg.Store.Commit(c)
+	a.mu.Lock()
+	if err != nil {
+		return fmt.Errorf("ipam: %w: %w", ErrStore, err)
 	}
+
 	for _, ip := range c.Delete {
 		owner, _ := a.allocated.owner(ip)
 		a.allocated.remove(owner, ip)

@@ -56,8 +56,11 @@ func blockCluster(t *testing.T, configs ...ipam.BlockConfig) (bus *gossiptest.Bu
 	for i, c := range configs {
 		var err error
 		c.Bus = bus.Node(gossip.Member{Name: peer.Name(i + 1), UID: peer.UID(i + 1)})
+		if c.Store == nil {
+			c.Store = new(ipam.MemStore)
+		}
 		if !c.Range.IsValid() {
-			c.IPv4, err = ipam.New(ipam.Config{Bus: c.Bus, Universe: netip.MustParsePrefix("10.32.0.0/12"), Bootstrap: ipam.Consensus(1)})
+			c.IPv4, err = ipam.New(ipam.Config{Bus: c.Bus, Universe: netip.MustParsePrefix("10.32.0.0/12"), Bootstrap: ipam.Consensus(1), Store: new(ipam.MemStore)})
 			require.NoError(t, err)
 			parts = append(parts, c.IPv4.Run)
 		}

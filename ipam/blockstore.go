@@ -23,12 +23,8 @@ func asideBlock(self peer.Name) netip.Prefix {
 }
 
 // loadBlocks returns the holdings of a peer. If the store was written under another name, loadBlocks rewrites it
-// in one commit. The store may be nil.
+// in one commit.
 func loadBlocks(store Store, self peer.Name) ([]Holding, error) {
-	if store == nil {
-		return nil, nil
-	}
-
 	saved, err := store.Load()
 	if err != nil {
 		return nil, err

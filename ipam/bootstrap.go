@@ -169,10 +169,6 @@ func (b *bootstrapper) conclude(now time.Time) {
 	if !ok {
 		return
 	}
-	if b.elector.Quorum() == 1 && b.bootstrap.size == 0 && (b.targets == nil || b.targets() < 0) {
-		b.log.Warn("cluster size unknown; creating the address ring with a quorum of one, so other peers may allocate the same addresses",
-			"range", b.prefix, "remedy", "set ipam.Config.Bootstrap or ipam.Config.Targets, or implement gossip.SizedBus")
-	}
 	r := ring.Divide(b.universe, value.Peers)
 	b.install(r, b.votedFor(r), now)
 	b.out.broadcast = true

@@ -2,6 +2,7 @@ package ipam
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -9,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -54,8 +56,8 @@ const (
 // Config configures an allocator.
 type Config struct {
 	// Bus carries the allocator's gossip and tracks the peers. Unless it implements [gossip.SizedBus],
-	// as mesh.Router does, set Bootstrap or Targets too. A type that wraps a mesh.Router must forward
-	// the ExpectedPeers method.
+	// as mesh.Router does, Bootstrap or Targets is required. A type that wraps a mesh.Router can forward
+	// the ExpectedPeers method instead.
 	//
 	// If Bus is nil, the allocator has the whole universe to itself. New then refuses the settings of
 	// a cluster, and a store in which other peers own ranges.
@@ -75,10 +77,9 @@ type Config struct {
 	// DefaultSubnet is the subnet used by calls that do not specify a subnet. It must overlap the
 	// universe. Zero means the whole universe.
 	DefaultSubnet netip.Prefix
-	// Bootstrap selects how the peers create the initial ring. Zero means Consensus(0), which is
-	// safe only if Targets or the Bus says how many peers to expect. Otherwise a peer that
-	// allocates before it has joined the cluster creates a ring alone, and its addresses duplicate
-	// the addresses of other peers. For a cluster of one host, use Consensus(1).
+	// Bootstrap selects how the peers create the initial ring. Zero means Consensus(0), which
+	// requires that Targets or the Bus says how many peers to expect. For a cluster of one host, use
+	// Consensus(1).
 	Bootstrap Bootstrap
 	// Birth is the former name of Bootstrap. It is used if Bootstrap is zero.
 	//
@@ -90,12 +91,11 @@ type Config struct {
 	// for another peer's ring before it allocates. Targets is called with locks held, so it must
 	// return quickly and must not call the allocator.
 	//
-	// If Targets is nil, the number comes from the Bus if it implements [gossip.SizedBus]. On any
-	// other bus it is 0, so the quorum of Consensus(0) can be as low as one; see Bootstrap.
+	// If Targets is nil, the number comes from the Bus if it implements [gossip.SizedBus].
 	Targets func() int
-	// Store persists the ring and the allocations. If it is nil, nothing is persisted, and
-	// addresses that are still in use may be allocated again after a restart. The caller closes the
-	// store after Run has returned.
+	// Store persists the ring and the allocations. It is required with a Bus. Use a [MemStore] only
+	// if no address stays in use after the program has exited. Without a Bus, nil means that nothing is
+	// persisted. The caller closes the store after Run has returned.
 	Store Store
 	// Adopt lists addresses that are already in use on this host. They are claimed before the first
 	// allocation. Addresses of the other IP family are ignored.
@@ -123,7 +123,8 @@ type Config struct {
 	// NoSpares keeps this peer from asking for addresses before it needs them. Set it in a program
 	// that needs only a few addresses or exits soon. By default, a peer takes over a part of any
 	// subnet whose free addresses would otherwise be lost with a single host; see
-	// [Allocator.Spread]. NoSpares is implied for an [Observer] without a Store.
+	// [Allocator.Spread]. A peer with NoSpares also votes on reclaims only to fill a vacancy, so set it
+	// in a program that has a [MemStore].
 	NoSpares bool
 	// Now returns the current time. Nil means time.Now.
 	Now func() time.Time
@@ -167,7 +168,7 @@ const (
 //
 // If n is less than 1, all reachable peers must vote, and at least a majority of the local peer and
 // its [Config.Targets]. Some reachable peers may run no allocator, so after 40 seconds that
-// majority alone is enough. If the number of targets is 0 or unknown, a peer that is alone
+// majority alone is enough. If the number of targets is 0, a peer that is alone
 // therefore creates the ring immediately. Until it meets another peer, it then allocates from the inside
 // of a large subnet, because it may yet join a cluster that uses the first addresses.
 func Consensus(n int) Bootstrap { return Bootstrap{mode: byConsensus, size: max(n, 0)} }
@@ -252,9 +253,19 @@ func (c Config) withDefaults() (Config, error) {
 	case c.ReclaimAfter < minReclaim:
 		return c, fmt.Errorf("ipam: reclaim after %v: less than %v", c.ReclaimAfter, minReclaim)
 	}
+
+	if c.Bus != nil {
+		if err := c.checkWithBus(); err != nil {
+			return c, err
+		}
+	}
 	if sized, ok := c.Bus.(gossip.SizedBus); ok && c.Targets == nil {
 		c.Targets = func() int { return sized.ExpectedPeers() - 1 }
 	}
+	if _, ok := c.Store.(optional.NoStore); ok {
+		c.Store = nil
+	}
+
 	if c.Now == nil {
 		c.Now = time.Now
 	}
@@ -264,6 +275,24 @@ func (c Config) withDefaults() (Config, error) {
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	return c, nil
 }
+
+// checkWithBus refuses the settings with which a cluster would allocate an address twice.
+func (c Config) checkWithBus() error {
+	// A peer that has not joined its cluster yet could not tell itself from a cluster of one.
+	sized, ok := c.Bus.(gossip.SizedBus)
+	busKnowsSize := ok && sized.ExpectedPeers() > 0
+	if c.Bootstrap.isZero() && c.Targets == nil && !busKnowsSize {
+		return errors.New("ipam: cluster size unknown; set Config.Bootstrap or Config.Targets, or implement gossip.SizedBus")
+	}
+
+	if c.Store == nil {
+		return errors.New("ipam: Config.Store is required with a bus; " + storeRemedy)
+	}
+	return nil
+}
+
+// storeRemedy ends the error for a missing store.
+const storeRemedy = "use OpenStore, or a MemStore if no address stays in use after the program has exited"
 
 // lowest6 returns ::/96. As an addr.Addr, these addresses cannot be told from IPv4 addresses. RFC
 // 4291 has deprecated them.

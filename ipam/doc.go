@@ -59,8 +59,8 @@
 // changes made by different peers merge without coordination.
 //
 // An [Allocator] runs over any [gossip.Bus], such as a mesh.Router or the in-memory bus in package
-// gossiptest. Unless the bus knows how many peers to expect, as a mesh.Router does, you must set
-// the size of the cluster (see the section on bootstrap below):
+// gossiptest. It then requires a [Store]. Unless the bus knows how many peers to expect, as those two
+// do, you must also set the size of the cluster (see the section on bootstrap below):
 //
 //	a, err := ipam.New(ipam.Config{
 //		Bus:       bus,
@@ -100,12 +100,9 @@
 // the program to choose a founder; see [Bootstrap]. By default they vote when the first address is
 // needed, and the quorum is derived from the number of peers that the bus expects.
 //
-// Warning: if the bus does not implement [gossip.SizedBus], and neither [Config.Bootstrap] nor
-// [Config.Targets] is set, a peer that sees no other member has a quorum of one. If it allocates
-// before it has joined the cluster, it takes the whole universe and hands out the same addresses as
-// the other peers. The allocator writes a warning to [Config.Log] when it creates such a ring. To
-// prevent it, set Bootstrap to [Consensus] with the initial size of the cluster, or to [Seed] or
-// [Observer]. [The transport guide] compares these options.
+// If the bus does not implement [gossip.SizedBus], [New] requires [Config.Bootstrap] or [Config.Targets].
+// Set Bootstrap to [Consensus] with the initial size of the cluster, or to [Seed] or [Observer].
+// [The transport guide] compares these options.
 //
 // Whenever the quorum is too small, each side of a partition may create its own ring and allocate
 // the same addresses. When the sides meet, one ring replaces the other. Peers keep the addresses

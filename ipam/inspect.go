@@ -68,3 +68,8 @@ func (a inspector) StoreError() error {
 	defer a.mu.Unlock()
 	return a.storeErr
 }
+
+func (a inspector) Durable() bool {
+	_, inMemory := a.store.(*MemStore)
+	return a.store != nil && !inMemory
+}

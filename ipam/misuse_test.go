@@ -43,10 +43,26 @@ func TestNewRefuses(t *testing.T) {
 			require.ErrorIs(t, err, c.want, what)
 		}
 	}
-	_, err := ipam.New(ipam.Config{Bus: bus, Universe: pfx("10.32.0.0/12")})
+	_, err := ipam.New(ipam.Config{Bus: bus, Universe: pfx("10.32.0.0/12"), Store: new(ipam.MemStore)})
 	require.NoError(t, err)
-	_, err = ipam.New(ipam.Config{Bus: bus, Universe: pfx("10.32.0.0/12")})
+	_, err = ipam.New(ipam.Config{Bus: bus, Universe: pfx("10.32.0.0/12"), Store: new(ipam.MemStore)})
 	require.ErrorIs(t, err, gossip.ErrChannelTaken)
+}
+
+// After a restart without a store, a peer would allocate the addresses that its workloads still use.
+func TestBusRequiresStore(t *testing.T) {
+	bus := gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: name(1)})
+	universe := netip.MustParsePrefix("10.32.0.0/24")
+
+	for _, bootstrap := range []ipam.Bootstrap{{}, ipam.Seed(name(1)), ipam.Observer()} {
+		_, err := ipam.New(ipam.Config{Bus: bus, Universe: universe, Bootstrap: bootstrap})
+		require.ErrorContains(t, err, "Config.Store is required")
+	}
+	_, err := ipam.NewBlockAllocator(ipam.BlockConfig{Bus: bus, Range: blockRange})
+	require.ErrorContains(t, err, "BlockConfig.Store is required")
+
+	_, err = ipam.New(ipam.Config{Universe: universe})
+	require.NoError(t, err, "a pool without a bus")
 }
 
 func TestCallsRefuse(t *testing.T) {
@@ -96,7 +112,7 @@ func TestAfterRun(t *testing.T) {
 // TestMalformedMessages: malformed messages are refused one by one, and stop nothing.
 func TestMalformedMessages(t *testing.T) {
 	bus := &loopback{self: gossip.Member{Name: name(1), UID: 1}}
-	a, err := ipam.New(ipam.Config{Bus: bus, Universe: netip.MustParsePrefix("10.32.0.0/24")})
+	a, err := ipam.New(ipam.Config{Bus: bus, Universe: netip.MustParsePrefix("10.32.0.0/24"), Bootstrap: ipam.Consensus(1), Store: new(ipam.MemStore)})
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
@@ -120,7 +136,7 @@ func TestMalformedMessages(t *testing.T) {
 // TestAllocationBudget: an allocation from our own ranges stays within its memory allocations.
 func TestAllocationBudget(t *testing.T) {
 	bus := &loopback{self: gossip.Member{Name: name(1), UID: 1}}
-	a, err := ipam.New(ipam.Config{Bus: bus, Universe: netip.MustParsePrefix("10.32.0.0/12"), Bootstrap: ipam.Consensus(1)})
+	a, err := ipam.New(ipam.Config{Bus: bus, Universe: netip.MustParsePrefix("10.32.0.0/12"), Bootstrap: ipam.Consensus(1), Store: ipam.NoStore{}})
 	require.NoError(t, err)
 	ctx := t.Context()
 	_, err = a.Allocate(ctx, "other", netip.Prefix{})

@@ -52,7 +52,8 @@ func TestRunNotCalledWithoutStore(t *testing.T) {
 		var log bytes.Buffer
 		a, err := ipam.New(ipam.Config{
 			Bus: gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: name(1)}), Universe: netip.MustParsePrefix("10.32.0.0/12"),
-			Log: slog.New(slog.NewTextHandler(&log, nil)),
+			Log:   slog.New(slog.NewTextHandler(&log, nil)),
+			Store: ipam.NoStore{},
 		})
 		require.NoError(t, err)
 		_, err = a.Allocate(t.Context(), "x", netip.Prefix{})
@@ -71,7 +72,7 @@ func TestStateBeforeRun(t *testing.T) {
 		w.pass(time.Second)
 		late := &node{name: name(1), carry: w.bus.Node(gossip.Member{Name: name(1)}), done: make(chan error, 1)}
 		var err error
-		late.Allocator, err = ipam.New(ipam.Config{Bus: late.carry, Universe: w.universe, Bootstrap: ipam.Consensus(2)})
+		late.Allocator, err = ipam.New(ipam.Config{Bus: late.carry, Universe: w.universe, Bootstrap: ipam.Consensus(2), Store: new(ipam.MemStore)})
 		require.NoError(t, err)
 		late.carry.Start()
 		w.pass(time.Second)

@@ -18,7 +18,7 @@ func Example_pools() {
 	bus := gossiptest.New(gossiptest.Config{})
 	node := bus.Node(gossip.Member{Name: 1})
 	pool := func(channel, universe string) *ipam.Allocator {
-		a, err := ipam.New(ipam.Config{Bus: node, Channel: channel, Universe: netip.MustParsePrefix(universe), Bootstrap: ipam.Consensus(1)})
+		a, err := ipam.New(ipam.Config{Bus: node, Channel: channel, Universe: netip.MustParsePrefix(universe), Bootstrap: ipam.Consensus(1), Store: new(ipam.MemStore)})
 		if err != nil {
 			log.Fatal(err)
 		}

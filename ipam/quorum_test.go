@@ -1,10 +1,7 @@
 package ipam_test
 
 import (
-	"bytes"
-	"log/slog"
 	"net/netip"
-	"strings"
 	"testing"
 	"time"
 
@@ -16,61 +13,52 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// loneBus reports a cluster of one host, as a mesh.Router without targets does.
-type loneBus struct{ gossip.Bus }
-
-func (loneBus) ExpectedPeers() int { return 1 }
-
 // emptyBus breaks the contract of gossip.SizedBus, as a stub would.
 type emptyBus struct{ gossip.Bus }
 
 func (emptyBus) ExpectedPeers() int { return 0 }
 
-// A gossiptest.Node does not implement gossip.SizedBus, so it stands for a bus that does not know its size.
-func TestWarnsOfUnknownClusterSize(t *testing.T) {
+// unsizedBus hides the ExpectedPeers method of a bus, as a wrapper that counts messages would.
+type unsizedBus struct{ gossip.Bus }
+
+// A peer that took itself for a cluster of one would allocate the same addresses as the other peers.
+func TestNewRequiresClusterSize(t *testing.T) {
 	for label, c := range map[string]struct {
 		configure func(*ipam.Config)
-		prepare   func(*world) // runs before the peer starts
-		warnings  int
+		refused   bool
 	}{
-		"alone":              {warnings: 1},
-		"explicit default":   {configure: consensus(0), warnings: 1},
-		"IPv6":               {configure: func(c *ipam.Config) { c.Universe = netip.MustParsePrefix("fd00::/64") }, warnings: 1},
-		"wrapped bus":        {configure: func(c *ipam.Config) { c.Bus = struct{ gossip.Bus }{sizedBus{c.Bus}} }, warnings: 1},
-		"bus expects nobody": {configure: func(c *ipam.Config) { c.Bus = emptyBus{c.Bus} }, warnings: 1},
-		"member never votes": {prepare: func(w *world) { w.memberOnly(2) }, warnings: 1},
+		"default":            {configure: func(*ipam.Config) {}, refused: true},
+		"explicit default":   {configure: consensus(0), refused: true},
+		"no seeds":           {configure: seed(), refused: true},
+		"IPv6":               {configure: func(c *ipam.Config) { c.Universe = netip.MustParsePrefix("fd00::/64") }, refused: true},
+		"bus expects nobody": {configure: func(c *ipam.Config) { c.Bus = emptyBus{c.Bus} }, refused: true},
 
-		"quorum of one":      {configure: consensus(1)},
-		"deprecated field":   {configure: func(c *ipam.Config) { c.Birth = ipam.Consensus(1) }},
-		"seed":               {configure: seed(1)},
-		"no targets":         {configure: func(c *ipam.Config) { c.Targets = func() int { return 0 } }},
-		"one-host mesh":      {configure: func(c *ipam.Config) { c.Bus = loneBus{c.Bus} }},
-		"another peer votes": {prepare: func(w *world) { w.start(2, nil) }},
-		"stored ring":        {prepare: func(w *world) { w.allocate(w.start(1, nil), "old"); w.stop(name(1)) }},
+		"quorum of one":    {configure: consensus(1)},
+		"deprecated field": {configure: func(c *ipam.Config) { c.Birth = ipam.Consensus(1) }},
+		"seed":             {configure: seed(1)},
+		"observer":         {configure: func(c *ipam.Config) { c.Bootstrap = ipam.Observer() }},
+		"manual":           {configure: func(c *ipam.Config) { c.Bootstrap = ipam.Manual() }},
+		"no targets":       {configure: func(c *ipam.Config) { c.Targets = func() int { return 0 } }},
+		"sized bus":        {configure: func(c *ipam.Config) { c.Bus = sizedBus{c.Bus} }},
+		"gossiptest":       {configure: func(c *ipam.Config) { c.Bus = c.Bus.(unsizedBus).Bus }},
 	} {
 		t.Run(label, func(t *testing.T) {
-			var log bytes.Buffer
-			inWorld(t, "10.32.0.0/24", gossiptest.Config{}, func(t *testing.T, w *world) {
-				if c.prepare != nil {
-					c.prepare(w)
-				}
-				a := w.start(1, func(config *ipam.Config) {
-					config.Log = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
-					if c.configure != nil {
-						c.configure(config)
-					}
-				})
-				w.allocate(a, "x")
-				w.pass(time.Minute)
-				w.allocate(a, "y")
-			})
-			require.Equal(t, c.warnings, strings.Count(log.String(), "cluster size unknown"), "%s", &log)
+			node := gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: name(1)})
+			config := ipam.Config{Bus: unsizedBus{node}, Universe: netip.MustParsePrefix("10.32.0.0/24"), Store: new(ipam.MemStore)}
+			c.configure(&config)
+
+			_, err := ipam.New(config)
+			if c.refused {
+				require.ErrorContains(t, err, "cluster size unknown; set Config.Bootstrap")
+			} else {
+				require.NoError(t, err)
+			}
 		})
 	}
 }
 
-// Two peers allocate before they have met. The default settings give both the same address, and each
-// remedy that docs/guides/transport.md lists prevents that.
+// Two peers allocate before they have met. Without targets, both get the same address, and each
+// setting that docs/guides/transport.md lists prevents that.
 func TestAllocateBeforeJoin(t *testing.T) {
 	for label, c := range map[string]struct {
 		first, second func(*ipam.Config)

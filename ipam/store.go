@@ -76,8 +76,10 @@ type Store interface {
 	Commit(c Change) error
 }
 
-// MemStore is an in-memory [Store]. It outlives an allocator, which makes it useful for testing
-// restarts. The zero value is an empty store, ready to use. It is safe for concurrent use.
+// MemStore is an in-memory [Store]. It suits tests, and programs whose addresses are no longer in use
+// once they have exited. It outlives an allocator, so a test can simulate a restart with it.
+//
+// The zero value is an empty store, ready to use. It is safe for concurrent use.
 type MemStore struct {
 	mu       sync.Mutex
 	state    []byte

@@ -77,6 +77,10 @@ func (w *world) start(i int, tweak func(*ipam.Config)) *node {
 	if tweak != nil {
 		tweak(&c)
 	}
+	if _, sized := c.Bus.(gossip.SizedBus); !sized && c.Targets == nil {
+		c.Targets = func() int { return 0 } // a wrapper hides the node's ExpectedPeers
+	}
+
 	var err error
 	n.Allocator, err = ipam.New(c)
 	require.NoError(w.t, err)

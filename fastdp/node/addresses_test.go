@@ -16,7 +16,7 @@ import (
 // TestExposedLocal checks that pods of this host see the addresses of clients outside the cluster, also those that Weave Net has attached.
 func TestExposedLocal(t *testing.T) {
 	bus := gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: 1, UID: 1})
-	allocator, err := ipam.New(ipam.Config{Bus: bus, Universe: netip.MustParsePrefix("10.32.0.0/16"), Bootstrap: ipam.Seed(1)})
+	allocator, err := ipam.New(ipam.Config{Bus: bus, Universe: netip.MustParsePrefix("10.32.0.0/16"), Bootstrap: ipam.Seed(1), Store: new(ipam.MemStore)})
 	require.NoError(t, err)
 	ended := make(chan error)
 	go func() { ended <- allocator.Run(t.Context()) }()

@@ -149,6 +149,7 @@ func (e *Engines) buildMesh(c Config) (err error) {
 func (e *Engines) buildAllocators(c Config) (err error) {
 	if c.IPAM.Universe.IsValid() {
 		c.IPAM.Bus, c.IPAM.Log = e.Router, c.Log
+		c.IPAM.Store = orNoStore(c.IPAM.Store)
 		presence.Use(&c.IPAM, e.Presence)
 		if e.IPAM, err = ipam.New(c.IPAM); err != nil {
 			return err
@@ -157,6 +158,7 @@ func (e *Engines) buildAllocators(c Config) (err error) {
 	if c.IPAM6 != nil {
 		config := *c.IPAM6
 		config.Bus, config.IPv4 = e.Router, e.IPAM
+		config.Store = orNoStore(config.Store)
 		e.IPAM6, err = ipam.NewBlockAllocator(config)
 	}
 	return err

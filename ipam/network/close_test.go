@@ -30,7 +30,7 @@ func meshPeers(t *testing.T) (configs []network.Config) {
 			Listen: netip.AddrPortFrom(addr, mesh.DefaultPort), Network: underlay.Host(addr),
 		})
 		require.NoError(t, err)
-		allocator, err := ipam.New(ipam.Config{Bus: router, Universe: prefix("10.32.0.0/16"), Bootstrap: ipam.Seed(1, 2, 3)})
+		allocator, err := ipam.New(ipam.Config{Bus: router, Universe: prefix("10.32.0.0/16"), Bootstrap: ipam.Seed(1, 2, 3), Store: new(ipam.MemStore)})
 		require.NoError(t, err)
 
 		go router.Run(t.Context())

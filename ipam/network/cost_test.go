@@ -44,7 +44,7 @@ func startBusyHost(tb testing.TB, networks, removed int) *busyHost {
 	require.NoError(tb, err)
 	bus := gossiptest.New(gossiptest.Config{})
 	node := bus.Node(gossip.Member{Name: 1, UID: 1})
-	addrs, err := ipam.New(ipam.Config{Bus: node, Universe: prefix("10.32.0.0/12")})
+	addrs, err := ipam.New(ipam.Config{Bus: node, Universe: prefix("10.32.0.0/12"), Store: new(ipam.MemStore)})
 	require.NoError(tb, err)
 	h.names, err = dns.New(dns.Config{Bus: node})
 	require.NoError(tb, err)

@@ -24,7 +24,7 @@ func Example() {
 	bus := gossiptest.New(gossiptest.Config{})
 	newHost := func(self gossip.Member) (*ipam.Allocator, *network.Registry) {
 		node := bus.Node(self)
-		addrs, err := ipam.New(ipam.Config{Bus: node, Universe: netip.MustParsePrefix("10.32.0.0/12"), Bootstrap: ipam.Seed(1, 2)})
+		addrs, err := ipam.New(ipam.Config{Bus: node, Universe: netip.MustParsePrefix("10.32.0.0/12"), Bootstrap: ipam.Seed(1, 2), Store: new(ipam.MemStore)})
 		if err != nil {
 			log.Fatal(err)
 		}

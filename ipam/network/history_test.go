@@ -291,7 +291,7 @@ func TestNewcomerWaitsForNetworks(t *testing.T) {
 		time.Sleep(time.Minute)
 
 		node := c.bus.Node(gossip.Member{Name: 9, UID: 1})
-		addrs, err := ipam.New(ipam.Config{Bus: node, Universe: c.universe})
+		addrs, err := ipam.New(ipam.Config{Bus: node, Universe: c.universe, Store: new(ipam.MemStore)})
 		require.NoError(t, err)
 		newcomer, err := network.New(network.Config{Bus: slowBus{node, 2 * time.Second}, IPAM: addrs})
 		require.NoError(t, err)

@@ -1,6 +1,7 @@
 package network_test
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -81,15 +82,20 @@ func simulate(t *testing.T, universe string, hosts, old int, test func(t *testin
 	})
 }
 
+// noStore implements optional.NoStore, like the store of a station without a directory.
+type noStore struct{ ipam.Store }
+
+func (noStore) StoresNothing() {}
+
 func (c *cluster) start(h *host, registry bool) {
 	node := c.bus.Node(gossip.Member{Name: h.name, UID: peer.UID(time.Now().UnixNano()), Nickname: fmt.Sprint("host", int(h.name))})
 	var err error
 	h.addrs, err = ipam.New(ipam.Config{
-		Bus: node, Universe: c.universe, Bootstrap: ipam.Seed(c.seeds...), Store: h.store, NoSpares: !registry,
+		Bus: node, Universe: c.universe, Bootstrap: ipam.Seed(c.seeds...), Store: cmp.Or[ipam.Store](h.store, noStore{}), NoSpares: !registry,
 		Rand: rand.New(rand.NewPCG(uint64(h.name), 0)),
 	})
 	require.NoError(c.t, err)
-	addrs6, err := ipam.NewBlockAllocator(ipam.BlockConfig{Bus: node, Range: prefix("fd00:1::/48")})
+	addrs6, err := ipam.NewBlockAllocator(ipam.BlockConfig{Bus: node, Range: prefix("fd00:1::/48"), Store: new(ipam.MemStore)})
 	require.NoError(c.t, err)
 	h.names, err = dns.New(dns.Config{Bus: node})
 	require.NoError(c.t, err)

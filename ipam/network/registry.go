@@ -43,10 +43,11 @@ type Config struct {
 	State []byte
 	// SaveState durably stores data, which replaces the data of earlier calls. The data holds the
 	// networks and their removals, this peer's offers, the backends and offers of other peers, and
-	// the expiry times of unused virtual addresses. If SaveState is nil, the networks last only as
-	// long as some peer is running, and the expiry times begin again after a restart. Run calls
-	// SaveState, SaveArchive and DeleteArchive one at a time, and repeats a call that has failed. Changes
-	// take effect without waiting for them. They must not call the Registry.
+	// the expiry times of unused virtual addresses. It is required, unless IPAM has an [ipam.MemStore] or
+	// no store. If it is nil, the networks last only as long as some peer is running.
+	//
+	// Run calls SaveState, SaveArchive and DeleteArchive one at a time, and repeats a call that has failed.
+	// Changes take effect without waiting for them. They must not call the Registry.
 	SaveState func([]byte) error
 	// Archive has the data of all calls of SaveArchive since the last call of DeleteArchive, in any order.
 	Archive [][]byte
@@ -146,6 +147,12 @@ func New(c Config) (*Registry, error) {
 	if c.Bus == nil || c.IPAM == nil {
 		return nil, errors.New("network: Config.Bus and Config.IPAM are required")
 	}
+
+	// After a restart of all peers, the addresses would survive without the networks that isolate them.
+	if c.SaveState == nil && inspect.Of(c.IPAM).Durable() {
+		return nil, errors.New("network: Config.SaveState is required, because the allocator stores its addresses; pass the saved data as Config.State in the next run")
+	}
+
 	stored, err := decodeState(c.State)
 	if err != nil {
 		return nil, fmt.Errorf("network: invalid Config.State: %w", err)

@@ -22,10 +22,9 @@ type JoinReceiver interface {
 // connected to them.
 //
 // Without it, a peer that has not joined yet appears to be a cluster of one. Package ipam then
-// creates an address ring alone and allocates duplicate addresses, unless it is told the size in
-// its own configuration. Unless the bus implements [SyncBus], [Map.WaitSync] and [State.WaitSync]
-// also return before any data has arrived, and Flush fails with [ErrUnreachable]. A type that wraps
-// a Bus must forward ExpectedPeers, because embedding the Bus interface hides the method.
+// requires the size in its own configuration. Unless the bus implements [SyncBus], [Map.WaitSync] and
+// [State.WaitSync] return before any data has arrived, and Flush fails with [ErrUnreachable]. A type
+// that wraps a Bus must forward ExpectedPeers, because embedding the Bus interface hides the method.
 type SizedBus interface {
 	Bus
 

@@ -187,6 +187,9 @@ func (n *Node) compose(s *compose.Sockets, found bool) error {
 	}
 	if n.store != nil {
 		config.IPAM.Store = n.store
+
+		// A station needs only its own network, which it creates again if no peer remembers it.
+		config.Networks.SaveState = func([]byte) error { return nil }
 	}
 	if c.Network.Addr().Is4() {
 		config.IPAM.Universe = c.Network

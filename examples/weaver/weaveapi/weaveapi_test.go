@@ -30,7 +30,7 @@ func (noHost) Vacate(context.Context, netip.Addr) error { return nil }
 func newAPI(t *testing.T) http.Handler {
 	self, other := peer.MustParse("01:00:00:00:02:00"), peer.MustParse("02:00:00:00:02:00")
 	bus := gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: self, UID: 1})
-	addresses, err := ipam.New(ipam.Config{Bus: bus, Universe: netip.MustParsePrefix("10.32.0.0/24"), Bootstrap: ipam.Seed(self, other)})
+	addresses, err := ipam.New(ipam.Config{Bus: bus, Universe: netip.MustParsePrefix("10.32.0.0/24"), Bootstrap: ipam.Seed(self, other), Store: new(ipam.MemStore)})
 	require.NoError(t, err)
 	names, err := dns.New(dns.Config{Bus: bus, Domain: "weave.local."})
 	require.NoError(t, err)

@@ -80,7 +80,7 @@ func TestFirstAttachBesideWeaveNet(t *testing.T) {
 			Network: network.Host("weave").TCP(), Listen: netip.AddrPortFrom(netip.IPv4Unspecified(), mesh.DefaultPort),
 		})
 		require.NoError(t, err)
-		allocator, err := ipam.New(ipam.Config{Bus: router, Universe: netip.MustParsePrefix("10.32.0.0/12"), Bootstrap: ipam.Seed(1)})
+		allocator, err := ipam.New(ipam.Config{Bus: router, Universe: netip.MustParsePrefix("10.32.0.0/12"), Bootstrap: ipam.Seed(1), Store: new(ipam.MemStore)})
 		require.NoError(t, err)
 		go func() { _ = router.Run(t.Context()) }()
 		go func() { _ = allocator.Run(t.Context()) }()

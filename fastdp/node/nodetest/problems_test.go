@@ -315,7 +315,7 @@ var provocations = map[problem.Code]provocation{
 		// Like a host of an earlier release, this peer has an allocator and knows nothing about movable workloads.
 		router, err := mesh.New(mesh.Config{Name: peer.Random(), Network: c.Host("old").TCP(), Targets: []string{"a"}, Password: []byte("secret")})
 		require.NoError(t, err)
-		allocator, err := ipam.New(ipam.Config{Bus: router, Universe: vm.Addresses[0].Masked()})
+		allocator, err := ipam.New(ipam.Config{Bus: router, Universe: vm.Addresses[0].Masked(), Store: new(ipam.MemStore)})
 		require.NoError(t, err)
 		var running sync.WaitGroup
 		t.Cleanup(running.Wait)

@@ -116,3 +116,10 @@ func VerifiesEncryption(link any) bool {
 	_, ok := link.(KernelLink)
 	return ok
 }
+
+// NoStore is an ipam.Store that stands for the absence of a store. The allocator never calls it, and
+// expects to find the ranges of its previous run in the rings of other peers.
+type NoStore interface {
+	// StoresNothing does nothing. It only distinguishes this interface from other stores.
+	StoresNothing()
+}

@@ -53,10 +53,10 @@ var engines = map[string]func() engine{
 	"gossip.Map":     func() engine { return must(gossip.NewMap(gossip.MapConfig{Bus: bus(), Channel: "kv"})) },
 	"gossiptest.Bus": func() engine { return gossiptest.New(gossiptest.Config{}) },
 	"ipam.BlockAllocator": func() engine {
-		return must(ipam.NewBlockAllocator(ipam.BlockConfig{Bus: bus(), Range: netip.MustParsePrefix("fd00::/64")}))
+		return must(ipam.NewBlockAllocator(ipam.BlockConfig{Bus: bus(), Range: netip.MustParsePrefix("fd00::/64"), Store: new(ipam.MemStore)}))
 	},
 	"ipam.Allocator": func() engine {
-		return must(ipam.New(ipam.Config{Bus: bus(), Universe: netip.MustParsePrefix("10.32.0.0/12")}))
+		return must(ipam.New(ipam.Config{Bus: bus(), Universe: netip.MustParsePrefix("10.32.0.0/12"), Store: new(ipam.MemStore)}))
 	},
 	"ipsec.Protector": func() engine { return must(ipsec.New(ipsec.Config{Kernel: ipsectest.NewKernel()})) },
 	"mesh.Router":     func() engine { return router() },
@@ -103,7 +103,7 @@ func runTwice(t *testing.T, e engine) {
 func TestWrongOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := router()
-		alloc := must(ipam.New(ipam.Config{Bus: r, Universe: netip.MustParsePrefix("10.32.0.0/12")}))
+		alloc := must(ipam.New(ipam.Config{Bus: r, Universe: netip.MustParsePrefix("10.32.0.0/12"), Store: new(ipam.MemStore)}))
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error)
 		go func() { done <- r.Run(ctx) }()
@@ -111,7 +111,7 @@ func TestWrongOrder(t *testing.T) {
 		time.Sleep(time.Second)
 		for what, err := range map[string]error{
 			"dns":    failure(dns.New(dns.Config{Bus: r})),
-			"ipam":   failure(ipam.New(ipam.Config{Bus: r, Universe: netip.MustParsePrefix("fd00::/64")})),
+			"ipam":   failure(ipam.New(ipam.Config{Bus: r, Universe: netip.MustParsePrefix("fd00::/64"), Store: new(ipam.MemStore)})),
 			"gossip": failure(gossip.NewState(r, "set", gossip.Set{}, gossip.DecodeSet, nil)),
 		} {
 			require.NoError(t, err, what)

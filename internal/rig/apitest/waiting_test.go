@@ -35,7 +35,7 @@ func TestFirstAddressNamesMissingHost(t *testing.T) {
 				}
 				router, err := mesh.New(mesh.Config{Name: peer.Random(), Network: network.Host(self), Targets: []string{other.String()}})
 				require.NoError(t, err)
-				a, err := ipam.New(ipam.Config{Bus: router, Universe: netip.MustParsePrefix("10.32.0.0/12"), Bootstrap: tt.bootstrap})
+				a, err := ipam.New(ipam.Config{Bus: router, Universe: netip.MustParsePrefix("10.32.0.0/12"), Bootstrap: tt.bootstrap, Store: new(ipam.MemStore)})
 				require.NoError(t, err)
 				ctx, stop := context.WithCancel(t.Context())
 				var running sync.WaitGroup

@@ -95,7 +95,7 @@ func (s *scenario) start(t *testing.T, random *rand.Rand, allocate bool) (router
 			})
 		}
 		if allocate {
-			a, err := ipam.New(ipam.Config{Bus: router, Universe: netip.MustParsePrefix("10.32.0.0/12")})
+			a, err := ipam.New(ipam.Config{Bus: router, Universe: netip.MustParsePrefix("10.32.0.0/12"), Store: new(ipam.MemStore)})
 			require.NoError(t, err)
 			runLater(a.Run)
 			requests.Go(func() {

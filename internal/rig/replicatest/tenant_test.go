@@ -74,13 +74,13 @@ func TestAddressPoolIsCreatedAgain(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
 		defer cancel()
 
-		unused := open(a, nil)
+		unused := open(a, new(ipam.MemStore))
 		require.NoError(t, unused.Close())
 		require.ErrorIs(t, unused.Prime(ctx), ipam.ErrClosed)
 		<-runEngine(t, unused.Run)
 
 		store := new(ipam.MemStore)
-		first, other := open(a, store), open(b, nil)
+		first, other := open(a, store), open(b, new(ipam.MemStore))
 		stopped := runEngine(t, first.Run)
 		runEngine(t, other.Run)
 		addr, err := first.Allocate(ctx, "web", netip.Prefix{})
@@ -104,7 +104,7 @@ func TestAddressPoolIsCreatedAgain(t *testing.T) {
 func TestBlockAllocatorIsCreatedAgain(t *testing.T) {
 	onEachBus(t, func(t *testing.T, a, _ gossip.Bus) {
 		for range 2 {
-			blocks, err := ipam.NewBlockAllocator(ipam.BlockConfig{Bus: a, Range: netip.MustParsePrefix("fd00::/48")})
+			blocks, err := ipam.NewBlockAllocator(ipam.BlockConfig{Bus: a, Range: netip.MustParsePrefix("fd00::/48"), Store: new(ipam.MemStore)})
 			require.NoError(t, err)
 			stopped := runEngine(t, blocks.Run)
 			require.NoError(t, blocks.Close())

@@ -20,6 +20,8 @@ type Allocator interface {
 	Unverified() map[string][]netip.Prefix
 	// StoreError returns the error of the last commit.
 	StoreError() error
+	// Durable reports whether the allocations outlive the process.
+	Durable() bool
 }
 
 // A Ring says which peer owns each address.

@@ -14,9 +14,9 @@
 // A node whose [gossip.Member] is a leaf forwards no broadcasts, and takes part in anti-entropy only in every
 // tenth interval. It gets the SDK's routine updates, such as new DNS names, 15 seconds late.
 //
-// A Node does not implement [gossip.SizedBus], so a node without other members appears to be a
-// cluster of one. Give an address allocator an explicit ipam.Config.Bootstrap. A Node has no targets
-// either, so [gossip.Map.WaitSync] does not wait for nodes behind a partition. Test that with package meshtest.
+// A Node has no targets, so a node behind a partition appears to be a cluster of one. [gossip.Map.WaitSync]
+// does not wait for the other nodes; test that with package meshtest. If a test allocates its first addresses
+// during a partition, give each allocator an explicit ipam.Config.Bootstrap.
 //
 // [TestBus] is a conformance suite for other implementations of gossip.Bus.
 package gossiptest

@@ -92,6 +92,9 @@ func (n *Node) Join(name string, r gossip.Receiver) (gossip.Sender, error) {
 // Self implements [gossip.Bus].
 func (n *Node) Self() gossip.Member { return n.self }
 
+// ExpectedPeers implements [gossip.SizedBus]. It returns 1, like a mesh.Router without targets.
+func (n *Node) ExpectedPeers() int { return 1 }
+
 // Member implements [gossip.Bus].
 func (n *Node) Member(name peer.Name) (gossip.Member, bool) {
 	n.bus.mu.Lock()

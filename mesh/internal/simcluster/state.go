@@ -58,7 +58,7 @@ func newSharedState(c *cluster) (*sharedState, error) {
 			return nil, err
 		}
 		b := m.newBus(h.member()) // its state has the host's nickname and reclaim delay
-		if _, err := ipam.New(ipam.Config{Bus: b, Universe: c.universe, Bootstrap: ipam.Observer()}); err != nil {
+		if _, err := ipam.New(ipam.Config{Bus: b, Universe: c.universe, Bootstrap: ipam.Observer(), Store: new(ipam.MemStore)}); err != nil {
 			return nil, err
 		}
 		if err := s.ring.merge(b.State()); err != nil {
@@ -164,7 +164,7 @@ func (s *sharedState) announceGroups(from *host, news overlay.Memberships) {
 
 // startAllocator runs an allocator until ctx is done.
 func (s *sharedState) startAllocator(ctx context.Context, b *bus, bootstrap ipam.Bootstrap) (*ipam.Allocator, error) {
-	a, err := ipam.New(ipam.Config{Bus: b, Universe: s.cluster.universe, Bootstrap: bootstrap, NoSpares: true})
+	a, err := ipam.New(ipam.Config{Bus: b, Universe: s.cluster.universe, Bootstrap: bootstrap, NoSpares: true, Store: new(ipam.MemStore)})
 	if err != nil {
 		return nil, err
 	}

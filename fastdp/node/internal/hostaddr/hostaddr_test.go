@@ -133,7 +133,7 @@ func TestExposedHostReturns(t *testing.T) {
 // runAllocator runs an allocator for the range 10.32.0.0/16 until the test ends.
 func runAllocator(t *testing.T) *ipam.Allocator {
 	bus := gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: 1, UID: 1})
-	allocator, err := ipam.New(ipam.Config{Bus: bus, Universe: netip.MustParsePrefix("10.32.0.0/16"), Bootstrap: ipam.Seed(1)})
+	allocator, err := ipam.New(ipam.Config{Bus: bus, Universe: netip.MustParsePrefix("10.32.0.0/16"), Bootstrap: ipam.Seed(1), Store: new(ipam.MemStore)})
 	require.NoError(t, err)
 	ended := make(chan error)
 	go func() { ended <- allocator.Run(t.Context()) }()

@@ -93,9 +93,9 @@ func openWithPools(t *testing.T, s *store.Store) (*Directory, overlayip.Pools) {
 	c := configOf(node, s)
 
 	var err error
-	c.Pools.V4, err = ipam.New(ipam.Config{Bus: node, Universe: firstAddr.Masked(), Bootstrap: ipam.Seed(1)})
+	c.Pools.V4, err = ipam.New(ipam.Config{Bus: node, Universe: firstAddr.Masked(), Bootstrap: ipam.Seed(1), Store: new(ipam.MemStore)})
 	require.NoError(t, err)
-	c.Pools.V6, err = ipam.NewBlockAllocator(ipam.BlockConfig{Bus: node, Range: netip.MustParsePrefix("fd00:1::/48")})
+	c.Pools.V6, err = ipam.NewBlockAllocator(ipam.BlockConfig{Bus: node, Range: netip.MustParsePrefix("fd00:1::/48"), Store: new(ipam.MemStore)})
 	require.NoError(t, err)
 	c.Networks, err = network.New(network.Config{Bus: node, IPAM: c.Pools.V4})
 	require.NoError(t, err)

@@ -22,7 +22,7 @@ import (
 
 func newRegistry(t *testing.T, subnet netip.Prefix) *network.Registry {
 	bus := gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: 1, UID: 1})
-	allocator, err := ipam.New(ipam.Config{Bus: bus, Universe: subnet})
+	allocator, err := ipam.New(ipam.Config{Bus: bus, Universe: subnet, Store: new(ipam.MemStore)})
 	require.NoError(t, err)
 	registry, err := network.New(network.Config{Bus: bus, IPAM: allocator})
 	require.NoError(t, err)
