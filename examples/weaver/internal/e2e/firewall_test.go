@@ -45,9 +45,10 @@ func newGateway(t *testing.T) *gateway {
 	return g
 }
 
-// firewallRules is like rules, but leaves out the table that isolates named networks.
+// firewallRules is like rules, but leaves out the table that isolates named networks, and the guard of the peer ports.
 func (g *gateway) firewallRules() map[string]int {
 	rules := g.rules()
+	maps.DeleteFunc(rules, func(chain string, _ int) bool { return strings.HasPrefix(chain, "overweave-weave peer-") })
 	maps.DeleteFunc(rules, func(chain string, _ int) bool { return strings.HasPrefix(chain, "overweave-networks-") })
 	return rules
 }

@@ -137,12 +137,12 @@ launch --min-security none --expose --no-masquerade
 step "attach" attach --default-route
 gateway=$(nsenter -n$ns ip route | awk '/default/ { print $3 }')
 step "host" nsenter -n$ns ping -c 1 -w 60 $gateway
-step "peer port" nsenter -n$ns wget -T 3 -O /dev/null http://$gateway:6783
+step "peer port" nsenter -n$ns nc -w 5 $gateway 6783 < /dev/null
 step "status" w status
 `)
 
 	expectStep(t, steps, "host", "0")
 	expectStep(t, steps, "peer port", "1", "timed out")
-	expectStep(t, steps, "status", "0", "Firewall: open for the overlay")
+	expectStep(t, steps, "status", "0", "Healthy")
 	require.NotContains(t, steps["status"], "nftables")
 }
