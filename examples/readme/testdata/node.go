@@ -4,7 +4,6 @@ import (
 	"fmt"
 
 	"github.com/overweave/overweave/fastdp/node"
-	"github.com/overweave/overweave/mesh"
 )
 
 func main() {
