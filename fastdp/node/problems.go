@@ -33,7 +33,7 @@ func (n *Node) problems(st *Status, attachments []workload.Record, routeConflict
 	list := slices.Concat(
 		n.conflicts.Problems(s, n.extraAddressProblems(st)),
 		s.Problems(),
-		diagnose.SecurityLevel(st.Mesh, n.lab),
+		diagnose.SecurityLevel(st.Mesh, diagnose.Leeway{Lab: n.lab, WorkloadPeers: n.settings.AllowWorkloadPeers}),
 		diagnose.Each(problem.GuardInactive.New, st.Host.Unguarded, st.Host.Unfiltered, st.Host.Unbacked),
 		n.changes.Problems(st.Mesh, st.IPAM), n.announced.Problems(),
 		n.identity.Problems(attachments, n.pools),

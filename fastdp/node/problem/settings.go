@@ -15,7 +15,7 @@ var settingKinds = []Kind{{
 	Warning: true,
 }, {
 	Code:    SecurityLowered,
-	Meaning: "The host admits peers without a password or with the legacy handshake, or has trusted subnets",
+	Meaning: "A setting admits peers or unencrypted traffic that the defaults refuse",
 	Remedy:  "once all hosts have a password and none runs Weave Net, set Settings.Mesh.MinSecurity to pake",
 	Warning: true,
 }, {

@@ -11,12 +11,17 @@ import (
 	"github.com/overweave/overweave/mesh"
 )
 
-// SecurityLevel returns the ways in which a router protects less than it does by default. In a lab, a missing
-// password is no problem.
-func SecurityLevel(m mesh.Status, lab bool) []problem.Problem {
+// Leeway holds the choices of a host that its router does not report.
+type Leeway struct {
+	Lab           bool // a missing password is no problem
+	WorkloadPeers bool // workloads may reach the peer ports
+}
+
+// SecurityLevel returns the ways in which a host protects less than it does by default.
+func SecurityLevel(m mesh.Status, l Leeway) []problem.Problem {
 	var text string
 	switch {
-	case !m.Encryption && !lab:
+	case !m.Encryption && !l.Lab:
 		text = "no password is set, so traffic is unencrypted and any host can join"
 	case m.MinSecurity == mesh.SecurityNone:
 		text = "any host can join although a password is set, because the minimum security is none"
@@ -28,6 +33,13 @@ func SecurityLevel(m mesh.Status, lab bool) []problem.Problem {
 	if m.Encryption && len(m.TrustedSubnets) > 0 {
 		p := problem.SecurityLowered.New("trusted subnets", "traffic to the peers in %v may be unencrypted, because they are trusted subnets", m.TrustedSubnets)
 		p.Remedy = fmt.Sprintf("remove %s, unless nobody else can read or send packets in those subnets", nodeext.TermTrustedSubnets)
+		list = append(list, p)
+	}
+
+	admitsStrangers := !m.Encryption || m.MinSecurity == mesh.SecurityNone
+	if l.WorkloadPeers && admitsStrangers {
+		p := problem.SecurityLowered.New("peer ports", "any workload can join as a peer, and so escape its network and its rules")
+		p.Remedy = fmt.Sprintf("set a password, or remove %s", nodeext.TermWorkloadPeers)
 		list = append(list, p)
 	}
 	return list

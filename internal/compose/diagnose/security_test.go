@@ -22,7 +22,7 @@ func TestSecurityLevel(t *testing.T) {
 		{mesh.SecurityLegacy, true, "guess the password offline"},
 		{mesh.SecurityPAKE, false, ""},
 	} {
-		problems := SecurityLevel(mesh.Status{Encryption: tt.level != "", MinSecurity: tt.level}, tt.lab)
+		problems := SecurityLevel(mesh.Status{Encryption: tt.level != "", MinSecurity: tt.level}, Leeway{Lab: tt.lab})
 		if tt.want == "" {
 			require.Empty(t, problems, "%+v", tt)
 			continue

@@ -20,6 +20,7 @@ const (
 	TermSetName        Term = "set Settings.Mesh.Name to"
 	TermMinSecurity    Term = "set Settings.Mesh.MinSecurity to"
 	TermTrustedSubnets Term = "Settings.Mesh.TrustedSubnets"
+	TermWorkloadPeers  Term = "Settings.AllowWorkloadPeers"
 	TermOverlays       Term = "Settings.Overlays"
 	TermUplinkRate     Term = "Settings.UplinkRate"
 	TermResolverAddr   Term = "Settings.ResolverAddr, or set Settings.NoDNS"

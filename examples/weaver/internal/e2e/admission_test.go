@@ -67,6 +67,7 @@ func TestNewHostNeedsAGoodPassword(t *testing.T) {
 	h.runsWith(mesh.SecurityPAKE, nil, "--password="+rand.Text())
 	h.runsWith(mesh.SecurityLegacy, isLowered, "--password="+rand.Text(), "--min-security=legacy")
 	h.runsWith("", isLowered, "--min-security=none")
+	h.runsWith("", slices.Concat(isLowered, isLowered), "--min-security=none", "--allow-workload-peers")
 	h.fails("no password is set")
 }
 

@@ -12,6 +12,7 @@ var Terms = nodeext.Terms{
 	nodeext.TermSetName:        "launch it with --name",
 	nodeext.TermMinSecurity:    "pass --min-security",
 	nodeext.TermTrustedSubnets: "--trusted-subnets",
+	nodeext.TermWorkloadPeers:  "--allow-workload-peers",
 	nodeext.TermOverlays:       "--overlays",
 	nodeext.TermUplinkRate:     "--uplink-rate",
 	nodeext.TermResolverAddr:   "--dns-listen-address, or use --no-dns",
