@@ -39,6 +39,10 @@ func Reset(ctx context.Context, c Config) (err error) {
 		return explain(err, options.Terms)
 	}
 	defer func() { err = errors.Join(err, state.Close()) }()
+	if options.Inspect != nil {
+		return options.Inspect(state)
+	}
+
 	port := s.Mesh.Listen.Port()
 	if err := checkStopped(m, options, state, port); err != nil {
 		return err

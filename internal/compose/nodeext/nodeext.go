@@ -41,6 +41,9 @@ type Options struct {
 	Prepare func(State) (*Import, error)
 	// Handover makes node.Reset leave the devices in place. It is called with the state file instead.
 	Handover func(State) error
+	// Inspect is like Handover for a caller that only reads the state file. The peer port may be in use then, as it
+	// is while a service manager keeps the node's sockets.
+	Inspect func(State) error
 	// DryRun makes node.Join only check that it could start, and return no node. Join calls Prepare, but opens
 	// none of its ports and changes nothing. If all checks pass, it calls DryRun with the hostnet.Mode that it would use.
 	DryRun func(mode string)

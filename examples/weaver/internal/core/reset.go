@@ -24,6 +24,21 @@ func Handover(c Config, f func(nodeext.State) error) error {
 	options := c.options()
 	options.Handover = f
 	options.Prepare = func(nodeext.State) (*nodeext.Import, error) { return nil, checkControlSocket(c.HTTPAddr) }
+	return reset(c, options)
+}
+
+// Inspect calls f with the state file of a daemon that is not running. f must not write to that file.
+func Inspect(c Config, f func(State) error) error {
+	if err := checkControlSocket(c.HTTPAddr); err != nil {
+		return err
+	}
+
+	options := c.options()
+	options.Inspect = f
+	return reset(c, options)
+}
+
+func reset(c Config, options nodeext.Options) error {
 	config := nodeConfig(c, nil)
 	nodeext.Extend(&config, options)
 	return Reword(node.Reset(context.Background(), config))

@@ -50,10 +50,10 @@ func checkPassword(c core.Config, state core.State) error {
 // CheckPrevious returns the error with which [Feature.Prepare] would refuse a start. It returns nil if the daemon
 // is running, or if the state file cannot be read.
 func CheckPrevious(c core.Config) error {
-	if len(c.Password) > 0 || !c.HasStore() || c.IsRunning() {
+	if len(c.Password) > 0 || !c.HasStore() {
 		return nil
 	}
-	if err := core.Handover(c, func(s core.State) error { return checkPassword(c, s) }); errors.Is(err, errPasswordLost) {
+	if err := core.Inspect(c, func(s core.State) error { return checkPassword(c, s) }); errors.Is(err, errPasswordLost) {
 		return err
 	}
 	return nil

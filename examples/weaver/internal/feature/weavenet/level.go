@@ -56,7 +56,7 @@ func (c Config) takesOver(daemon core.Config) bool {
 
 	var data dataFile
 	if daemon.HasState() {
-		_ = core.Handover(daemon, func(s nodeext.State) error { // it fails if the daemon is running, and so imports nothing
+		_ = core.Inspect(daemon, func(s nodeext.State) error { // it fails if the daemon is running, and so imports nothing
 			data = findImport(daemon, s.ShortID() != 0, lastFile(s), readWeaveNet)
 			return nil
 		})
