@@ -102,6 +102,8 @@ type State interface {
 	Set(key string, v any) error
 	// Addresses returns the addresses of the stored workloads, by ID.
 	Addresses() (map[string][]netip.Prefix, error)
+	// Kept returns the IDs of the stored workloads that are kept, including the movable workloads.
+	Kept() ([]string, error)
 	// ForgetDevices clears the list of the devices that previous runs have created.
 	ForgetDevices() error
 }

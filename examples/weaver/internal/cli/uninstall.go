@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/docker"
 	"github.com/overweave/overweave/examples/weaver/internal/install"
@@ -26,15 +27,17 @@ func newUninstall() *cobra.Command {
 rules, which disconnects all containers. The command names the Docker networks and containers that remain.
 Remove them, and repeat it.
 
-The password and the daemon's data stay, unless you pass --purge. The host's address ranges stay
-reserved, so run "weaver leave" first if the host will not return.`,
+The password and the daemon's data stay, unless you pass --purge. That flag needs --force while
+the data holds kept workloads that no other host has. The host's address ranges stay reserved, so run
+"weaver leave" first if the host will not return.`,
 		Example: "  weaver leave && weaver uninstall --purge",
 		Args:    cobra.NoArgs,
 	}
 	purge := cmd.Flags().Bool("purge", false, "also remove the password, the daemon's data, its unused Docker networks, and the executable if install has put it there")
+	force := cmd.Flags().Bool("force", false, "with --purge, also delete the kept workloads that no other host has")
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		return uninstallService(cmd.Context(), cmd.OutOrStdout(), *purge)
+		return uninstallService(cmd.Context(), cmd.OutOrStdout(), *purge, *force)
 	}
 	return cmd
 }
@@ -47,7 +50,7 @@ type removal struct {
 	record  install.Record
 }
 
-func uninstallService(ctx context.Context, out io.Writer, purge bool) error {
+func uninstallService(ctx context.Context, out io.Writer, purge, force bool) error {
 	unlock, err := install.Lock()
 	if err != nil {
 		return err
@@ -68,6 +71,12 @@ func uninstallService(ctx context.Context, out io.Writer, purge bool) error {
 	if service.File == "" && !r.record.Removed && noPassword != nil {
 		_, err := fmt.Fprintln(out, install.Unit, "is not installed.")
 		return err
+	}
+
+	if purge && !force {
+		if err := r.checkKept(ctx); err != nil {
+			return err
+		}
 	}
 
 	if service.File != "" {
@@ -93,6 +102,59 @@ func (r *removal) load() (err error) {
 		r.config = r.config.withOptions(parseOptions(r.record.Flags))
 	}
 	return nil
+}
+
+// daemon returns as much of the daemon's configuration as the removal needs. Other flags may be invalid, or name
+// files that are gone, which must not prevent the removal.
+func (r *removal) daemon() launch.Config {
+	return r.config.withOptions(parseOptions(r.config.locatingFlags())).daemon
+}
+
+// checkKept returns an error if a purge would delete the only record of a kept workload.
+func (r *removal) checkKept(ctx context.Context) error {
+	ids, err := keptOnlyHere(ctx, r.daemon())
+	if err != nil {
+		return fmt.Errorf("look for kept workloads: %w; nothing was removed; pass --force to delete the data all the same", err)
+	}
+	if len(ids) == 0 {
+		return nil
+	}
+
+	start := ""
+	if r.service.PID == 0 {
+		start = "start the daemon, "
+	}
+	return fmt.Errorf(`--purge would delete the addresses, names and lists of these kept workloads: %s; nothing was removed; `+
+		`%ssave them with "weaver export" and release each with "weaver detach --id ID", or pass --force`, escape.Line(install.Abridge(ids)), start)
+}
+
+// keptOnlyHere returns the IDs of the kept workloads that may exist on no other host. The other hosts have a copy
+// of a movable workload, but only a running daemon can confirm that there are any other hosts.
+func keptOnlyHere(ctx context.Context, daemon launch.Config) (ids []string, err error) {
+	if !daemon.HasState() {
+		return nil, nil
+	}
+
+	if !daemon.IsRunning() {
+		stopped, err := daemon.WithDefaults()
+		if err != nil {
+			return nil, err
+		}
+		err = core.Inspect(stopped, func(s core.State) (err error) {
+			ids, err = s.Kept()
+			return err
+		})
+		return ids, err
+	}
+
+	report, err := reportOf(ctx, daemon)
+	for _, a := range report.Attachments {
+		copied := a.Movable && len(report.Router.Connections) > 0
+		if a.Keep && !copied {
+			ids = append(ids, a.ID)
+		}
+	}
+	return ids, err
 }
 
 // removeService stops the daemon, and removes the unit, the settings and the files for other programs.
@@ -137,8 +199,7 @@ func (s serviceConfig) locatingFlags() (words []string) {
 
 // cleanUp removes the devices, rules and Docker networks of the stopped daemon.
 func (r *removal) cleanUp(ctx context.Context, purge bool) error {
-	// Other flags may be invalid, or name files that are gone, which must not prevent the cleanup.
-	daemon := r.config.withOptions(parseOptions(r.config.locatingFlags())).daemon
+	daemon := r.daemon()
 
 	if r.service.File == "" && daemon.IsRunning() {
 		if purge {

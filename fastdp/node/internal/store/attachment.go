@@ -196,3 +196,14 @@ func (s *Store) Addresses() (map[string][]netip.Prefix, error) {
 	}
 	return byID, err
 }
+
+// Kept implements [nodeext.State].
+func (s *Store) Kept() (ids []string, err error) {
+	list, err := s.Attachments()
+	for _, a := range list {
+		if a.Keep {
+			ids = append(ids, a.ID)
+		}
+	}
+	return ids, err
+}

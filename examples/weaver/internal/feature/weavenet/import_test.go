@@ -161,6 +161,7 @@ type state struct {
 
 func (s *state) Name() peer.Name                               { return s.name }
 func (s *state) ShortID() peer.ShortID                         { return s.shortID }
+func (s *state) Kept() ([]string, error)                       { return nil, nil }
 func (s *state) Addresses() (map[string][]netip.Prefix, error) { return s.addresses, nil }
 
 func (s *state) Get(_ string, v any) bool {
