@@ -40,6 +40,9 @@ type Operator struct {
 // Revoke makes all peers refuse a peer, by its name and, unless the key is zero, by its key. It waits for
 // the members of the mesh that take this operator's orders. Offline peers learn of the revocation when
 // they return.
+//
+// Revoke alone does not keep a stolen host out. That host still has the password, and can return under a new name
+// and key. Call [Operator.Rotate] next, and treat the host as a member until Rotate has succeeded.
 func (o Operator) Revoke(ctx context.Context, id peer.Identity) error {
 	return o.revocation(ctx, "revoke", &order{kind: kindRevoke, target: id})
 }
@@ -76,6 +79,8 @@ func (o Operator) revocation(ctx context.Context, step string, ord *order) error
 // when all recipients have carried out the previous step. A recipient that is offline or
 // partitioned therefore delays the rotation, but is never locked out. After an error, call Rotate
 // again with the same password.
+//
+// The password should be random. Rotate does not judge its strength, and a router refuses only placeholders.
 //
 // All other peers lose their connections 30 seconds after the last step. The recipients must include the
 // peer behind Cluster, and the caller must have confirmed that their keys belong to trusted hosts.

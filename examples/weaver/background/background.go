@@ -30,7 +30,7 @@ type Service struct {
 type Job struct {
 	Args    []string // arguments for this executable
 	Env     []string // in addition to the usual environment; it may contain passwords
-	Restart bool     // restart the process whenever it exits, except after Stop
+	Restart bool     // restart the process whenever it exits, except after Stop and after the exit status 78
 }
 
 // State is the state of a service.

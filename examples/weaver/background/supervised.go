@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/examples/weaver/file"
+	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/format/textfile"
 )
@@ -175,8 +176,8 @@ func (s supervised) log(ctx context.Context, out io.Writer, follow bool) error {
 	}
 }
 
-// Supervise runs the job of the service in dir, and restarts the job when it exits. It stops the
-// job when ctx is canceled. If the supervisor is killed, the kernel stops the job.
+// Supervise runs the job of the service in dir, and restarts the job when it exits, unless the job has
+// refused its settings. It stops the job when ctx is canceled. If the supervisor is killed, the kernel stops the job.
 func Supervise(ctx context.Context, dir string) error {
 	s := supervised{Service{Dir: dir}}
 	job, err := s.Job()
@@ -216,6 +217,10 @@ func Supervise(ctx context.Context, dir string) error {
 		if ctx.Err() != nil || !job.Restart {
 			return nil
 		}
+		if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == systemdunit.ExitRefused {
+			return nil // the last line of the log says why
+		}
+
 		if time.Since(begun) > steady {
 			retry.Reset()
 		}

@@ -28,6 +28,8 @@ type Command struct {
 	// Supported reports whether the daemon has an option.
 	Supported func(option string) bool
 
+	// Check, if not nil, is called before the daemon starts or restarts with a job. An error prevents that.
+	Check func(ctx context.Context, job background.Job) error
 	// Retire, if not nil, is called with the daemon's control socket after the daemon has stopped.
 	Retire func(ctx context.Context, socket string) error
 

@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/background"
 	"github.com/overweave/overweave/examples/weaver/daemon"
+	"github.com/overweave/overweave/examples/weaver/internal/feature/weavenet"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/host/device"
 )
@@ -51,10 +52,36 @@ func (c *Command) launch(ctx context.Context, args []string) error {
 	if o.password != "" {
 		job.Env = append(job.Env, "WEAVE_PASSWORD="+o.password)
 	}
+	if err := c.check(ctx, job); err != nil {
+		return failure{exitFailure, "ERROR: the daemon was not started: " + err.Error()}
+	}
+
 	if err := c.Service.Start(ctx, job); err != nil {
 		return err
 	}
 	return c.awaitDaemon(ctx)
+}
+
+// restart restarts the daemon with its job, which an earlier release may have written.
+func (c *Command) restart(ctx context.Context) error {
+	if job, err := c.Service.Job(); err == nil { // Restart explains a missing job
+		if err := c.check(ctx, job); err != nil {
+			return failure{exitFailure, "ERROR: the daemon was not restarted: " + err.Error() +
+				"\nTo change its options, run 'weave stop' and 'weave launch'."}
+		}
+	}
+
+	if err := c.Service.Restart(ctx); err != nil {
+		return err
+	}
+	return c.awaitDaemon(ctx)
+}
+
+func (c *Command) check(ctx context.Context, job background.Job) error {
+	if c.Check == nil {
+		return nil
+	}
+	return c.Check(ctx, job)
 }
 
 // daemonArgs returns the arguments for the daemon, with the defaults of Weave Net.
@@ -190,10 +217,7 @@ func (c *Command) daemon(ctx context.Context, args []string) error {
 		fmt.Fprintln(c.Out, st.PID)
 		return nil
 	case "restart":
-		if err := c.Service.Restart(ctx); err != nil {
-			return err
-		}
-		return c.awaitDaemon(ctx)
+		return c.restart(ctx)
 	case "log", "log -f":
 		return c.Service.Log(ctx, c.Out, what != "log")
 	}
@@ -204,7 +228,7 @@ func (c *Command) daemon(ctx context.Context, args []string) error {
 // containers that were created through the proxy cannot start without it.
 func (c *Command) removeFiles() error {
 	var errs []error
-	for _, name := range []string{"weaver.db", "ipam.db", "ipam6.db", "names.cache", "set-aside.json", "policies.json"} {
+	for _, name := range []string{"weaver.db", "ipam.db", "ipam6.db", "names.cache", "set-aside.json", "policies.json", weavenet.LevelFile} {
 		if err := os.Remove(filepath.Join(c.Service.Dir, name)); !errors.Is(err, os.ErrNotExist) {
 			errs = append(errs, err)
 		}

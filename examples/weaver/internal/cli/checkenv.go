@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"errors"
 	"fmt"
 
@@ -8,6 +9,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/systemd"
+	"github.com/overweave/overweave/examples/weaver/internal/install"
 	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
 )
 
@@ -15,9 +17,12 @@ func newCheckEnv() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "check-env [FILE]",
 		Short: "Validate the environment file of the systemd service",
-		Long: "Find invalid flags, and settings that systemd would ignore, in the service's environment file, by\n" +
-			"default /etc/default/weaver. The command also warns about stray characters in the password, and\n" +
-			"otherwise prints nothing if the file is valid. The service runs it before each start.",
+		Long: `Find invalid flags, settings that the daemon would refuse, and lines that systemd would ignore in the
+service's environment file, /etc/default/weaver. The command also fails if a restart would cut off peers
+that use the legacy handshake. It warns about stray characters in the password, and otherwise prints
+nothing if the file is valid. The packages run it before they restart the daemon.
+
+Another FILE may be meant for another host, so the command does not open the files that it names.`,
 		Example: "  weaver check-env && systemctl restart weaver",
 		Args:    cobra.MaximumNArgs(1),
 	}
@@ -26,7 +31,15 @@ func newCheckEnv() *cobra.Command {
 	byUnit := cmd.Flags().Bool("handover", false, "")
 	cmd.Flags().Lookup("handover").Hidden = true
 
+	// The packages pass this flag for the units of "weave launch", which have no environment file.
+	unit := cmd.Flags().String("unit", "", "")
+	cmd.Flags().Lookup("unit").Hidden = true
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if *unit != "" {
+			return checkUnit(cmd.Context(), *unit)
+		}
+
 		path := systemdunit.EnvironmentFile
 		if len(args) > 0 {
 			path = args[0]
@@ -44,18 +57,73 @@ func newCheckEnv() *cobra.Command {
 		if surplus := core.PasswordSurplus(file.PasswordValue()); surplus != "" {
 			fmt.Fprintf(cmd.ErrOrStderr(), "warning: the password has %s, which is part of the password\n", surplus)
 		}
-		return checkSavedFlags(path, file)
+
+		if path == systemdunit.EnvironmentFile {
+			return checkService(cmd.Context())
+		}
+		if err := checkForeignSettings(file); err != nil {
+			return fmt.Errorf("%s: %w", path, err)
+		}
+		return nil
 	}
 	return cmd
 }
 
-// checkSavedFlags parses the flags in a settings file. It does not open the files that they name, so
-// that it also works on another host.
-func checkSavedFlags(path string, file systemd.Settings) error {
-	cmd := &cobra.Command{Use: "launch"}
-	addLaunchFlags(cmd.Flags())
-	if err := errors.Join(parseEach(cmd, optionsOfFile(file).Words())...); err != nil {
-		return fmt.Errorf("%s: %w", path, err)
+// checkService returns an error unless the service can restart with its settings and keep its neighbours.
+func checkService(ctx context.Context) error {
+	service := install.Inspect(ctx)
+	s, err := installedConfig(service)
+
+	switch {
+	case err != nil:
+		return err
+	case s.invalid != nil: // it names the file
+		return s.invalid
+	case s.overridden:
+		return checkProcess(ctx, service)
+	}
+
+	if err := s.checkRestart(ctx); err != nil {
+		return fmt.Errorf("%s: %w", systemdunit.EnvironmentFile, err)
 	}
 	return nil
+}
+
+func checkUnit(ctx context.Context, name string) error {
+	state, err := systemdunit.Show(ctx, name)
+	if err != nil {
+		return err
+	}
+	if err := checkProcess(ctx, install.Service{State: state}); err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	return nil
+}
+
+// checkForeignSettings checks a settings file as far as that is possible without the host that it is meant for.
+func checkForeignSettings(file systemd.Settings) error {
+	options := optionsOfFile(file)
+
+	cmd := &cobra.Command{Use: "launch"}
+	flags := addLaunchFlags(cmd.Flags())
+	flags.reader.Env = append([]string{}, file.Env...) // nil would mean the user's variables
+
+	// The file of --config may hold any other flag.
+	if err := errors.Join(parseEach(cmd, options.Words())...); err != nil || options.Has(configFlag) {
+		return err
+	}
+
+	daemon, err := flags.values(options.Peers)
+	if err != nil {
+		return err
+	}
+	if err := daemon.Validate(); err != nil || options.Has("password-file") {
+		return err
+	}
+
+	// The files of this host say nothing about the other host, which may have a cluster already.
+	daemon.DBPrefix = ""
+	daemon.Security.Joining = true
+	_, err = daemon.Secure()
+	return err
 }

@@ -60,6 +60,7 @@ func TestLaunchFlags(t *testing.T) {
 		require.NoError(t, err, typed)
 		expected.Log, got.Log = nil, nil
 		expected.Gaps, got.Gaps = nil, nil
+		expected.PasswordSlips, got.PasswordSlips = nil, nil
 		require.Equal(t, expected, got, typed)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/install"
 	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
 	"github.com/overweave/overweave/internal/format/textfile"
+	"github.com/overweave/overweave/mesh"
 )
 
 func newInstall() *cobra.Command {
@@ -21,7 +22,7 @@ func newInstall() *cobra.Command {
 		Use:   "install [PEER...]",
 		Short: "Run the daemon as a service that starts at boot",
 		Long: `Run the daemon as a systemd service that starts at boot, before Docker, and report on each peer. The
-command takes the peers and flags of "weaver launch", but requires a password. It copies the password to
+command takes the peers and flags of "weaver launch", and has the same defaults. It copies the password to
 ` + install.PasswordFile + `, unless its file is below /etc.
 
 On an installed host, the command upgrades the program if it has no arguments. With arguments, it replaces
@@ -29,6 +30,7 @@ all settings; "weaver set" changes only some. It refuses or undoes a change that
 The daemon restarts only if it runs another executable or has other settings.`,
 		Example: `  weaver install --password-file weaver-password --plugin host2
   weaver install    # upgrade to this executable, and keep the settings
+  weaver set | ./weaver install --config /dev/stdin --allow-tcp-control    # upgrade, and add a flag
   weaver install --config weaver.yaml --dry-run --json`,
 	}
 	mode := addServiceFlags(cmd, "print the result as JSON")
@@ -54,6 +56,7 @@ The daemon restarts only if it runs another executable or has other settings.`,
 // An installation is the input of "weaver install".
 type installation struct {
 	password    string // from the environment
+	lab         bool   // see inLab
 	config      layer
 	commandLine layer
 
@@ -64,6 +67,7 @@ type installation struct {
 
 func installationOf(cmd *cobra.Command, peers []string) (i installation, err error) {
 	i.password = os.Getenv(core.PasswordVariable)
+	i.lab = inLab()
 
 	i.commandLine.origin = fromCommandLine
 	i.commandLine.options, err = givenOptions(cmd.Flags(), peers)
@@ -103,15 +107,20 @@ func (i *installation) parseConfig(text []byte) (err error) {
 	return err
 }
 
+// isEmpty reports whether the command has no flags of launch and no peers, as in an upgrade.
+func (i installation) isEmpty() bool {
+	return !i.shown && i.config.options.IsEmpty() && i.commandLine.options.IsEmpty()
+}
+
 // choose sets the next configuration of a change.
 func (i installation) choose(c *serviceChange) (err error) {
 	c.program = true
 	installed := isInstalled(c.service, c.old)
 
-	if installed && !i.shown && i.config.options.IsEmpty() && i.commandLine.options.IsEmpty() {
+	if installed && i.isEmpty() {
 		// A password in the environment may be a setting, or a leftover from an earlier command.
 		if i.password == "" || slices.Contains(c.old.passwords(), i.password) {
-			return c.keepSettings()
+			return i.keepSettings(c)
 		}
 		if !c.force && c.old.hasMoreThanPassword() {
 			return fmt.Errorf("$%s differs from the service's password, so this command would replace all settings; "+
@@ -132,10 +141,8 @@ func (i installation) choose(c *serviceChange) (err error) {
 	c.newSettings = true
 	c.newPeers = !c.next.daemon.Resume && !keepsPeers
 
-	// An administrator who has set up the service by hand need not have asked for "--min-security none".
-	staysUnencrypted := i.shown && installed && !c.requiresPassword() && c.old.sameDaemon(c.next)
-	if err := c.next.checkPassword(); err != nil && !staysUnencrypted {
-		return err
+	if err := c.checkPasswords(); err != nil {
+		return suggestOwnPassword(err)
 	}
 	return c.checkOmitted()
 }
@@ -159,10 +166,8 @@ func (i installation) replace(old serviceConfig) (serviceConfig, error) {
 		given = true
 	}
 	layers = append(layers, i.config, i.commandLine)
-	if given || keepsPassword {
-		layers = append(layers, pakeByDefault())
-	}
 
+	old.file = old.file.WithLab(i.lab)
 	s := old.with(layers...)
 	if i.hadPassword && len(s.passwords()) == 0 && !hasPasswordFlag(i.commandLine.options) {
 		return s, fmt.Errorf("the settings in %s need a password, which this host does not have; pass --password-file FILE", i.config.origin)
@@ -181,24 +186,43 @@ func (i installation) replace(old serviceConfig) (serviceConfig, error) {
 }
 
 // keepSettings makes the present settings the next configuration.
-func (c *serviceChange) keepSettings() error {
+func (i installation) keepSettings(c *serviceChange) error {
+	c.next = c.old
+	if i.lab && !c.old.daemon.Lab && !c.old.overridden && c.old.invalid == nil {
+		c.next.file = c.old.file.WithLab(true)
+		c.next = c.next.with()
+		c.newSettings = true
+	}
+
 	if c.old.invalid != nil {
-		return fmt.Errorf("%w; nothing was changed", c.old.invalid)
+		return c.refuseUpgrade(c.old.invalid)
 	}
 
 	// An edit of the settings file may have lost the password since the daemon started.
-	c.next = c.old
-	if !c.next.overridden && c.requiresPassword() && c.next.checkPassword() != nil {
-		return errPasswordDropped
+	err := c.checkPasswords()
+	if err == nil || errors.Is(err, errPasswordDropped) {
+		return err
 	}
-	return nil
+	return c.refuseUpgrade(fmt.Errorf("%s: %w", systemdunit.EnvironmentFile, err))
+}
+
+// refuseUpgrade explains how to add the flag that an error asks for. "weaver install FLAG" would replace all
+// settings, and "weaver set FLAG" would restart the installed release, which may not know the flag.
+func (c *serviceChange) refuseUpgrade(err error) error {
+	if c.old.malformed {
+		return fmt.Errorf("%w; nothing was changed", err)
+	}
+	return fmt.Errorf("%w; nothing was changed; to add a flag and keep the other settings, run: weaver set | %s install --config /dev/stdin FLAG",
+		err, shellWords(os.Args[:1]))
 }
 
 // hasMoreThanPassword reports whether the options have anything that "weaver install" does not set by itself.
 func (s serviceConfig) hasMoreThanPassword() bool {
 	o := s.options.Clone()
 	delete(o.Flags, "password-file")
-	delete(o.Flags, "min-security")
+	if s.daemon.MinSecurity == mesh.SecurityPAKE { // it is the default
+		delete(o.Flags, "min-security")
+	}
 	return !o.IsEmpty()
 }
 
@@ -208,7 +232,7 @@ func (i installation) explainNoSystemd() error {
 	if err != nil {
 		return err
 	}
-	if err := s.checkPassword(); err != nil {
+	if err := s.refusal(); err != nil {
 		return err
 	}
 

@@ -1,12 +1,14 @@
 package cli
 
 import (
+	"errors"
 	"log/slog"
 
 	"github.com/spf13/cobra"
 
 	"github.com/overweave/overweave/examples/weaver/internal/install"
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
+	"github.com/overweave/overweave/examples/weaver/internal/protection"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 )
 
@@ -40,8 +42,26 @@ func newLaunch() *cobra.Command {
 		}
 
 		surviveHangups(cmd.Context(), c.Log)
-		return launch.Run(cmd.Context(), c)
+		err = launch.Run(cmd.Context(), c)
+
+		isRestarted := c.Systemd.Socket != "" || c.LaunchID != ""
+		if isRestarted && isRefusal(c, err) {
+			return refusedStart{err}
+		}
+		return err
 	})
+}
+
+// A refusedStart ends the process with [systemdunit.ExitRefused], so that nothing restarts the daemon.
+type refusedStart struct{ error }
+
+// isRefusal reports whether each further start with the same settings would fail with the same error. A password
+// that the previous run had is not such a case, because a secret store may deliver it late in the boot.
+func isRefusal(c launch.Config, err error) bool {
+	if err == nil {
+		return false
+	}
+	return errors.Is(err, protection.ErrNoPassword) || errors.Is(err, protection.ErrGuessable) || c.Validate() != nil
 }
 
 // newLaunchWith returns a command that parses the command line of launch, and then calls run.

@@ -16,6 +16,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/systemd"
 	"github.com/overweave/overweave/examples/weaver/internal/podman"
+	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
 	"github.com/overweave/overweave/examples/weaver/status"
 	"github.com/overweave/overweave/internal/host/memlock"
 )
@@ -75,6 +76,9 @@ func Main(customVersion string) int {
 		return 130 // the exit status that shells report for SIGINT
 	case err != nil:
 		fmt.Fprintln(stderr, "weaver:", status.OneLine(suggestSudo(err).Error()))
+		if errors.As(err, new(refusedStart)) {
+			return systemdunit.ExitRefused
+		}
 		return 1
 	}
 	return 0

@@ -11,10 +11,12 @@ import (
 	"text/tabwriter"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/security"
+	"github.com/overweave/overweave/examples/weaver/internal/protection"
 	"github.com/overweave/overweave/internal/format/passwordfile"
 	"github.com/overweave/overweave/internal/format/textfile"
 	"github.com/overweave/overweave/mesh/keyring"
@@ -22,6 +24,9 @@ import (
 )
 
 const maxIdentitiesFile = 4 << 20
+
+// createPassword is a command that writes a good password to a file that only its owner can read.
+const createPassword = "(umask 077; head -c 24 /dev/urandom | base64 > FILE)"
 
 func newPassword() *cobra.Command {
 	cmd := &cobra.Command{Use: "password", Short: "Compare and rotate the passwords of all hosts"}
@@ -120,7 +125,12 @@ cut off, including the offline hosts, and then needs --force.`,
 		if err := rotation.load(); err != nil {
 			return err
 		}
-		return rotation.run(s)
+
+		lockedOut, err := rotation.rotate(s)
+		if err != nil {
+			return err
+		}
+		return s.retire(lockedOut)
 	})
 }
 
@@ -128,6 +138,7 @@ cut off, including the offline hosts, and then needs --force.`,
 type rotation struct {
 	passwordFile, identitiesFile string
 	force                        bool
+	admission                    protection.Admission
 
 	password  string
 	confirmed []peer.Identity // nil without identitiesFile
@@ -135,16 +146,19 @@ type rotation struct {
 
 func addRotationFlags(cmd *cobra.Command) *rotation {
 	r := &rotation{}
+	r.admission.Lab = inLab()
+
 	cmd.Flags().StringVar(&r.passwordFile, "new-password-file", "", "file with the new password")
 	cmd.Flags().StringVar(&r.identitiesFile, "identities", "", "file with the identities that get the new password, as 'weaver peers list' prints them (default: ask)")
 	cmd.Flags().BoolVar(&r.force, "force", false, "rotate even though some peers do not get the new password and will be cut off")
+	cmd.Flags().BoolVar(&r.admission.AllowWeakPassword, "allow-weak-password", false, "accept a guessable new password")
 	return r
 }
 
 // load reads the files, so that a mistake is found before any order is signed.
 func (r *rotation) load() error {
 	if r.passwordFile == "" {
-		return errors.New("--new-password-file is required; create it with: head -c 24 /dev/urandom | base64")
+		return errors.New("--new-password-file is required; create it with: " + createPassword)
 	}
 	c, err := passwordfile.File{Path: r.passwordFile}.Read()
 	if err != nil {
@@ -153,6 +167,10 @@ func (r *rotation) load() error {
 	if r.password = c.Listed[0]; len(c.Listed) > 1 || c.Ambiguous {
 		return fmt.Errorf("--new-password-file: %s has several lines; it must hold only the new password", r.passwordFile)
 	}
+	if err := r.admission.CheckNewPasswords(passwordfile.Bytes(c.Listed)); err != nil {
+		return fmt.Errorf("--new-password-file: %w", err)
+	}
+
 	if r.identitiesFile == "" {
 		if !isTerminal(os.Stdin) {
 			return errors.New("--identities is required without a terminal; review and save the output of 'weaver peers list'")
@@ -200,15 +218,26 @@ func hasName(list []peer.Identity, name peer.Name) bool {
 	return slices.ContainsFunc(list, func(id peer.Identity) bool { return id.Name == name })
 }
 
-func (r *rotation) run(s *operatorSession) error {
+// rotateCommand returns the command line of "weaver password rotate" with the flags of this command.
+func (s *operatorSession) rotateCommand() string {
+	words := []string{"weaver", "password", "rotate"}
+	s.cmd.Flags().Visit(func(flag *pflag.Flag) {
+		if flag.Name != "keep-password" {
+			words = append(words, "--"+flag.Name+"="+flag.Value.String())
+		}
+	})
+	return shellWords(words)
+}
+
+// rotate gives the hosts the new password. It returns the hosts that were left out because they did not respond.
+func (r *rotation) rotate(s *operatorSession) (lockedOut []peer.Name, err error) {
 	known, err := knownPeers(s.cmd.Context(), s.client)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	candidates := slices.DeleteFunc(known.Peers, func(p keyring.Peer) bool { return hasName(known.Revoked, p.Identity.Name) })
 	recipients := slices.DeleteFunc(r.confirmed, func(id peer.Identity) bool { return hasName(known.Revoked, id.Name) })
 	var prompt, excluded []string
-	var lockedOut []peer.Name
 	for _, p := range candidates {
 		label := peerLabel(p.Identity.Name, p.Nickname)
 		switch responded := (p.Identity.Key != peer.Key{}); {
@@ -223,7 +252,7 @@ func (r *rotation) run(s *operatorSession) error {
 		}
 	}
 	if len(excluded) > 0 && !r.force {
-		return fmt.Errorf("the rotation would cut off %s; pass --force to do so", strings.Join(excluded, ", "))
+		return nil, fmt.Errorf("the rotation would cut off %s; pass --force to do so", strings.Join(excluded, ", "))
 	}
 	out := s.cmd.OutOrStdout()
 	for _, line := range excluded {
@@ -233,17 +262,18 @@ func (r *rotation) run(s *operatorSession) error {
 		fmt.Fprintf(out, "%s\nSend the new password to these %d identities? [y/N] ", strings.Join(prompt, "\n"), len(prompt))
 		answer, _ := bufio.NewReader(os.Stdin).ReadString('\n')
 		if !slices.Contains([]string{"y", "yes"}, strings.ToLower(strings.TrimSpace(answer))) {
-			return errors.New("not confirmed; the password is unchanged")
+			return nil, errors.New("not confirmed; the password is unchanged")
 		}
 	}
-	if err := s.wait(func(ctx context.Context) error { return s.Rotate(ctx, []byte(r.password), recipients) }); err != nil {
-		return err
-	}
+	return lockedOut, s.wait(func(ctx context.Context) error { return s.Rotate(ctx, []byte(r.password), recipients) })
+}
+
+// retire forgets the hosts that cannot return with their password, so that they do not hold up the next rotation.
+func (s *operatorSession) retire(lockedOut []peer.Name) error {
 	if len(lockedOut) == 0 {
 		return nil
 	}
 
-	// These hosts cannot return with their password any more, so they must not hold up the next rotation.
 	if err := s.client.Retire(s.cmd.Context(), lockedOut); err != nil {
 		return fmt.Errorf("the password was rotated, but the offline hosts are still listed: %w", err)
 	}

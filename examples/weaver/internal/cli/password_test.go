@@ -25,7 +25,7 @@ func TestSecurityFlags(t *testing.T) {
 	require.Equal(t, mesh.SecurityPAKE, c.MinSecurity)
 	require.Equal(t, someKey, c.Security.Operator.String())
 	for flag, want := range map[string]string{
-		"--min-security=pake": "requires a password", "--min-security=high": "valid: none, legacy, pake", "--operator-key=operator.pem": "64 hexadecimal digits",
+		"--min-security=high": "valid: none, legacy, pake", "--operator-key=operator.pem": "64 hexadecimal digits",
 	} {
 		_, err := parseLaunch(flag)
 		require.ErrorContains(t, err, want)

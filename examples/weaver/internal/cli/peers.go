@@ -91,28 +91,58 @@ func newPeersRevoke() *cobra.Command {
 		Short: "Disconnect a host everywhere, and keep it out",
 		Long: `Make all hosts refuse PEER, which is a name or a nickname. The revocation survives restarts.
 
-A host that knows the password can return under a new identity. Pass --new-password-file to rotate the
-password afterwards, as 'weaver password rotate' does.`,
+A host that knows the password can return under a new identity, so the command then rotates the password,
+as 'weaver password rotate' does. If the rotation fails, the revocation stays in effect, and the command
+exits with an error. Pass --keep-password if you change the password in another way, as in Kubernetes.`,
 		Example: "  weaver peers revoke host3 --key-file operator.pem --new-password-file new-password",
 		Args:    cobra.ExactArgs(1),
 	}
 	rotation := addRotationFlags(cmd)
+	keepPassword := cmd.Flags().Bool("keep-password", false, "do not rotate the password, although the host can return with it")
+
 	return withOperator(cmd, func(s *operatorSession, args []string) error {
-		rotate := cmd.Flags().Changed("new-password-file") || cmd.Flags().Changed("identities")
-		if rotate {
-			if err := rotation.load(); err != nil {
-				return err
-			}
+		if *keepPassword {
+			return s.revokeOnly(args[0])
 		}
-		if err := s.revoke(args[0]); err != nil {
-			return err
-		}
-		if rotate {
-			return rotation.run(s)
-		}
-		_, err := fmt.Fprintln(cmd.OutOrStdout(), "The host still knows the password, and can return under a new identity until you run 'weaver password rotate'.")
-		return err
+		return s.revokeAndRotate(args[0], rotation)
 	})
+}
+
+func (s *operatorSession) revokeOnly(text string) error {
+	for _, name := range []string{"new-password-file", "identities"} {
+		if s.cmd.Flags().Changed(name) {
+			return fmt.Errorf("--keep-password and --%s contradict each other", name)
+		}
+	}
+
+	if err := s.revoke(text); err != nil {
+		return err
+	}
+	_, err := fmt.Fprintln(s.cmd.OutOrStdout(), "The host still knows the password, and can return under a new identity until you run 'weaver password rotate'.")
+	return err
+}
+
+func (s *operatorSession) revokeAndRotate(text string, r *rotation) error {
+	if r.passwordFile == "" {
+		return errors.New("a revoked host can return with the password; pass --new-password-file FILE to rotate it " +
+			"(create the file with: " + createPassword + "), or pass --keep-password")
+	}
+	if err := r.load(); err != nil {
+		return err
+	}
+
+	// A revocation is urgent, so other hosts that would hold up the rotation do not prevent it.
+	if err := s.revoke(text); err != nil {
+		return err
+	}
+
+	lockedOut, err := r.rotate(s)
+	if err != nil {
+		// The error is not wrapped, because Main would print nothing but "interrupted" after Ctrl-C.
+		return fmt.Errorf("the host is revoked, but can return under a new identity, because the rotation has failed: %v; "+
+			`resolve that and run: %s; or edit each host's password file as in the guide "Changing the password"`, err, s.rotateCommand())
+	}
+	return s.retire(lockedOut)
 }
 
 func (s *operatorSession) revoke(text string) error {

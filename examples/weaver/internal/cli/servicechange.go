@@ -15,7 +15,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/install"
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
 	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
-	"github.com/overweave/overweave/mesh"
 )
 
 var errOverridden = errors.New("a drop-in replaces the command line of " + install.Unit + ", so the settings in " +
@@ -32,10 +31,6 @@ type changeMode struct {
 func addServiceFlags(cmd *cobra.Command, jsonUsage string) *changeMode {
 	f := addLaunchFlags(cmd.Flags())
 	f.Lookup("password-file").Usage = "take the passwords from this file, one per line; the first is used for dialling"
-
-	security := f.Lookup("min-security")
-	security.DefValue = string(mesh.SecurityPAKE) // for the help; pakeByDefault sets the value
-	security.Usage = "weakest handshake to accept: pake, legacy (admits older peers) or none (needs no password)"
 
 	var mode changeMode
 	f.BoolVar(&mode.force, "force", false, "keep the change even if it drops something that is in use, or cuts the host off")
@@ -60,7 +55,7 @@ type serviceChange struct {
 	next        serviceConfig
 	program     bool // install this executable, and enable the service
 	newSettings bool // next replaces the settings file, unless it means the same
-	editsFile   bool // the command removes a flag from the file, even if the flag has no effect
+	editsFile   bool // the command adds or removes a flag in the file, even if that has no effect
 	newPeers    bool // the peers of next replace the changes that the daemon remembers from connect and forget
 
 	// These fields are set by apply.

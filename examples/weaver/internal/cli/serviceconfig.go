@@ -90,6 +90,12 @@ func startedWith(service install.Service, snapshot install.Snapshot) serviceConf
 	return merge(sources{dropIns: service.Environment(), file: file, snapshot: snapshot})
 }
 
+// commandConfig returns the configuration of a daemon that does not use the settings file. words are the
+// arguments of launch, and env holds variables in the form NAME=value.
+func commandConfig(words, env []string) serviceConfig {
+	return merge(sources{dropIns: env, file: systemd.Settings{Flags: words}})
+}
+
 // isInstalled reports whether somebody has set up the service. The packages ship a unit that is neither
 // enabled nor configured.
 func isInstalled(service install.Service, s serviceConfig) bool {
@@ -108,7 +114,7 @@ func (s serviceConfig) sameDaemon(other serviceConfig) bool {
 			return false
 		}
 	}
-	if !samePeers(a.Peers, b.Peers, a.Port) {
+	if !samePeers(a.Peers, b.Peers, a.Port) || s.level() != other.level() {
 		return false
 	}
 
@@ -117,6 +123,8 @@ func (s serviceConfig) sameDaemon(other serviceConfig) bool {
 		c.Log = nil
 		c.Peers = nil
 		c.Gaps = nil
+		c.PasswordSlips = nil
+		c.MinSecurity = ""
 		c.Kubernetes.Cluster = nil
 		c.Security.Contents = passwordfile.Contents{}
 	}

@@ -14,8 +14,15 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/systemd"
 	"github.com/overweave/overweave/examples/weaver/internal/install"
+	"github.com/overweave/overweave/examples/weaver/internal/protection"
 	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
 	"github.com/overweave/overweave/mesh/peer"
+)
+
+// These passwords are not guessable.
+const (
+	oldSecret = "k7Qm2ZxW9cVb4NpL6tRy8HsD"
+	newSecret = "Zr4Tq8Lm1Xv6Bn3Kc9Wd2Hs7"
 )
 
 var enabledService = install.Service{State: systemdunit.State{File: "weaver.service", Enabled: true}}
@@ -28,6 +35,12 @@ func installedAs(text string, dropIns ...string) *serviceChange {
 
 // chooseInstall applies a command line of "weaver install" to a change.
 func chooseInstall(t *testing.T, c *serviceChange, args ...string) error {
+	t.Setenv(protection.LabVariable, "")
+	return chooseInEnvironment(t, c, args...)
+}
+
+// chooseInEnvironment is like chooseInstall, but leaves the variable for test labs as it is.
+func chooseInEnvironment(t *testing.T, c *serviceChange, args ...string) error {
 	cmd := newInstall()
 	acceptYesAndNo(cmd.Flags())
 	require.NoError(t, cmd.ParseFlags(args))
@@ -45,25 +58,26 @@ func TestServiceConfig(t *testing.T) {
 	dir := t.TempDir()
 	t.Chdir(dir)
 	t.Setenv(core.PasswordVariable, "")
-	const keyring = "# keyring\nnew\n# comment\nold\n"
+	const keyring = "# keyring\n" + newSecret + "\n# comment\n" + oldSecret + "\n"
 	require.NoError(t, os.WriteFile("keyring", []byte(keyring), 0o600))
 	const file = "--password-file=" + install.PasswordFile
 	for line, want := range map[string]struct{ flags, password, err string }{
-		"--password secret":                       {file + " --min-security=pake", "secret\n", ""},
-		"--password secret --min-security=":       {file + " --min-security=pake", "secret\n", ""},
-		"--password secret --min-security legacy": {file + " --min-security=legacy", "secret\n", ""},
+		"--password " + oldSecret:                       {file, oldSecret + "\n", ""},
+		"--min-security legacy --password " + oldSecret: {file + " --min-security=legacy", oldSecret + "\n", ""},
+		"--password secret --allow-weak-password":       {file + " --allow-weak-password", "secret\n", ""},
+		"--password secret --db-prefix= --import=":      {err: "guessable"},
 		"--password-file keyring --expose=yes --plugin=no": {
-			file + " --expose --min-security=pake --plugin=false", keyring, "",
+			file + " --expose --plugin=false", keyring, "",
 		},
 		"--min-security none --db-prefix data/ --import auto --resolv-conf ../r --overlays sleeve2,tcp": {
 			"--db-prefix=DIR/data/ --import=auto --min-security=none --overlays=sleeve2 --overlays=tcp --resolv-conf=PARENT/r", "", "",
 		},
 		"--min-security none --db-prefix= --import=": {"--db-prefix= --import= --min-security=none", "", ""},
-		"--plugin":                {err: "needs a password"},
-		"--password=":             {err: "needs a password"},
-		"--min-security legacy":   {err: "needs a password"},
-		"--password-file missing": {err: "no such file"},
-		"--password secret --tls": {err: "need --proxy"},
+		"--db-prefix= --plugin":                      {err: "no password is set"},
+		"--db-prefix= --password=":                   {err: "no password is set"},
+		"--db-prefix= --min-security legacy":         {err: "no password is set"},
+		"--password-file missing":                    {err: "no such file"},
+		"--password secret --tls":                    {err: "need --proxy"},
 
 		"--min-security none --http-addr 127.0.0.1:7000":    {err: "--allow-tcp-control"},
 		"--min-security none --proxy -H tcp://0.0.0.0:2375": {err: "--allow-open-proxy"},
@@ -103,11 +117,11 @@ func TestOrigins(t *testing.T) {
 	require.Equal(t, "file", string(c.old.daemon.Password))
 	require.Equal(t, map[string]origin{"peers": fromSettings, "password": fromSettings}, c.old.origins)
 
-	t.Setenv(core.PasswordVariable, "variable")
+	t.Setenv(core.PasswordVariable, newSecret)
 	require.NoError(t, chooseInstall(t, c, "--config", yaml, "--nickname", "typed"))
 	require.Equal(t, "typed", c.next.daemon.Nickname)
 	require.Equal(t, map[string]origin{
-		"nickname": fromCommandLine, "mtu": origin(yaml), "peers": origin(yaml), "password-file": fromEnvironment, "min-security": fromDefault,
+		"nickname": fromCommandLine, "mtu": origin(yaml), "peers": origin(yaml), "password-file": fromEnvironment,
 	}, c.next.origins)
 }
 
@@ -157,17 +171,17 @@ func TestEveryFlagIsCompared(t *testing.T) {
 // TestShownSettingsChangeNothing passes both outputs of "weaver set" to "weaver install --config".
 func TestShownSettingsChangeNothing(t *testing.T) {
 	t.Setenv(core.PasswordVariable, "")
-	password := writeFile(t, "hunter2\n")
-	yaml := writeFile(t, "password: hunter2\nmin-security: pake\nexpose: true\npeers: [a]\n")
+	password := writeFile(t, oldSecret+"\n")
+	yaml := writeFile(t, "password: "+oldSecret+"\nmin-security: pake\nexpose: true\npeers: [a]\n")
 
 	for _, c := range []*serviceChange{
 		installedAs("WEAVER_FLAGS=--password-file " + password + " --min-security pake --plugin=no\nPEERS=a [fd00::1]:7000 null yes"),
 		installedAs(`WEAVER_FLAGS="--min-security none --nickname 'a: #\\'b\" ü --c' --overlays sleeve2,tcp --import= --db-prefix data/"`),
-		installedAs("WEAVE_PASSWORD=hunter2\nPEERS=a"),
-		installedAs("WEAVER_FLAGS=--password hunter2 --expose"),
+		installedAs("WEAVE_PASSWORD=" + oldSecret + "\nPEERS=a"),
+		installedAs("WEAVER_FLAGS=--password " + oldSecret + " --expose"),
 		installedAs("WEAVER_FLAGS=--config " + yaml),
-		installedAs("PEERS=a", "WEAVE_PASSWORD=hunter2"),
-		installedAs("PEERS=a"),
+		installedAs("PEERS=a", "WEAVE_PASSWORD="+oldSecret),
+		installedAs("WEAVER_FLAGS=--replace-weave-net --password " + oldSecret),
 	} {
 		require.NoError(t, c.old.invalid)
 
@@ -176,7 +190,7 @@ func TestShownSettingsChangeNothing(t *testing.T) {
 		require.NoError(t, json.NewEncoder(&asJSON).Encode(c.old.shown()))
 
 		for _, text := range []string{asYAML.String(), asJSON.String()} {
-			require.NotContains(t, text, "hunter2")
+			require.NotContains(t, text, oldSecret)
 			require.NoError(t, chooseInstall(t, c, "--config", writeFile(t, text)), text)
 
 			files, err := c.desiredFiles()

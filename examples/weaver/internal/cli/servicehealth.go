@@ -64,6 +64,14 @@ func explainAbsence(cmd *cobra.Command, err error) error {
 	return fmt.Errorf("%s; %s", p.Text, p.Remedy)
 }
 
+// refusal returns the error with which the daemon would refuse the settings file, as far as that is known.
+func (h hostService) refusal() error {
+	if h.unread != nil || h.config.overridden {
+		return h.config.invalid
+	}
+	return h.config.refusal()
+}
+
 // whyDown describes a service whose daemon does not respond.
 func (h hostService) whyDown(ctx context.Context) problem.Problem {
 	down := func(remedy, format string, args ...any) problem.Problem {
@@ -82,6 +90,10 @@ func (h hostService) whyDown(ctx context.Context) problem.Problem {
 		return down(problems.ServiceDown.Remedy, "does not start: %s", failure)
 	}
 	if !h.Running {
+		// This check opens the state file, which must not happen while systemd is starting a daemon.
+		if err := h.refusal(); err != nil {
+			return down(problems.ServiceMisconfigured.Remedy, "cannot start: %v", err)
+		}
 		return down(`start it with "systemctl start weaver"`, "is stopped")
 	}
 	return down(`try again, or read "journalctl -u weaver"`, "is starting or stopping")
@@ -93,7 +105,7 @@ func (h hostService) problems() (list []problem.Problem) {
 		return nil // the daemon was started in another way
 	}
 
-	if err := h.config.invalid; err != nil {
+	if err := h.refusal(); err != nil {
 		list = append(list, problems.ServiceMisconfigured.New(systemdunit.EnvironmentFile, "the next start of %s will fail: %v", install.Unit, err))
 	} else if edits := h.pendingEdits(); len(edits) > 0 {
 		list = append(list, problems.ServiceOutdated.New(systemdunit.EnvironmentFile,

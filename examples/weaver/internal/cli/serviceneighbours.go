@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"fmt"
 	"net/netip"
 	"slices"
 
@@ -10,8 +11,23 @@ import (
 
 // checkNeighbours refuses a change that could work only if the neighbours made it at the same time.
 func (c *serviceChange) checkNeighbours(ctx context.Context) error {
-	if c.force || c.before == nil || c.old.overridden {
+	switch {
+	case c.force:
 		return nil
+	case c.old.overridden:
+		if err := checkProcess(ctx, c.service); err != nil {
+			return fmt.Errorf("%w; nothing was changed; edit the drop-in, and pass --force", err)
+		}
+		return nil
+	case c.before == nil:
+		return nil
+	}
+
+	if err := install.CheckHandshakes(*c.before, c.next.level()); err != nil {
+		if c.program && !c.newSettings {
+			return c.refuseUpgrade(err)
+		}
+		return fmt.Errorf("%w, or pass --force; nothing was changed", err)
 	}
 
 	// An undo would return to the flags of the running daemon, even if the file has been edited since.

@@ -21,6 +21,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/netmanager"
 	"github.com/overweave/overweave/examples/weaver/internal/paths"
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
+	"github.com/overweave/overweave/examples/weaver/internal/protection"
 	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/engine/backoff"
@@ -100,6 +101,12 @@ func (c *serviceChange) changedSettings(p plan) []string {
 
 	if c.changesPassword() && len(c.old.passwords()) > 0 && len(c.next.passwords()) > 0 {
 		lines = append(lines, "replace the password")
+	}
+	switch had, has := c.old.daemon.Lab, c.next.daemon.Lab; {
+	case has && !had:
+		lines = append(lines, "add "+protection.LabVariable+"=1")
+	case had && !has:
+		lines = append(lines, "remove "+protection.LabVariable+"=1")
 	}
 	if c.program && c.before != nil && c.before.Version != version {
 		lines = append(lines, fmt.Sprintf("replace version %s by %s", escape.Line(c.before.Version), version))

@@ -3,8 +3,6 @@ package cli
 import (
 	"cmp"
 	"errors"
-	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -30,6 +28,12 @@ func (c *serviceChange) requiresPassword() bool {
 		return c.before.Router.Encryption
 	}
 	return c.old.invalid != nil
+}
+
+// dropsPassword reports whether the host would lose its password although nobody has asked for that.
+func (c *serviceChange) dropsPassword() bool {
+	asked := c.next.daemon.MinSecurity == mesh.SecurityNone
+	return c.requiresPassword() && len(c.next.passwords()) == 0 && !asked
 }
 
 func (c *serviceChange) changesPassword() bool {
@@ -60,17 +64,6 @@ func (c *serviceChange) replacedPasswords() []string {
 		}
 	}
 	return nil
-}
-
-// checkPassword returns an error if the daemon would have no password although nobody has asked for that.
-func (s serviceConfig) checkPassword() error {
-	if len(s.daemon.Password) > 0 || s.daemon.MinSecurity == mesh.SecurityNone {
-		return nil
-	}
-	if _, err := os.Stat(install.PasswordFile); err == nil {
-		return fmt.Errorf("the service needs a password; pass --password-file %s to keep this host's password", install.PasswordFile)
-	}
-	return errors.New("the service needs a password; pass --password-file FILE, or --min-security none to let anyone join and read the traffic")
 }
 
 // placePassword decides where the service finds a password from the command line. A file below /etc is
@@ -117,11 +110,7 @@ func (s serviceConfig) passwords() []string {
 }
 
 func (s serviceConfig) credentials() install.Credentials {
-	c := install.Credentials{MinSecurity: s.daemon.MinSecurity}
-	if len(s.daemon.Password) > 0 {
-		c.Passwords = append([][]byte{s.daemon.Password}, s.daemon.MorePasswords...)
-	}
-	return c
+	return install.Credentials{Passwords: s.daemon.Passwords(), MinSecurity: s.level()}
 }
 
 // passwordSource says where the daemon finds its password.

@@ -6,7 +6,9 @@ import (
 	"strconv"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/feature/systemd"
 	"github.com/overweave/overweave/examples/weaver/internal/install"
+	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
 )
 
 // rememberedFlags are the flags whose last value the daemon keeps if they are omitted.
@@ -20,6 +22,14 @@ func runningOptions(service install.Service, saved install.Options) (install.Opt
 		return install.Options{}, false
 	}
 	o := parseOptions(words)
+
+	// The daemon removes --password from its command line, but an undo has to restore that flag.
+	if snapshot := service.Snapshot(); snapshot != nil {
+		file := systemd.ParseSettings(string(snapshot[systemdunit.EnvironmentFile]))
+		if started := optionsOfFile(file); started.Has("password") {
+			o.Flags["password"] = started.Flags["password"]
+		}
+	}
 
 	// Omitting a remembered flag changes nothing, and the package's unit adds --weave-addr by itself.
 	for _, name := range append([]string{"weave-addr"}, rememberedFlags...) {

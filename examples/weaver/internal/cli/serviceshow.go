@@ -17,7 +17,6 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/install"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
-	"github.com/overweave/overweave/mesh"
 )
 
 // This file prints the settings for "weaver set", and reads that output for "weaver install --config".
@@ -38,18 +37,10 @@ func (s serviceConfig) shown() shownSettings {
 	options := s.options.Clone()
 	origins := maps.Clone(s.origins)
 
-	// The default of "weaver install" is stricter than the daemon's, so an omitted flag would be a change.
-	const security = "min-security"
-	if len(s.passwords()) > 0 && options.Value(security) == "" {
-		level := s.daemon.MinSecurity
-		if level == "" {
-			level = mesh.SecurityLegacy
-		}
-		maps.Copy(options.Flags, oneFlag(security, string(level)).Flags)
-
-		if origins[security] == "" {
-			origins[security] = fromDefault
-		}
+	// A level that is inherited from Weave Net counts as a setting, which a copy for another host needs too.
+	if daemon, _ := s.daemon.Secure(); daemon.WeaveNet.Level != "" {
+		maps.Copy(options.Flags, oneFlag("min-security", string(daemon.WeaveNet.Level)).Flags)
+		origins["min-security"] = fromWeaveNet
 	}
 
 	return shownSettings{

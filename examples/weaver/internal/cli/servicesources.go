@@ -10,13 +10,11 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/systemd"
 	"github.com/overweave/overweave/examples/weaver/internal/install"
 	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
 	"github.com/overweave/overweave/internal/format/textfile"
-	"github.com/overweave/overweave/mesh"
 )
 
 // An origin tells the user where a value comes from. It is one of these constants, or the path of a file.
@@ -27,6 +25,7 @@ const (
 	fromDropIn      origin = "drop-in"
 	fromSettings    origin = systemdunit.EnvironmentFile
 	fromDaemon      origin = "running daemon"
+	fromWeaveNet    origin = "inherited from Weave Net"
 	fromEnvironment origin = "$" + core.PasswordVariable
 	fromCommandLine origin = "command line"
 )
@@ -52,12 +51,6 @@ type layer struct {
 	options   install.Options
 	unset     []string // the names of flags to remove
 	setsPeers bool     // the peers replace the earlier peers, even if there are none
-	isDefault bool     // the flags apply only if no earlier layer has a value for them
-}
-
-// pakeByDefault is the last layer of a command that gives the service a password.
-func pakeByDefault() layer {
-	return layer{origin: fromDefault, options: oneFlag("min-security", string(mesh.SecurityPAKE)), isDefault: true}
 }
 
 // merge combines the sources of the service's settings, and notes the origin of each value. It changes
@@ -129,9 +122,6 @@ func (s *serviceConfig) add(l layer) {
 	}
 
 	given := l.options.Clone()
-	if l.isDefault {
-		maps.DeleteFunc(given.Flags, func(name string, _ []string) bool { return input.Trim(s.options.Value(name)) != "" })
-	}
 	maps.Copy(s.options.Flags, given.Flags)
 
 	if l.setsPeers || len(given.Peers) > 0 {

@@ -64,6 +64,7 @@ type edit struct {
 	given       install.Options
 	unset       []string
 	removePeers []string
+	lab         bool // see inLab
 }
 
 func editOf(flags *pflag.FlagSet, peers []string) (e edit, err error) {
@@ -71,6 +72,7 @@ func editOf(flags *pflag.FlagSet, peers []string) (e edit, err error) {
 	e.unset, _ = flags.GetStringSlice("unset")
 	e.removePeers, _ = flags.GetStringSlice("remove-peer")
 
+	e.lab = inLab()
 	e.given, err = givenOptions(flags, peers)
 	return e, err
 }
@@ -105,19 +107,17 @@ func (e edit) choose(c *serviceChange) (err error) {
 			return err
 		}
 	}
-	layers := []layer{command}
 
-	// As in "weaver install", the default is pake. A password that was set by hand keeps the default of launch.
-	newPassword := hasPasswordFlag(e.given)
-	hadPassword := len(old.passwords()) > 0
-	if (newPassword && !hadPassword) || (hadPassword && slices.Contains(command.unset, "min-security")) {
-		layers = append(layers, pakeByDefault())
+	if e.lab {
+		old.file = old.file.WithLab(true)
 	}
-
-	c.next = old.with(layers...)
+	c.next = old.with(command)
 	c.newSettings = true
-	c.editsFile = slices.ContainsFunc(command.unset, old.options.Has)
 	c.newPeers = command.setsPeers
+
+	// A level is stored even if it is the default, because the default differs after a rollback.
+	addsLevel := e.given.Has("min-security") && !old.options.Has("min-security")
+	c.editsFile = addsLevel || slices.ContainsFunc(command.unset, old.options.Has)
 
 	if c.next.invalid != nil && old.invalid != nil {
 		return fmt.Errorf("%w; %s already has a mistake, which --unset can remove", c.next.invalid, systemdunit.EnvironmentFile)
@@ -131,13 +131,10 @@ func (e edit) choose(c *serviceChange) (err error) {
 		}
 	}
 
-	if newPassword {
+	if hasPasswordFlag(e.given) {
 		c.next.placePassword()
 	}
-	if c.requiresPassword() && c.next.checkPassword() != nil {
-		return errPasswordDropped
-	}
-	return nil
+	return c.checkPasswords()
 }
 
 // changesPeers reports whether the edit removes any peer, or adds a peer that a list lacks.

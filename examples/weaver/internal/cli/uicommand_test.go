@@ -2,48 +2,52 @@ package cli
 
 import (
 	"context"
-	"io"
 	"net"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/mesh"
 )
 
 func TestUIMinSecurity(t *testing.T) {
 	t.Setenv(core.PasswordVariable, "")
-	for level, want := range map[string]string{"pake": "--min-security: pake requires a password", "high": "--min-security"} {
+	for level, want := range map[string]string{"pake": "--min-security pake requires one", "high": "--min-security"} {
 		_, err := weaver(t, "ui", "--min-security", level, "127.0.0.1:1")
 		require.ErrorContains(t, err, want)
 	}
 
-	t.Setenv(core.PasswordVariable, "a password for the test")
-	const pakeVersion = 3
-	require.Equal(t, pakeVersion, lowestVersionOfUI(t, "--min-security=pake"))
-	require.Less(t, lowestVersionOfUI(t), pakeVersion)
+	t.Setenv(core.PasswordVariable, oldSecret)
+	require.False(t, uiJoinsLegacyPeer(t))
+	require.True(t, uiJoinsLegacyPeer(t, "--min-security=legacy"))
 }
 
-// lowestVersionOfUI runs "weaver ui PEER", and returns the lowest protocol version that it offers.
-func lowestVersionOfUI(t *testing.T, flags ...string) int {
+// uiJoinsLegacyPeer runs "weaver ui PEER", and reports whether it connects to a peer that has only Weave Net's handshake.
+func uiJoinsLegacyPeer(t *testing.T, flags ...string) (joined bool) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
+	router, err := mesh.New(mesh.Config{Name: 1, Listener: l, Password: []byte(oldSecret), MinSecurity: mesh.SecurityLegacy, NoDeltas: true})
+	require.NoError(t, err)
+
 	cmd := newUI()
 	cmd.SetArgs(append(flags, l.Addr().String()))
+	cmd.SetOut(t.Output())
 	cmd.SetErr(t.Output())
+
+	var running sync.WaitGroup
+	defer running.Wait()
 	ctx, cancel := context.WithCancel(t.Context())
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		_ = cmd.ExecuteContext(ctx)
-		_ = l.Close()
-	}()
-	defer func() { cancel(); <-done }()
-	conn, err := l.Accept()
-	require.NoError(t, err)
-	defer func() { _ = conn.Close() }()
-	var header [len("weave") + 1]byte
-	_, err = io.ReadFull(conn, header[:])
-	require.NoError(t, err)
-	return int(header[len(header)-1])
+	defer cancel()
+	running.Go(func() { _ = router.Run(ctx) })
+	running.Go(func() { _ = cmd.ExecuteContext(ctx) })
+
+	require.Eventually(t, func() bool {
+		status := router.Status()
+		joined = len(status.Connections) > 0
+		return joined || len(status.Ended) > 0
+	}, time.Minute, 10*time.Millisecond)
+	return joined
 }

@@ -50,7 +50,16 @@ func runWeave(ctx context.Context, stdout, stderr io.Writer) int {
 	}
 	command.Out, command.Err, command.Warnings = stdout, stderr, stderr
 	command.Retire = func(ctx context.Context, socket string) error { return retireDocker(ctx, command.Service, socket) }
+	command.Check = checkJob
 	return command.Run(ctx, args)
+}
+
+// checkJob implements [weave.Command.Check].
+func checkJob(ctx context.Context, job background.Job) error {
+	if len(job.Args) == 0 {
+		return errors.New("the service's job has no arguments")
+	}
+	return commandConfig(job.Args[1:], job.Env).checkRestart(ctx)
 }
 
 // weaveBooleans are the boolean options of the weave command that weaver launch does not have.

@@ -115,7 +115,9 @@ func (c *Config) AddFlags(s *userinput.FlagSet) {
 		// Config reserves zero for its defaults, and takes a negative value for a flag's zero.
 		c.ConnLimit, c.FullMesh, c.MaxPortMACs = cmp.Or(*connLimit, -1), cmp.Or(*fullMesh, -1), cmp.Or(*maxPortMACs, -1)
 		c.DNSTTL, c.DNSCacheSize = cmp.Or(time.Duration(*dnsTTL)*time.Second, -1), cmp.Or(*dnsCache, -1)
-		c.PasswordSlips = protection.FindSlips(s.Changed("password"), s.Environ())
+		if len(c.Password) == 0 {
+			c.PasswordSlips = protection.FindSlips(s.Changed("password"), s.Environ())
+		}
 		c.Gaps = EncryptionGaps(*c)
 		if c.Log == nil {
 			c.Log, _ = newLogger("info")

@@ -47,11 +47,14 @@ const (
 
 func installIsRefused(m *machine) {
 	m.refuses(installDownloaded+"--mtu 5", "MTU 5 is not between")
-	m.refuses("Downloads/weaver install host2", "needs a password")
+	m.refuses("Downloads/weaver install host2", "no password is set")
+	m.refuses("Downloads/weaver install --password secret", "guessable")
+	m.sh(`install -m 644 "my files/password" /etc/public`)
+	m.refuses("Downloads/weaver install --password-file /etc/public", "chmod 600")
 	m.refuses(asNobody+installDownloaded, "sudo")
 	m.refuses("Downloads/weaver set --plugin", "not installed")
 	m.refuses("unshare --mount sh -c 'mount -t tmpfs tmpfs /run/systemd; "+installDownloaded+"host2'",
-		"does not run systemd.*weaver launch '--password-file=/root/my files/password' --min-security=pake host2")
+		"does not run systemd.*weaver launch '--password-file=/root/my files/password' host2")
 	m.refuses(installDownloaded+"--host 192.0.2.99", "did not start: .*192.0.2.99.*; the service was not installed")
 	require.Equal(m.t, "inactive", m.sh("systemctl show --value --property ActiveState weaver"))
 
@@ -65,14 +68,15 @@ func installIsRefused(m *machine) {
 func installBesideOtherDaemons(m *machine) {
 	// The weave command derives its unit from the same file.
 	m.sh("ln -s weaver Downloads/weave")
-	out, err := m.try("Downloads/weave launch --host 192.0.2.99")
+	m.refuses("Downloads/weave launch", "not started: no password is set")
+	out, err := m.try("WEAVER_INSECURE=1 Downloads/weave launch --host 192.0.2.99")
 	require.Error(m.t, err)
 	require.Regexp(m.t, "(?s)192.0.2.99.*has died", out)
-	m.sh("Downloads/weave launch; Downloads/weave daemon restart")
+	m.sh("WEAVER_INSECURE=1 Downloads/weave launch; Downloads/weave daemon restart")
 	m.refuses(installDownloaded, "weave stop")
 	m.sh("Downloads/weave stop")
 
-	m.sh("systemd-run --unit terminal --service-type notify --property KillMode=process $PWD/Downloads/weaver launch --plugin")
+	m.sh("systemd-run --unit terminal --service-type notify --property KillMode=process $PWD/Downloads/weaver launch --plugin --min-security none")
 	m.refuses(installDownloaded, "stop it first")
 	m.sh("systemctl stop terminal")
 }
@@ -81,7 +85,7 @@ func installAndChange(m *machine) {
 	t := m.t
 	m.sh(`mkdir -p /etc/default; echo GOMAXPROCS=2 >/etc/default/weaver; cp Downloads/weaver /tmp/weaver`)
 	m.sh(`cd "my files"; /tmp/weaver install --password-file password --plugin --db-prefix ./ --nickname "it's \"\$5\" 100% \\" 192.0.2.7; rm /tmp/weaver`)
-	require.Equal(t, `/usr/local/bin/weaver|launch|--password-file=/var/lib/weaver/password|--db-prefix=/root/my files/|--min-security=pake|`+
+	require.Equal(t, `/usr/local/bin/weaver|launch|--password-file=/var/lib/weaver/password|--db-prefix=/root/my files/|`+
 		`--nickname=it's "$5" 100% \|--plugin|192.0.2.7|`, m.daemonArgs())
 	require.Equal(t, "600 enabled", m.sh(`cmp "my files/password" /var/lib/weaver/password; echo $(stat -c %a /var/lib/weaver/password) $(systemctl is-enabled weaver)`))
 	require.Contains(t, m.sh("systemctl status weaver"), "docker-plugin", "the relay of the terminal's daemon was not replaced")
@@ -89,7 +93,7 @@ func installAndChange(m *machine) {
 
 	before := m.daemonArgs()
 	m.refuses("weaver install 192.0.2.8", "--password-file /var/lib/weaver/password to keep")
-	m.refuses("WEAVE_PASSWORD=another weaver install --host 192.0.2.99", "did not start: .*192.0.2.99.*the service runs with its previous settings")
+	m.refuses("WEAVE_PASSWORD="+rotatedPassword+" weaver install --host 192.0.2.99", "did not start: .*192.0.2.99.*the service runs with its previous settings")
 	require.Equal(t, before, m.daemonArgs())
 	require.Equal(t, []string{"192.0.2.7"}, m.report().Targets)
 
@@ -176,7 +180,7 @@ func settingsByHand(m *machine) {
 	m.sh("echo WEAVER_FLAGS=--expose >>/etc/default/weaver")
 	m.refuses("weaver set --nickname x", "set twice.*editor")
 	m.sh(restore + "; sed -i 's/^WEAVER_FLAGS/#&/' /etc/default/weaver")
-	require.Contains(t, m.sh("weaver status problems"), "will remove --password-file")
+	require.Regexp(t, "next start of weaver.service will fail: no password is set", m.sh("weaver status problems"))
 	m.refuses("weaver set --nickname x", "would have no password")
 	m.refuses("weaver install", "would have no password")
 
@@ -193,7 +197,8 @@ func settingsByHand(m *machine) {
 	m.refuses("WEAVE_PASSWORD=leftover weaver install", "unset the variable")
 
 	// A second change must not destroy the password that the first change has saved.
-	m.sh("cp /var/lib/weaver/password first; weaver set --password second; weaver set --password third")
+	m.refuses("weaver set --password second", "guessable")
+	m.sh("cp /var/lib/weaver/password first; weaver set --password second --allow-weak-password; weaver set --password third")
 	m.sh("grep -qxFf first /var/lib/weaver/password.previous*; grep -qx second /var/lib/weaver/password.previous*")
 
 	m.sh(`mkdir /etc/systemd/system/weaver.service.d; cd /etc/systemd/system/weaver.service.d
@@ -228,10 +233,11 @@ func uninstallInSteps(m *machine) {
 
 	// The devices of a daemon that was started by hand are not the service's.
 	m.sh("systemd-run --unit terminal --service-type notify weaver launch --password-file /var/lib/weaver/password")
-	m.sh("ip netns add c; weaver attach /run/netns/c; systemctl stop terminal; weaver uninstall; ip link show weave")
+	m.sh("ip netns add c; weaver attach --keep --id guest /run/netns/c; systemctl stop terminal; weaver uninstall; ip link show weave")
+	m.refuses("weaver uninstall --purge", "kept workloads: guest; nothing was removed; start the daemon")
 
 	m.sh("mv /var/lib/weaver/background.json /var/lib/weaver/notes") // "weave launch" has left that file
-	require.Contains(t, m.sh("weaver uninstall --purge"), "remain: /var/lib/weaver/notes")
+	require.Contains(t, m.sh("weaver uninstall --purge --force"), "remain: /var/lib/weaver/notes")
 	require.Equal(t, "/etc/systemd/network/00-weaver.link\n/var/lib/weaver\n/var/lib/weaver/notes",
 		m.sh("find /etc/systemd /usr/local/bin /usr/local/share /var/lib/weaver -path '*weaver*' | sort"))
 	require.Contains(t, m.sh("Downloads/weaver uninstall --purge"), "not installed")
@@ -243,15 +249,19 @@ func installWithPackage(m *machine) {
 	unit, err := os.ReadFile("../systemdunit/weaver.service")
 	require.NoError(m.t, err)
 	require.NoError(m.t, os.WriteFile(m.Path("/root/weaver.service"), unit, 0o644))
-	m.sh(`cp "my files/password" /etc/password; weaver install --password-file /etc/password`)
+	m.sh(`install -m 600 "my files/password" /etc/password; weaver install --password-file /etc/password`)
 	m.sh("cp weaver.service /usr/lib/systemd/system/; cp Downloads/weaver /usr/bin/")
 	m.refuses("/usr/local/bin/weaver install --password-file /etc/password", `run "/usr/bin/weaver install"`)
 	m.sh("/usr/bin/weaver install; test ! -e /etc/systemd/network/00-weaver.network")
-	require.Equal(m.t, "/usr/bin/weaver|launch|--weave-addr|127.0.0.1:6784|--password-file=/etc/password|--min-security=pake|", m.daemonArgs())
+	require.Equal(m.t, "/usr/bin/weaver|launch|--weave-addr|127.0.0.1:6784|--password-file=/etc/password|", m.daemonArgs())
 	require.Equal(m.t, "/usr/lib/systemd/system/weaver.service", m.sh("realpath /etc/systemd/system/multi-user.target.wants/weaver.service"))
 	m.expect(noChange, "/usr/bin/weaver install --password-file /etc/password")
 	m.expect(withRestart, "/usr/bin/weaver set --weave-addr 127.0.0.1:7784")
 	m.expect(withRestart, "/usr/bin/weaver set --unset weave-addr")
+
+	m.sh("ip netns add d; weaver attach --keep --id guest /run/netns/d; weaver detach --keep --id guest")
+	m.refuses("/usr/bin/weaver uninstall --purge", "kept workloads: guest; nothing was removed; save them")
+	m.sh("weaver detach --id guest")
 	m.sh("/usr/bin/weaver uninstall --purge; test -s /etc/password; test -x /usr/local/bin/weaver")
 	require.Equal(m.t, "disabled", m.sh("systemctl is-enabled weaver || true"))
 }

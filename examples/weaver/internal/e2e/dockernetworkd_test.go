@@ -103,7 +103,7 @@ func TestOrdinaryDayKeepalived(t *testing.T) {
 		m.recordProblems(c)
 	}
 	run("weaver uninstall --purge")
-	run("ln -s weaver Downloads/weave; Downloads/weave launch; Downloads/weave reset --force")
+	run("ln -s weaver Downloads/weave; Downloads/weave launch --password " + installedPassword + "; Downloads/weave reset --force")
 
 	// A reload must do the damage, or else this test proves nothing.
 	m.sh("networkctl reload")

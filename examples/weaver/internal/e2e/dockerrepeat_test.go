@@ -84,12 +84,18 @@ const installAgain = "Downloads/weaver install --password-file password --nickna
 
 func repeatUnchanged(m *machine) {
 	t := m.t
-	m.refuses("Downloads/weaver install --dry-run --plugin", "needs a password")
+	m.refuses("Downloads/weaver install --dry-run --plugin", "no password is set")
 	m.sh("test ! -e /run/weaver-install.lock")
 
 	m.expect(withRestart, installAgain)
 	m.expect(noChange, "Downloads/weaver install 192.0.2.1:6783 --expose=yes --min-security PAKE --port 6783 --nickname=one --password "+installedPassword)
 	m.expect(noChange, "weaver install")
+
+	// Release 0.9 has written this flag into all settings. A rollback needs it, so "set" stores it.
+	m.expect(withoutRestart, "weaver set --min-security pake")
+	m.expect(noChange, installAgain)
+	m.expect(withoutRestart, "weaver set --unset min-security")
+
 	m.expect(noChange, "weaver set --nickname one --unset plugin --remove-peer 192.0.2.9 192.0.2.1")
 	m.expect(noChange, "weaver set | weaver install --config /dev/stdin")
 	m.expect(noChange, "weaver set --json | weaver install --config /dev/stdin")
@@ -98,7 +104,7 @@ func repeatUnchanged(m *machine) {
 	require.True(t, strings.HasSuffix(m.sh("weaver set --nickname two --dry-run"), "\nResult: changed"))
 	m.refuses("flock /run/weaver-install.lock weaver install --dry-run", "another .* is running")
 
-	m.refuses("weaver set --dry-run --proxy -H tcp://127.0.0.1:2376 --tlsverify --tlscert password --tlskey password", "proxy certificate")
+	m.refuses("weaver set --dry-run --proxy -H tcp://127.0.0.1:2376 --tls --allow-open-proxy --tlscert password --tlskey password", "proxy certificate")
 
 	// The daemon remembers its MTU.
 	m.expect(withRestart, "weaver set --mtu 1300")
@@ -213,4 +219,9 @@ func repeatWithOtherSources(m *machine) {
 	m.expect(withRestart, "weaver install")
 	m.sh("sed -i s/first/second/ /etc/default/weaver")
 	m.expect(withRestart, "weaver install")
+
+	// The daemon hides --password from its command line, but an undo must not lose the flag.
+	m.sh("echo WEAVER_FLAGS=--password=third >/etc/default/weaver")
+	m.expect(withRestart, "weaver install")
+	m.refuses("weaver set --host 192.0.2.99", "runs with its previous settings$")
 }

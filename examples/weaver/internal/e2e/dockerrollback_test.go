@@ -48,7 +48,11 @@ func TestDockerRollback(t *testing.T) {
 	refusal := fromManual(t, rollbackGuide, `(?m)^    (weaver: .*nothing was changed)$`)
 	host2.refuses(steps[len(steps)-1].command, refusal)
 
+	// This release writes no --min-security, and the earlier release has a weaker default.
+	host2.sh("weaver set --unset min-security --allow-weak-password --allow-workload-peers")
+
 	c.follow(rollbackGuide, "Roll back the service")
+	require.Contains(t, host2.daemonArgs(), "|--min-security=pake|")
 	c.awaitTraffic()
 	c.follow(rollbackGuide, "Check the result")
 

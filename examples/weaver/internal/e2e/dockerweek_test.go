@@ -180,7 +180,7 @@ func (w week) followGuides() {
 	require.NotContains(w.t, w.a.sh("weaver set"), "--ipv6")
 	w.both("weaver set --ipv6")
 
-	for _, flag := range []string{"--plugin", "--spoof-guard", "--flow-records", "--ipv6", "--min-security=pake", "192.0.2.2"} {
+	for _, flag := range []string{"--plugin", "--spoof-guard", "--flow-records", "--ipv6", "192.0.2.2"} {
 		require.Contains(w.t, w.a.sh("weaver set"), "\n  - "+flag+" ")
 	}
 }

@@ -51,7 +51,7 @@ func testRevokedHostLosesTunnel(t *testing.T, mode string) {
 	members := tunnelHosts(t, "10.99.0.%d", flags, flags)
 	a, b := members[0], members[1]
 	waitFor(t, func() bool { return reach(t.Context(), b.container, a.container, a.addr.Addr()) == nil })
-	a.printed("peers", "revoke", "02::2", "--key-file", keyFile)
+	a.printed("peers", "revoke", "02::2", "--key-file", keyFile, "--keep-password")
 	requireSeparated(t, a, b)
 	waitFor(t, func() bool { return len(a.report().Router.Connections) == 0 })
 	require.Eventually(t, func() bool {

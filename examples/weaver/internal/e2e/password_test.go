@@ -77,7 +77,7 @@ func TestRevokeAndRotate(t *testing.T) {
 	keyFile := filepath.Join(t.TempDir(), "operator.pem")
 	public, stderr, code := run(t, exec.Command(weaverPath(t), "operator-key", keyFile))
 	require.Zero(t, code, stderr)
-	members := securedHosts(t, 3, "old\n", "--operator-key", public, "--min-security", "pake")
+	members := securedHosts(t, 3, "old\n", "--operator-key", public)
 	a, b, stolen := members[0], members[1], members[2]
 	for _, m := range members {
 		m.run(weaverPath(t))
@@ -96,8 +96,15 @@ func TestRevokeAndRotate(t *testing.T) {
 	waitFor(t, func() bool { list = a.printed("peers", "list"); return !strings.Contains(list, "#") })
 	require.Contains(t, list, b.printed("peers", "list", "--self"))
 
-	require.Contains(t, a.printed("peers", "revoke", "host3", "--key-file", keyFile), "revoke: done")
+	// The rotation fails, because it would leave host2 out. The revocation is in effect all the same.
+	newPassword := a.writeFile("new", "nëw\n")
+	onlySelf := a.writeFile("one", a.printed("peers", "list", "--self"))
+	stdout, stderr, code := a.weaver("peers", "revoke", "host3", "--key-file", keyFile, "--new-password-file", newPassword, "--identities", onlySelf)
+	require.Equal(t, 1, code)
+	require.Contains(t, stdout, "revoke: done")
+	require.Regexp(t, "the host is revoked, but .*would cut off 02:00:00:00:00:02.*run: weaver password rotate .*--new-password-file="+newPassword, stderr)
 	stolen.awaitHandshakes()
+
 	for _, m := range members {
 		m.run(weaverPath(t))
 	}
@@ -108,10 +115,8 @@ func TestRevokeAndRotate(t *testing.T) {
 		m.awaitHandshakes(mesh.SecurityPAKE)
 	}
 
-	rotate := []string{"password", "rotate", "--key-file", keyFile, "--new-password-file", a.writeFile("new", "nëw\n"), "--identities"}
-	_, stderr, _ = a.weaver(append(rotate, a.writeFile("one", a.printed("peers", "list", "--self")))...)
-	require.Contains(t, stderr, "would cut off 02:00:00:00:00:02")
-	require.Contains(t, a.printed(append(rotate, a.writeFile("all", list))...), "remove: done")
+	stdout = a.printed("peers", "revoke", "02::3", "--key-file", keyFile, "--new-password-file", newPassword, "--identities", a.writeFile("all", list))
+	require.Contains(t, stdout, "remove: done")
 	for m, want := range map[*member]string{a: "nëw\n", b: "nëw\n", stolen: "old\n"} {
 		text, err := os.ReadFile(filepath.Join(m.dir, "password"))
 		require.NoError(t, err)

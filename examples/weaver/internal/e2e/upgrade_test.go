@@ -15,6 +15,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/daemontest"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/mesh"
 )
 
 var releasedWeaver = daemontest.LastRelease
@@ -48,7 +49,8 @@ func (h *host) use(weaver string) {
 }
 
 // testUpgrade upgrades three hosts from the last release one by one, and rolls one back. No TCP connection between containers
-// may break, no address may change, and all links must use the preferred overlay of the mode.
+// may break, no address may change, and all links must use the preferred overlay of the mode. The hosts have a password
+// and no --min-security, so each release runs with its own default.
 func testUpgrade(t *testing.T, mode, overlay string) {
 	released := releasedWeaver(t)
 	l := labtest.New(t)
@@ -58,7 +60,8 @@ func testUpgrade(t *testing.T, mode, overlay string) {
 	var members []*member
 	for i, address := range all {
 		m := &member{host: addHost(t, l, address), peers: slices.Delete(slices.Clone(all), i, i+1)}
-		m.args = append(m.args, "--name", fmt.Sprintf("02::%d", i+1), "--mode", mode, "--password", "secret", "--ipalloc-init", "consensus=3")
+		m.args = append(m.args, "--name", fmt.Sprintf("02::%d", i+1), "--mode", mode, "--password", randomPassword, "--ipalloc-init", "consensus=3")
+		m.env = []string{labVariable + "="}
 		_, err := underlay.Join(m.Host, netip.PrefixFrom(netip.MustParseAddr(address), 24))
 		require.NoError(t, err)
 		m.run(released)
@@ -81,6 +84,7 @@ func testUpgrade(t *testing.T, mode, overlay string) {
 		began := time.Now()
 		m.run(step.weaver)
 		waitFor(t, func() bool { return allUse(members, overlay) })
+		m.awaitHandshakes(mesh.SecurityPAKE, mesh.SecurityPAKE)
 		for _, s := range streams {
 			s.GoOn()
 		}

@@ -1,8 +1,11 @@
 package e2e
 
 import (
+	"bytes"
+	"context"
 	"net/http"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"regexp"
 	"strconv"
@@ -66,8 +69,60 @@ func TestWeaveLaunch(t *testing.T) {
 	require.Equal(t, 1, code)
 	require.Empty(t, stdout)
 	require.Contains(t, stderr, `unknown value "nonsense"`)
+
+	_, stderr, code = h.weave("launch", "--mode=bridge", "--host=192.0.2.99")
+	require.Equal(t, 1, code)
+	require.Contains(t, stderr, "192.0.2.99")
 	require.Contains(t, stderr, "The weave container has died. Consult the container logs for further details.\n")
 	h.refuses(7, "weave container is not running.\n", "expose")
+}
+
+// TestWeaveLaunchIsClosedByDefault checks the refusals of launch, of a restart, and of the supervisor.
+func TestWeaveLaunchIsClosedByDefault(t *testing.T) {
+	labtest.Heavy(t)
+	t.Parallel()
+	h := newCLIHost(t)
+	h.env = []string{labVariable + "="}
+
+	const refused = "ERROR: the daemon was not started: "
+	h.refuses(1, refused+"no password is set", "launch")
+	h.refuses(1, refused+"the password is guessable", "launch", "--password", "secret")
+	h.alone("--password", "secret", "--allow-weak-password")
+	h.prints("", "reset")
+
+	// An earlier release has left such a job.
+	h.alone("--min-security", "none")
+	pid := h.output("daemon", "pid")
+	job := filepath.Join(h.dir, "weave", "background.json")
+	text, err := os.ReadFile(job)
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(job, bytes.Replace(text, []byte("--min-security=none"), []byte("--nickname=old"), 1), 0o600))
+
+	h.refuses(1, "ERROR: the daemon was not restarted: no password is set", "daemon", "restart")
+	require.Equal(t, pid, h.output("daemon", "pid"))
+	h.prints("", "stop")
+
+	// The supervisor exits instead of repeating the refused start.
+	ctx, cancel := context.WithTimeout(t.Context(), waitAtMost)
+	defer cancel()
+	supervisor := h.Command(ctx, weaverPath(t), "supervise", filepath.Dir(job))
+	supervisor.Env = append(supervisor.Environ(), h.env...)
+	require.NoError(t, supervisor.Run())
+	require.Regexp(t, "weaver: no password is set.*\n$", h.output("daemon", "log"))
+}
+
+// TestWeaveResetForgetsLevel checks that a new cluster does not inherit the level of Weave Net's cluster.
+func TestWeaveResetForgetsLevel(t *testing.T) {
+	labtest.Heavy(t)
+	t.Parallel()
+	h := newCLIHost(t)
+	h.env = []string{labVariable + "="}
+	require.NoError(t, os.Mkdir(filepath.Join(h.dir, "weave"), 0o700))
+	h.writeFile("weave/min-security", "none\n")
+
+	h.alone()
+	h.prints("", "reset")
+	h.refuses(1, "ERROR: the daemon was not started: no password is set", "launch")
 }
 
 // TestWeaveWords checks usage, removed and unknown commands, and their exit codes.

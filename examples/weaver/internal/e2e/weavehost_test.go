@@ -127,6 +127,7 @@ func (h *cliHost) weave(args ...string) (stdout, stderr string, code int) {
 	cmd := h.Command(context.Background(), os.Args[0], args...)
 	cmd.Args[0] = "weave"
 	cmd.Env = append(os.Environ(), "WEAVE_DIR="+filepath.Join(h.dir, "weave"), "DOCKER_HOST=unix://"+filepath.Join(h.dir, "engine.sock"))
+	cmd.Env = append(cmd.Env, h.env...)
 	var out, errs bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &errs
 	if err := cmd.Run(); err != nil {

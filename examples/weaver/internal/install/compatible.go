@@ -27,7 +27,7 @@ import (
 // Credentials are the settings with which a daemon authenticates its peers.
 type Credentials struct {
 	Passwords   [][]byte
-	MinSecurity mesh.Security
+	MinSecurity mesh.Security // empty means the PAKE
 }
 
 // connectsTo reports whether daemons with these two credentials accept each other.
@@ -71,6 +71,23 @@ func CheckCredentials(ctx context.Context, running api.Report, old, next Credent
 		return refusal("lack the password that its neighbours require", `run "weaver set --min-security none" on all hosts first`)
 	}
 	return refusal("share no password with its neighbours", `rotate the password as in the guide "Changing the password"`)
+}
+
+// CheckHandshakes returns an error if the running daemon has neighbours with the legacy handshake, and its next
+// start would require the PAKE.
+func CheckHandshakes(running api.Report, next mesh.Security) error {
+	var hosts []string
+	for _, conn := range running.Router.Connections {
+		if conn.Security == mesh.SecurityLegacy {
+			hosts = append(hosts, conn.Address.Addr().Unmap().String())
+		}
+	}
+	if next != mesh.SecurityPAKE || len(hosts) == 0 {
+		return nil
+	}
+
+	return fmt.Errorf("the next start would require the PAKE, and cut this host off from the peers that use the legacy handshake (%s); "+
+		"pass --min-security legacy until no host runs Weave Net", Abridge(hosts))
 }
 
 // neighbourAddresses returns the addresses at which the neighbours are likely to listen.

@@ -25,7 +25,7 @@ func startNeighbour(t *testing.T, c *Credentials) netip.AddrPort {
 		return addr
 	}
 
-	config := mesh.Config{Name: peer.Random(), Listener: listener, MinSecurity: c.MinSecurity}
+	config := mesh.Config{Name: peer.Random(), Listener: listener, MinSecurity: c.MinSecurity, Plaintext: len(c.Passwords) == 0}
 	if len(c.Passwords) > 0 {
 		config.Password = c.Passwords[0]
 		config.Passwords = c.Passwords[1:]
@@ -128,4 +128,16 @@ func TestCheckOverlays(t *testing.T) {
 
 	r.Router.Connections = nil
 	require.NoError(t, CheckOverlays(r, []string{"sleeve2"}))
+}
+
+func TestCheckHandshakes(t *testing.T) {
+	var running api.Report
+	running.Router.Connections = []mesh.ConnStatus{{Address: netip.MustParseAddrPort("192.0.2.1:6783"), Security: mesh.SecurityPAKE}}
+	require.NoError(t, CheckHandshakes(running, mesh.SecurityPAKE))
+
+	weaveNet := mesh.ConnStatus{Address: netip.MustParseAddrPort("192.0.2.2:40000"), Security: mesh.SecurityLegacy}
+	running.Router.Connections = append(running.Router.Connections, weaveNet)
+	require.ErrorContains(t, CheckHandshakes(running, mesh.SecurityPAKE), "legacy handshake (192.0.2.2)")
+	require.NoError(t, CheckHandshakes(running, mesh.SecurityLegacy))
+	require.NoError(t, CheckHandshakes(running, mesh.SecurityNone))
 }

@@ -17,7 +17,7 @@ import (
 const (
 	neededByBoth      = "db-prefix name ipalloc-range ipalloc-default-subnet ipv6 mtu dns-domain expose host-dns flow-records ipfix-collector"
 	neededByWorkloads = neededByBoth + " *-guard network-policies exempt-secondary-interfaces no-masq* routes dns-listen-address dns-allow resolv-conf" +
-		" proxy listen tls* docker-api http-addr weave-addr no-multicast-snooping max-port-macs"
+		" proxy listen tls* docker-api http-addr weave-addr no-multicast-snooping max-port-macs allow-workload-peers"
 	neededByPeers = neededByBoth + " operator-key ipalloc-reclaim-after advertise port-mapping no-discovery"
 )
 

@@ -16,14 +16,20 @@ var ErrGuessable = errors.New("guessable")
 // AcceptsWeak reports whether the user has accepted a guessable password.
 func (a Admission) AcceptsWeak() bool { return a.AllowWeakPassword || a.Lab }
 
-func (a Admission) checkStrength(passwords [][]byte) error {
+// CheckNewPasswords returns an error unless a cluster that exists already may change to these passwords.
+func (a Admission) CheckNewPasswords(passwords [][]byte) error {
+	return a.checkStrength(passwords, "to use it all the same")
+}
+
+// checkStrength refuses a guessable password. excuse names the case in which the user may want to accept it.
+func (a Admission) checkStrength(passwords [][]byte, excuse string) error {
 	weak := weaknesses(passwords)
 	if len(weak) == 0 || a.AcceptsWeak() {
 		return nil
 	}
 
-	return fmt.Errorf("%w; use a random password, such as the output of: %s; "+
-		"to join a cluster that already has this password, pass --allow-weak-password", weak[0], randomPassword)
+	return fmt.Errorf("%w; use a random password, such as the output of: %s; %s, pass --allow-weak-password",
+		weak[0], randomPassword, excuse)
 }
 
 // Guessable describes each guessable password of a peer that is running, with the remedy.

@@ -57,7 +57,7 @@ func (a Admission) CheckPasswords(passwords [][]byte) error {
 	if len(passwords) == 0 {
 		return a.checkPlaintext()
 	}
-	return a.checkStrength(passwords)
+	return a.checkStrength(passwords, "to join a cluster that already has this password")
 }
 
 func (a Admission) checkPlaintext() error {

@@ -19,6 +19,9 @@ const (
 	EnvironmentFile = "/etc/default/weaver"
 )
 
+// ExitRefused is the exit status after which the unit does not restart the daemon. It is EX_CONFIG in sysexits.h.
+const ExitRefused = 78
+
 // Derive returns the packaged unit for another executable, without its comments, and with other
 // settings in its [Service] section. Each setting has the form Key=value and replaces all lines with
 // that key. A setting with an empty value only removes them.

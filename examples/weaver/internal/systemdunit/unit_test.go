@@ -1,6 +1,7 @@
 package systemdunit
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -33,7 +34,11 @@ func TestUnitLiftsMemlock(t *testing.T) {
 	require.Contains(t, packaged, "\nLimitMEMLOCK=infinity\n")
 }
 
-// The unit also serves clusters with older peers, which the PAKE-only setting would cut off.
+func TestUnitDoesNotRetryRefusals(t *testing.T) {
+	require.Contains(t, packaged, fmt.Sprintf("\nRestartPreventExitStatus=%d\n", ExitRefused))
+}
+
+// A flag in the unit would override the level that a host has inherited from Weave Net.
 func TestUnitLeavesSecurityToSettings(t *testing.T) {
 	require.NotContains(t, Derive(PackagedProgram), "min-security")
 }

@@ -22,12 +22,21 @@ if [ -d /run/systemd/system ]; then
 	if systemctl --quiet is-active NetworkManager.service; then
 		nmcli general reload conf || echo "weaver: NetworkManager has not read its new configuration; run: systemctl reload NetworkManager" >&2
 	fi
-	if /usr/bin/weaver check-env /etc/default/weaver; then
-		systemctl try-restart weaver.service || echo "weaver: the daemon did not start; see journalctl -u weaver" >&2
-	else
-		echo "weaver: the daemon was not restarted, and will not start until /etc/default/weaver is corrected" >&2
+
+	# A daemon keeps running if this release would refuse its settings, or would lose its peers.
+	if systemctl --quiet is-active weaver.service || systemctl --quiet is-enabled weaver.service; then
+		if /usr/bin/weaver check-env; then
+			systemctl try-restart weaver.service || echo "weaver: the daemon did not start; see journalctl -u weaver" >&2
+		else
+			echo 'weaver: the daemon was not restarted; correct its settings before the next boot, for example with "weaver set"' >&2
+		fi
 	fi
-	for unit in $(grep -ls '^ExecStart="/usr/bin/weaver"' /etc/systemd/system/*.service); do
-		systemctl try-restart "${unit##*/}"
+	for file in $(grep -ls '^ExecStart="/usr/bin/weaver"' /etc/systemd/system/*.service); do
+		unit=${file##*/}
+		if /usr/bin/weaver check-env --unit "$unit"; then
+			systemctl try-restart "$unit" || echo "weaver: the daemon did not start; see journalctl -u $unit" >&2
+		else
+			echo "weaver: $unit was not restarted; before the next boot, run \"weave stop\", and \"weave launch\" with other options" >&2
+		fi
 	done
 fi

@@ -28,7 +28,7 @@ echo tex >/run/tex/usr/bin/weave
 dpkg-deb --build /run/tex /run/tex.deb
 dpkg -i /run/tex.deb
 dpkg -i /run/weaver.deb
-weaver check-env
+weaver check-env 2>&1 | grep 'no password is set'
 dpkg --purge weaver
 grep -qx tex /usr/bin/weave
 dpkg --purge tex
@@ -43,6 +43,12 @@ test "$(readlink /opt/cni/bin/weaver)" = /usr/bin/weaver
 grep -qx Unmanaged=yes /usr/lib/systemd/network/00-weaver.network
 grep -q ^unmanaged-devices /usr/lib/NetworkManager/conf.d/90-weaver.conf
 
+# The first installation starts nothing. The daemon refuses the packaged settings, and systemd does not retry.
+test "$(property ActiveState)" = inactive
+fails systemctl start weaver
+test "$(property ActiveState)" = failed
+grep -q 'weaver: no password is set' /run/results/log
+
 # A password that systemd would skip stops the service.
 echo 'export WEAVE_PASSWORD=secret' >/etc/default/weaver
 fails systemctl start weaver
@@ -52,7 +58,7 @@ grep -q 'default/weaver:1: systemd ignores' /run/results/log
 sh -ex /run/upgrade.sh
 
 # When "systemctl start" returns, the daemon answers. The hardening options leave its features intact.
-printf '%s\n' 'WEAVE_PASSWORD=secret' 'PEERS="127.0.0.2:1 127.0.0.3:1"' \
+printf '%s\n' 'WEAVE_PASSWORD=k7Qm2ZxW9cVb4NpL6tRy8HsD' 'PEERS="127.0.0.2:1 127.0.0.3:1"' \
 	'WEAVER_FLAGS="--mode bridge --expose --ipalloc-init consensus=1"' >/etc/default/weaver
 systemctl start weaver
 weaver status | grep 'Encryption: enabled'
@@ -77,7 +83,7 @@ kill -STOP "$pid"
 until [ "$(property MainPID)" != "$pid" ] && systemctl -q is-active weaver; do sleep 0.1; done
 sed -i /WatchdogSec/d /etc/systemd/system/weaver.service.d/test.conf
 
-# An upgrade restarts the service and the units of "weave launch", but not with a broken file.
+# An upgrade restarts the service and the units of "weave launch", but not with a broken file or without a password.
 printf '[Service]\nExecStart="/usr/bin/weaver" version\nRemainAfterExit=yes\n' >/etc/systemd/system/launched.service
 systemctl daemon-reload
 systemctl start launched
@@ -88,6 +94,9 @@ test "$(property InvocationID launched)" != "$launched"
 pid=$(property MainPID)
 echo 'WEAVER_PASSWORD=secret' >>/etc/default/weaver
 dpkg -i /run/weaver.deb
+test "$(property MainPID)" = "$pid"
+echo 'PEERS=' >/etc/default/weaver
+dpkg -i /run/weaver.deb 2>&1 | grep 'was not restarted'
 test "$(property MainPID)" = "$pid"
 
 dpkg --purge weaver

@@ -49,7 +49,7 @@ for host in b c; do
 done
 units="weaver weaver-b weaver-c"
 systemctl daemon-reload
-configure ''
+configure '' '--min-security none'
 systemctl start $units
 
 attach a client >/dev/null

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/overweave/overweave/examples/weaver/internal/protection"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/internal/format/textfile"
 )
@@ -22,7 +23,7 @@ const (
 )
 
 // variables are the variables of the environment file that configure the daemon.
-var variables = []string{passwordVariable, "WEAVER_FLAGS", "PEERS"}
+var variables = []string{passwordVariable, "WEAVER_FLAGS", "PEERS", protection.LabVariable}
 
 var (
 	variableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
@@ -40,7 +41,7 @@ var (
 
 // CheckEnvironmentFile returns an error for every setting in the file that would have no effect.
 // systemd skips lines that it does not understand and starts the service anyway, so a mistake in the
-// password's line would otherwise start an unencrypted daemon. A missing file is valid, but an empty
+// line of a protective flag would otherwise go unnoticed. A missing file is valid, but an empty
 // file is not, because a full disk or a failed deployment leaves such a file. The errors never contain a value.
 func CheckEnvironmentFile(path string) error {
 	// textfile reports special and oversized files, but it also converts encodings, which systemd does not.

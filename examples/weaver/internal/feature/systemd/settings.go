@@ -10,6 +10,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/overweave/overweave/examples/weaver/internal/protection"
 	"github.com/overweave/overweave/internal/format/textfile"
 )
 
@@ -29,6 +30,8 @@ type Settings struct {
 	Env []string
 	// Password is the line that sets WEAVE_PASSWORD, or "".
 	Password string
+	// Lab is the line that sets WEAVER_INSECURE, or "".
+	Lab string
 	// Rest is the text of the file without the variables that configure the daemon. It holds the
 	// administrator's comments and other variables, such as DOCKER_HOST.
 	Rest string
@@ -77,6 +80,9 @@ func (s *Settings) add(statement string) {
 	case passwordVariable:
 		s.Password = statement + "\n"
 		s.Env = append(s.Env, name+"="+value)
+	case protection.LabVariable:
+		s.Lab = statement + "\n"
+		s.Env = append(s.Env, name+"="+value)
 	default:
 		s.Rest += statement + "\n"
 		s.Env = append(s.Env, name+"="+value)
@@ -110,8 +116,22 @@ func (s Settings) PasswordValue() string { return valuesOf(s.Env)[passwordVariab
 // WithoutPassword returns the settings without WEAVE_PASSWORD.
 func (s Settings) WithoutPassword() Settings {
 	s.Password = ""
-	s.Env = slices.DeleteFunc(slices.Clone(s.Env), func(v string) bool { return strings.HasPrefix(v, passwordVariable+"=") })
+	s.Env = without(s.Env, passwordVariable)
 	return s
+}
+
+// WithLab returns the settings with WEAVER_INSECURE=1, or without that variable.
+func (s Settings) WithLab(on bool) Settings {
+	s.Lab = ""
+	s.Env = without(s.Env, protection.LabVariable)
+	if on {
+		s.add(protection.LabVariable + "=1")
+	}
+	return s
+}
+
+func without(env []string, name string) []string {
+	return slices.DeleteFunc(slices.Clone(env), func(v string) bool { return strings.HasPrefix(v, name+"=") })
 }
 
 // Variables returns the values of the variables that have no counterpart among the daemon's flags.
@@ -135,7 +155,7 @@ func (s Settings) With(flags, peers []string) (string, error) {
 			return "", fmt.Errorf("systemd cannot pass %q to the daemon; avoid control characters and invalid UTF-8", word)
 		}
 	}
-	text := fmt.Sprintf("%s%s%s\nWEAVER_FLAGS=%s\nPEERS=%s\n", s.Rest, s.Password, heading, quoteWords(flags), quoteWords(peers))
+	text := fmt.Sprintf("%s%s%s%s\nWEAVER_FLAGS=%s\nPEERS=%s\n", s.Rest, s.Password, s.Lab, heading, quoteWords(flags), quoteWords(peers))
 	if len(text) > maxEnvironmentFile {
 		return "", fmt.Errorf("the settings are longer than %d bytes", maxEnvironmentFile)
 	}
