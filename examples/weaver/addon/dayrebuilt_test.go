@@ -16,7 +16,7 @@ func TestOrdinaryDayKubeadmReset(t *testing.T) {
 	day := ordinary.Begin(t, ordinary.Rebuild, "kubeadm reset")
 
 	first := r.cluster()
-	a, b := first.node("a", 1).start(), first.node("b", 2).start()
+	a, b := first.node("a", 1).start(withPassword), first.node("b", 2).start(withPassword)
 	r.await(a, b)
 	old := []*pod{a.pod("coredns"), b.pod("old")}
 	old[0].reaches(old[1].addr)
@@ -30,7 +30,7 @@ func TestOrdinaryDayKubeadmReset(t *testing.T) {
 	for _, sandbox := range old {
 		m := second.join(sandbox.machine)
 		began := time.Now()
-		m.start()
+		m.start(withPassword)
 		sandbox.remove()
 		r.await(m)
 		day.Waited(m.name+" takes pods", time.Since(began))
