@@ -42,12 +42,17 @@ func TestNodesLifecycle(t *testing.T) {
 	web.reaches(db.addr)
 	c.kubectl(onlyWebReachesDB, "delete", "-f", "-")
 
+	// A starting API server forbids everything until it has loaded the roles, so the check skips that time.
+	const permitted = "the manifest's role permits all requests"
+	require.NotContains(t, a.log()+b.log(), "forbidden", permitted)
+
 	c.Stop()
 	b.reboot()
 	b.start().awaitOutput("status peers", "(a)")
 	c.start()
 	r.await(b)
 	b.pod("rebooted").reaches(db.addr)
+	skipA, skipB := len(a.log()), len(b.log())
 
 	b.powerOff()
 	b.wipe()
@@ -56,5 +61,5 @@ func TestNodesLifecycle(t *testing.T) {
 	r.await(b.start())
 	b.pod("wiped").reaches(db.addr)
 
-	require.NotContains(t, a.log()+b.log(), "forbidden", "the manifest's role permits all requests")
+	require.NotContains(t, a.log()[skipA:]+b.log()[skipB:], "forbidden", permitted)
 }
