@@ -55,6 +55,7 @@ func (m Manifest) WriteChart(w io.Writer, version string) error {
 		{"values.yaml", slices.Concat(values, []byte("\n"), chartValues)},
 		{"defaults.yaml", chartValues}, // templates cannot read values.yaml
 		{"no-password.txt", []byte(refusal.Error())},
+		{"literal-password.txt", []byte(ErrLiteralPassword.Error())},
 		{"templates/_manifest.tpl", []byte(moreLabels + `{{define "weaver.manifest"}}` + manifest + "{{end}}\n")},
 		{"templates/weaver.yaml", chartTemplate},
 	} {

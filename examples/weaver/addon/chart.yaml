@@ -29,6 +29,10 @@
 {{- end }}
 {{- end }}
 
+{{- if regexMatch `"WEAVE_PASSWORD","value":"[^"]|--password("| |=[^" ])` $after }}
+{{- fail (.files.Get "literal-password.txt") }}
+{{- end }}
+
 {{- if not (or (regexMatch $password $after) (regexMatch $optional $after)) }}
 {{- fail (.files.Get "no-password.txt") }}
 {{- end }}

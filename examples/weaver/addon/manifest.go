@@ -35,7 +35,11 @@ var chartValues []byte
 // ErrNoPassword is the refusal to render a manifest that has no password and does not ask for an open network.
 var ErrNoPassword = noPassword("--password-secret weave-passwd", "-- --min-security none")
 
-// noPassword words that refusal. The arguments are the options that name the Secret and that admit
+// ErrLiteralPassword is the refusal to render a manifest that contains the password itself.
+var ErrLiteralPassword = errors.New("everybody who may read the add-on's pods would learn the password; " +
+	"store it in a Secret, and name that Secret with --password-secret, or with passwordSecret in Helm")
+
+// noPassword words [ErrNoPassword]. The arguments are the options that name the Secret and that admit
 // peers without a password, which differ between the command and the chart.
 func noPassword(secret, open string) error {
 	return fmt.Errorf(`no password is set, so any host or pod could join the network; create a Secret, and pass %[1]s:

@@ -53,6 +53,8 @@ func TestNodesChartNeedsPassword(t *testing.T) {
 	helm(noPassword, "template", chart)
 	helm(noPassword, "template", chart, "--set=env.WEAVE_PASSWORD=")
 	helm(noPassword, "install", chart)
+	helm("store it in a Secret", "template", chart, "--set=env.WEAVE_PASSWORD=literal")
+	helm("store it in a Secret", "template", chart, "--set=args={--password,literal}")
 	helm("", "template", chart, secret)
 	helm("", "template", chart, open)
 	helm("", "template", chart, "--set=env.EXTRA_ARGS=--min-security none")

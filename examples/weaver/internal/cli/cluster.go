@@ -111,11 +111,14 @@ func checkManifestFlags(m addon.Manifest, chart bool) error {
 		return fmt.Errorf("variable WEAVE_EXPOSE_IP: invalid address %q (example: 10.32.0.1/12)", env.Expose)
 	}
 
+	if values["WEAVE_PASSWORD"] != "" || f.Lookup("password").Value.String() != "" {
+		return addon.ErrLiteralPassword
+	}
+
 	// The pods do not inherit this command's environment, so neither a password nor an exemption in it counts.
-	fromVariable := m.Secret != "" || values["WEAVE_PASSWORD"] != ""
-	fromFlag := f.Lookup("password").Value.String() != "" || f.Lookup("password-file").Value.String() != ""
+	hasPassword := m.Secret != "" || f.Lookup("password-file").Value.String() != ""
 	open := strings.EqualFold(f.Lookup("min-security").Value.String(), string(mesh.SecurityNone))
-	if fromVariable || fromFlag || chart {
+	if hasPassword || chart {
 		_ = f.Set("password", rand.Text()) // stands for the pod's password; a string flag takes any value
 	} else if !open {
 		return addon.ErrNoPassword

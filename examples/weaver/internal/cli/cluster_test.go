@@ -89,6 +89,11 @@ func TestManifestNeedsPassword(t *testing.T) {
 		require.Contains(t, out, "DaemonSet", args)
 	}
 
+	for _, args := range []string{"--env WEAVE_PASSWORD=literal", "-- --password literal", "--env EXTRA_ARGS=--password=literal"} {
+		_, err := render(args)
+		require.ErrorIs(t, err, addon.ErrLiteralPassword, args)
+	}
+
 	require.NoError(t, checkManifestFlags(addon.Manifest{}, true), "Helm makes the check for a chart")
 }
 
