@@ -17,7 +17,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/background"
 	"github.com/overweave/overweave/examples/weaver/daemon"
-	"github.com/overweave/overweave/examples/weaver/internal/feature/weavenet"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/host/device"
 )
@@ -228,7 +227,7 @@ func (c *Command) daemon(ctx context.Context, args []string) error {
 // containers that were created through the proxy cannot start without it.
 func (c *Command) removeFiles() error {
 	var errs []error
-	for _, name := range []string{"weaver.db", "ipam.db", "ipam6.db", "names.cache", "set-aside.json", "policies.json", weavenet.LevelFile} {
+	for _, name := range []string{"weaver.db", "ipam.db", "ipam6.db", "names.cache", "set-aside.json", "policies.json", "min-security"} {
 		if err := os.Remove(filepath.Join(c.Service.Dir, name)); !errors.Is(err, os.ErrNotExist) {
 			errs = append(errs, err)
 		}
