@@ -42,16 +42,10 @@ var ErrLiteralPassword = errors.New("everybody who may read the add-on's pods wo
 // noPassword words [ErrNoPassword]. The arguments are the options that name the Secret and that admit
 // peers without a password, which differ between the command and the chart.
 func noPassword(secret, open string) error {
-	return fmt.Errorf(`no password is set, so any host or pod could join the network; create a Secret, and pass %[1]s:
-
-    kubectl create secret generic -n kube-system weave-passwd --from-literal=weave-passwd="$(head -c 24 /dev/urandom | base64)"
-
-A cluster that is running without a password needs two rollouts, or its nodes refuse each other:
-
-    1. %[1]s %[2]s
-    2. %[1]s
-
-To run without a password, pass only %[2]s`, secret, open)
+	return fmt.Errorf("no password is set, so any host or pod could join the network; pass %[1]s, or pass %[2]s to accept that; "+
+		"a cluster that is running without a password needs two rollouts, the first with both options and the second with only %[1]s; "+
+		`create the Secret with: kubectl create secret generic -n kube-system weave-passwd --from-literal=weave-passwd="$(head -c 24 /dev/urandom | base64)"`,
+		secret, open)
 }
 
 // Manifest holds the settings for the manifest that installs the add-on.

@@ -51,7 +51,7 @@ func TestSplit(t *testing.T) {
 		"Kubernetes.ExemptSecondary",                                                 // only the command has this setting
 		"Config.ClusterID", "Config.Admit", "Kubernetes.Found", "Kubernetes.Refusal", // only the Kubernetes add-on knows its cluster
 		"Security.WeaveNet", "Security.Joining", "WeaveNet.ReadOnly", // only the Kubernetes add-on has these
-		"Config.PasswordSlips",             // found in the environment of the command
+		"Config.PasswordSlips", "Security.SettingsFile", // found in the environment of the command
 		"WeaveNet.Level",                   // set by launch.Config.Secure
 		"Kubernetes.ProbesStatus",          // depends on the add-on's manifest
 		"Config.Gaps", "Security.Contents", // set by load

@@ -239,7 +239,7 @@ func (c *Command) absence(ctx context.Context, err error) string {
 	case !st.Running:
 		return c.Service.Name + " container is not running."
 	case st.PID == 0:
-		return c.Service.Name + " container is restarting."
+		return c.Service.Name + " container is restarting.\n'weave daemon log' shows why."
 	}
 	return err.Error()
 }

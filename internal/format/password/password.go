@@ -31,6 +31,7 @@ var (
 		`(.*\s)?\{[{%].*[%}]\}.*`, `<.*>`, `%!\w\(.*\)`, `\[object Object\]`, // Go, Jinja, ERB, JavaScript
 		`%\w+%`, `@\w+@`, `__\w+__`, `[A-Z]+(_[A-Z]+)+`, // Windows, autoconf, sed
 		`(/[a-z\d._-]+){2,}`, `[a-z+]+://.*`, `--[a-z-]+(=.*)?`, `(\d+\.){3}\d+(:\d+)?`, // a path, a reference, the next argument
+		`.*/dev/u?random\b.*`, `openssl rand .*`, // the command that was to print the password
 		`(?i:error\b.*|.*\bnot (set|found|defined)\b.*)`,
 		`(e3b0c44298fc|01ba4719c80b|d41d8cd98f00|68b329da9893).*`, // SHA-256 and MD5 of an unset variable
 	}, "|") + `)$`)

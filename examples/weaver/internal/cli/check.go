@@ -131,7 +131,7 @@ func checkConfig(d launch.Config, timeout time.Duration) check.Config {
 	if refusal = cmp.Or(refusal, security.CheckPrevious(d.Config)); refusal != nil {
 		d.Gaps = append(d.Gaps, api.ProtectionGap{Text: refusal.Error(), Mistake: true})
 	} else {
-		d.Gaps = append(d.Gaps, d.GuessablePasswords()...)
+		d.Gaps = append(d.Gaps, d.WeakPasswords()...)
 	}
 
 	allow := d.AllowOverlap || d.HasStore() // a host that has used the range starts in spite of a new route

@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"io/fs"
+	"os"
 
 	"github.com/spf13/cobra"
 
@@ -13,14 +16,17 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
 )
 
+// weaveUnit is the unit of "weave launch".
+const weaveUnit = "weave.service"
+
 func newCheckEnv() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "check-env [FILE]",
 		Short: "Validate the environment file of the systemd service",
 		Long: `Find invalid flags, settings that the daemon would refuse, and lines that systemd would ignore in the
 service's environment file, /etc/default/weaver. The command also fails if a restart would cut off peers
-that use the legacy handshake. It warns about stray characters in the password, and otherwise prints
-nothing if the file is valid. The packages run it before they restart the daemon.
+that use the legacy handshake. It warns about a weak password or stray characters in it, and otherwise
+prints nothing if the file is valid. The packages run it before they restart the daemon.
 
 Another FILE may be meant for another host, so the command does not open the files that it names.`,
 		Example: "  weaver check-env && systemctl restart weaver",
@@ -59,7 +65,7 @@ Another FILE may be meant for another host, so the command does not open the fil
 		}
 
 		if path == systemdunit.EnvironmentFile {
-			return checkService(cmd.Context())
+			return checkService(cmd.Context(), cmd.ErrOrStderr())
 		}
 		if err := checkForeignSettings(file); err != nil {
 			return fmt.Errorf("%s: %w", path, err)
@@ -70,7 +76,7 @@ Another FILE may be meant for another host, so the command does not open the fil
 }
 
 // checkService returns an error unless the service can restart with its settings and keep its neighbours.
-func checkService(ctx context.Context) error {
+func checkService(ctx context.Context, warnings io.Writer) error {
 	service := install.Inspect(ctx)
 	s, err := installedConfig(service)
 
@@ -83,8 +89,26 @@ func checkService(ctx context.Context) error {
 		return checkProcess(ctx, service)
 	}
 
+	// The settings of a service that nobody uses say nothing about a daemon that was started in another way.
+	if !isInstalled(service, s) && !service.Running {
+		if weave, err := systemdunit.Show(ctx, weaveUnit); err == nil && weave.PID != 0 {
+			return checkUnit(ctx, weaveUnit)
+		}
+		if _, err := os.Stat(systemdunit.EnvironmentFile); errors.Is(err, fs.ErrNotExist) {
+			fmt.Fprintf(warnings, "warning: this host has no service to check; to check other flags, pass a FILE with the line WEAVER_FLAGS=\"FLAGS\"\n")
+			return nil
+		}
+	}
+
 	if err := s.checkRestart(ctx); err != nil {
 		return fmt.Errorf("%s: %w", systemdunit.EnvironmentFile, err)
+	}
+
+	// This host would start, but a new host with the same settings would not.
+	for _, gap := range s.daemon.WeakPasswords() {
+		if gap.Mistake {
+			fmt.Fprintln(warnings, "warning:", gap.Text)
+		}
 	}
 	return nil
 }
@@ -117,7 +141,7 @@ func checkForeignSettings(file systemd.Settings) error {
 	if err != nil {
 		return err
 	}
-	if err := daemon.Validate(); err != nil || options.Has("password-file") {
+	if err := daemon.Validate(); err != nil || options.Has("password-file") || daemon.WeaveNet.Replace {
 		return err
 	}
 

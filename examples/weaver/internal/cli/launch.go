@@ -25,6 +25,8 @@ func newLaunch() *cobra.Command {
 			return err
 		}
 
+		c.Security.SettingsFile = settingsFileOf(f, c)
+
 		// "weave launch", which sets the launch ID, learns of a wrong password from the daemon's exit.
 		c.Supervised = c.Systemd.Socket != "" && c.LaunchID == ""
 		c.Handover = c.Systemd.Handover(c.Log)

@@ -252,7 +252,7 @@ func (r *rotation) rotate(s *operatorSession) (lockedOut []peer.Name, err error)
 		}
 	}
 	if len(excluded) > 0 && !r.force {
-		return nil, fmt.Errorf("the rotation would cut off %s; pass --force to do so", strings.Join(excluded, ", "))
+		return nil, fmt.Errorf("the rotation would cut off %s; bring them back and list them in --identities, or pass --force to do so", strings.Join(excluded, ", "))
 	}
 	out := s.cmd.OutOrStdout()
 	for _, line := range excluded {

@@ -131,6 +131,14 @@ func (s *operatorSession) revokeAndRotate(text string, r *rotation) error {
 		return err
 	}
 
+	inUse, err := s.client.Accepts(s.cmd.Context(), r.password)
+	if err != nil {
+		return err
+	}
+	if inUse {
+		return errors.New("--new-password-file: the cluster already has this password, so the revoked host knows it; create another with: " + createPassword)
+	}
+
 	// A revocation is urgent, so other hosts that would hold up the rotation do not prevent it.
 	if err := s.revoke(text); err != nil {
 		return err
@@ -140,7 +148,7 @@ func (s *operatorSession) revokeAndRotate(text string, r *rotation) error {
 	if err != nil {
 		// The error is not wrapped, because Main would print nothing but "interrupted" after Ctrl-C.
 		return fmt.Errorf("the host is revoked, but can return under a new identity, because the rotation has failed: %v; "+
-			`resolve that and run: %s; or edit each host's password file as in the guide "Changing the password"`, err, s.rotateCommand())
+			`edit each host's password file as in the guide "Changing the password", or resolve that and run: %s`, err, s.rotateCommand())
 	}
 	return s.retire(lockedOut)
 }

@@ -169,7 +169,7 @@ func (c *serviceChange) checkCertificates() error {
 
 // checkOtherDaemons fails if this host has a daemon other than the service.
 func checkOtherDaemons(ctx context.Context, service install.Service, c launch.Config) error {
-	weave, err := systemdunit.Show(ctx, "weave.service")
+	weave, err := systemdunit.Show(ctx, weaveUnit)
 	if err != nil {
 		return err
 	}

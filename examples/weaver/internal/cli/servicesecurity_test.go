@@ -73,7 +73,7 @@ func TestInstallStoresLabVariable(t *testing.T) {
 // A host with state starts with any password, so only the command can refuse a new one.
 func TestInstallRefusesNewGuessablePassword(t *testing.T) {
 	t.Setenv(core.PasswordVariable, "")
-	data := dataDirectory(t, map[string]string{nodeext.StateFile: ""})
+	data := dataDirectory(t, map[string]string{nodeext.StateFile: "", nodeext.AllocationsFile: ""})
 	settings := "WEAVE_PASSWORD=first\nWEAVER_FLAGS=--import= " + data
 
 	require.NoError(t, chooseInstall(t, installedAs(settings), data, "--import=", "--password=first"))

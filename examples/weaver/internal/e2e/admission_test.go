@@ -57,6 +57,11 @@ func TestNewHostNeedsAGoodPassword(t *testing.T) {
 	h.fails("no password is set", "--min-security=legacy")
 	h.fails("no password is set", "--replace-weave-net")
 
+	// Neither a reset nor a start that fails makes the host an old host.
+	reset := h.Command(t.Context(), weaverPath(t), "reset", "--db-prefix", filepath.Join(h.dir, "db-"), "--http-addr", h.socket())
+	require.NoError(t, reset.Run())
+	h.fails("192.0.2.1", "--password="+rand.Text(), "--status-addr=192.0.2.1:6782")
+
 	// A service manager repeats the start, so a refusal must leave nothing that looks like state.
 	for range 2 {
 		h.fails("--allow-weak-password", "--password=${WEAVE_PASSWORD}")
@@ -89,6 +94,15 @@ func TestTakeoverKeepsTheLevelOfWeaveNet(t *testing.T) {
 		require.NoFileExists(t, filepath.Join(h.dir, "db-min-security"))
 	})
 
+	t.Run("without addresses", func(t *testing.T) {
+		h := newUsersHost(t)
+		h.args = append(h.args, "--ipalloc-range=", "--import", h.writeWeaveData(0x020000000200))
+
+		h.runsWith(mesh.SecurityLegacy, isLowered, "--password="+rand.Text())
+		h.runsWith(mesh.SecurityPAKE, nil, "--password="+rand.Text(), "--min-security=pake")
+		h.fails("password")
+	})
+
 	t.Run("without a password", func(t *testing.T) {
 		h := newUsersHost(t)
 		h.runsWith("", isLowered, "--import", h.writeWeaveData(0x020000000200))
@@ -105,7 +119,11 @@ func TestPasswordLeavesTheCommandLine(t *testing.T) {
 	h := newUsersHost(t)
 	password := rand.Text()
 
-	daemon := h.start("--password=overridden", "--password", password, "--nickname=after")
+	// The daemon would refuse the file's password, if that took precedence.
+	config := filepath.Join(h.dir, "config.yaml")
+	require.NoError(t, os.WriteFile(config, []byte("password: x\n"), 0o600))
+
+	daemon := h.start("--config", config, "--password=overridden", "--password", password, "--nickname=after")
 	r := h.report()
 	require.True(t, r.Router.Encryption)
 	require.Equal(t, "after", r.Router.Nickname)
@@ -114,4 +132,25 @@ func TestPasswordLeavesTheCommandLine(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, string(args), "--nickname=after")
 	require.NotContains(t, string(args), password)
+}
+
+func TestPublicPasswordIsRefused(t *testing.T) {
+	t.Parallel()
+	h := newUsersHost(t)
+
+	dir, err := os.MkdirTemp("/tmp", "") // the parents of other temporary directories may be private
+	require.NoError(t, err)
+	defer os.RemoveAll(dir)
+	require.NoError(t, os.Chmod(dir, 0o755))
+
+	file, config := filepath.Join(dir, "password"), filepath.Join(dir, "config.yaml")
+	for path, text := range map[string]string{file: rand.Text(), config: "password: " + rand.Text()} {
+		require.NoError(t, os.WriteFile(path, []byte(text+"\n"), 0o600))
+		require.NoError(t, os.Chmod(path, 0o644))
+	}
+
+	h.fails("chmod 600 "+file, "--password-file", file)
+	h.fails("chmod 600 "+config, "--config", config)
+	h.runsWith(mesh.SecurityPAKE, nil, "--config", config, "--password", rand.Text())
+	h.runsWith(mesh.SecurityPAKE, isMissing, "--password-file", file)
 }

@@ -96,6 +96,10 @@ func TestRevokeAndRotate(t *testing.T) {
 	waitFor(t, func() bool { list = a.printed("peers", "list"); return !strings.Contains(list, "#") })
 	require.Contains(t, list, b.printed("peers", "list", "--self"))
 
+	_, stderr, code = a.weaver("peers", "revoke", "host3", "--key-file", keyFile, "--new-password-file", a.writeFile("same", "old\n"), "--identities", a.writeFile("all", list))
+	require.Equal(t, 1, code)
+	require.Contains(t, stderr, "already has this password")
+
 	// The rotation fails, because it would leave host2 out. The revocation is in effect all the same.
 	newPassword := a.writeFile("new", "nëw\n")
 	onlySelf := a.writeFile("one", a.printed("peers", "list", "--self"))

@@ -12,9 +12,9 @@ func (c *Config) UsePasswordFile(f passwordfile.File, contents passwordfile.Cont
 	c.Security.File, c.Security.Contents, c.Password, c.MorePasswords = f, contents, ring[0], ring[1:]
 }
 
-// GuessablePasswords returns the gaps that a daemon with this configuration would report.
-func (c Config) GuessablePasswords() []api.ProtectionGap {
-	return security.Gaps(c.ListedPasswords(), c.AcceptsWeak())
+// WeakPasswords returns the gaps that a daemon with this configuration would report for its passwords.
+func (c Config) WeakPasswords() []api.ProtectionGap {
+	return append(security.Gaps(c.ListedPasswords(), c.AcceptsWeak()), security.FileGaps(c.Security.SecretFile(), c.AcceptsWeak())...)
 }
 
 // ListedPasswords returns the passwords that the user has set, without the variants that exist only for older peers.

@@ -16,7 +16,7 @@ import (
 func (c Config) Secure() (Config, error) {
 	passwords := c.ListedPasswords()
 	inherited, takesOver := c.WeaveNet.InheritedLevel(c.Config)
-	if c.Security.WeaveNet {
+	if c.Security.WeaveNet && inherited == "" {
 		inherited = mesh.SecurityNone
 	}
 
@@ -33,16 +33,15 @@ func (c Config) Secure() (Config, error) {
 		c.WeaveNet.Level = mesh.SecurityNone
 	}
 
-	// Other hosts may depend on the password, so a refusal would only take this host's workloads down.
-	if takesOver || c.HasState() || c.Security.Joining || c.Security.WeaveNet {
-		admission.AllowWeakPassword = true
-	}
-
-	err := admission.CheckPasswords(passwords)
-	if errors.Is(err, protection.ErrNoPassword) {
+	err := cmp.Or(admission.CheckPasswords(passwords), admission.CheckFile(c.Security.SecretFile()))
+	switch {
+	case errors.Is(err, protection.ErrNoPassword):
 		return c, c.explainNoPassword(err)
+	case err == nil, takesOver, c.Security.Joining, c.Security.WeaveNet, c.HasRun():
+		// Other hosts may depend on a weak password, so a refusal would only take this host's workloads down.
+		return c, nil
 	}
-	return c, cmp.Or(err, admission.CheckFile(c.Security.File.Path))
+	return c, err
 }
 
 // explainNoPassword adds the mistakes that may have kept a password from the daemon.

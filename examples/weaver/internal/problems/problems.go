@@ -14,7 +14,7 @@ var (
 	ProtectionMissing = problem.Kind{
 		Code:    "protection-missing",
 		Meaning: "The configuration asks for encryption or authentication, but a mistake keeps it from taking effect",
-		Remedy:  "correct the setting, and restart the daemon",
+		Remedy:  "correct the setting and restart the daemon, unless the message has other advice",
 	}
 	ProtectionWeak = problem.Kind{
 		Code:    "protection-weak",

@@ -9,7 +9,7 @@ import (
 
 // The permissions of users other than the owner and the group.
 const (
-	othersRead   fs.FileMode = 0o004
+	othersAccess fs.FileMode = 0o006 // a user who can write the file can add a password
 	othersSearch fs.FileMode = 0o001
 )
 
@@ -22,15 +22,15 @@ func (a Admission) CheckFile(path string) error {
 	return Exposure(path)
 }
 
-// Exposure returns an error if every user of this host can read a file with a secret.
+// Exposure returns an error if every user of this host can read or change a file with a password.
 func Exposure(path string) error {
 	if path == "" || !hasOwnPermissions(path) || !isPublic(path) {
 		return nil
 	}
-	return fmt.Errorf("every user of this host can read the secret in %s; run: chmod 600 %[1]s", path)
+	return fmt.Errorf("every user of this host can read or change the password in %s; run: chmod 600 %[1]s", path)
 }
 
-// isPublic reports whether a regular file is readable for others, and each directory above it lets them pass.
+// isPublic reports whether a regular file grants access to all users, and they may search every directory above it.
 // In doubt, it reports false.
 func isPublic(path string) bool {
 	path, err := filepath.Abs(path)
@@ -42,7 +42,7 @@ func isPublic(path string) bool {
 	}
 
 	info, err := os.Stat(path)
-	if err != nil || !info.Mode().IsRegular() || info.Mode()&othersRead == 0 {
+	if err != nil || !info.Mode().IsRegular() || info.Mode()&othersAccess == 0 {
 		return false
 	}
 

@@ -71,6 +71,9 @@ func TestExposure(t *testing.T) {
 	require.ErrorContains(t, Admission{}.CheckFile(link), "chmod 600")
 	require.NoError(t, Admission{AllowWeakPassword: true}.CheckFile(file))
 
+	require.NoError(t, os.Chmod(file, 0o622))
+	require.Error(t, Exposure(file))
+
 	require.NoError(t, os.Chmod(file, 0o640))
 	require.NoError(t, Exposure(file))
 	require.NoError(t, Exposure(os.DevNull))

@@ -69,7 +69,7 @@ func (l *List) KeepAddressBook(ctx context.Context, log *slog.Logger) error {
 	// The router has ignored a record with other targets. They may only be mistyped, so the record stays until
 	// they have led to a peer.
 	isCurrent := last.Book != nil && slices.Equal(last.Targets, hosttarget.Addresses(l.Current()))
-	if !isCurrent && l.Router.WaitPeers(ctx, 1) != nil {
+	if !isCurrent && !l.awaitMember(ctx) {
 		return nil
 	}
 
@@ -90,6 +90,17 @@ func (l *List) KeepAddressBook(ctx context.Context, log *slog.Logger) error {
 		last = record
 	}
 	return nil
+}
+
+// awaitMember reports whether the router has found a peer by the time that ctx is done.
+func (l *List) awaitMember(ctx context.Context) bool {
+	if l.Router.WaitPeers(ctx, 1) == nil {
+		return true
+	}
+
+	// The first peer may have connected just before the stop.
+	book, _ := addressbook.Parse(l.Router.AddressBook()) // the router has just encoded it
+	return len(book.Members) > 0
 }
 
 // recordOf returns the record for an address book, with the neighbours that release 0.8 dials after a rollback.

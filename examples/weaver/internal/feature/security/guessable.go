@@ -13,3 +13,11 @@ func Gaps(passwords [][]byte, accepted bool) (gaps []api.ProtectionGap) {
 	}
 	return gaps
 }
+
+// FileGaps is like Gaps for the permissions of the file that holds the passwords. The path may be empty.
+func FileGaps(path string, accepted bool) []api.ProtectionGap {
+	if err := protection.Exposure(path); err != nil {
+		return []api.ProtectionGap{{Text: err.Error(), Mistake: !accepted}}
+	}
+	return nil
+}

@@ -15,7 +15,6 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/file"
-	"github.com/overweave/overweave/examples/weaver/internal/protection"
 	"github.com/overweave/overweave/internal/format/password"
 	"github.com/overweave/overweave/internal/format/passwordfile"
 	"github.com/overweave/overweave/mesh/keyring"
@@ -48,7 +47,6 @@ type passwords struct {
 	trouble string // why the file's contents are not in use
 
 	guessable []api.ProtectionGap
-	exposure  error // other users can read the file
 }
 
 type reading struct {
@@ -65,7 +63,6 @@ func newPasswords(r keyring.Router, f passwordfile.File, initial passwordfile.Co
 		log.Warn("each line of the password file is a password; to confirm that, add a first line", "path", f.Path, "line", passwordfile.Marker)
 	}
 	p := &passwords{Router: r, file: f, watched: err == nil && info.Mode().IsRegular(), acceptsWeak: acceptsWeak, current: initial, log: log}
-	p.exposure = protection.Exposure(f.Path)
 	p.noteGuessable(p.Passwords())
 	return p
 }
@@ -184,8 +181,6 @@ func (p *passwords) checkPlaceholders(c passwordfile.Contents) error {
 func (p *passwords) poll() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.exposure = protection.Exposure(p.file.Path)
-
 	c, err := p.file.ReadAgain()
 	if err == nil && c.Ambiguous && !slices.Equal(c.Listed, p.current.Listed) {
 		err = passwordfile.ErrAmbiguous
@@ -227,9 +222,6 @@ func (p *passwords) gaps() []api.ProtectionGap {
 	gaps := slices.Clone(p.guessable)
 	if p.trouble != "" {
 		gaps = append(gaps, api.ProtectionGap{Text: p.trouble})
-	}
-	if p.exposure != nil {
-		gaps = append(gaps, api.ProtectionGap{Text: p.exposure.Error(), Mistake: !p.acceptsWeak})
 	}
 	return gaps
 }

@@ -4,7 +4,9 @@
 package security
 
 import (
+	"cmp"
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -25,11 +27,12 @@ import (
 )
 
 const (
-	surveyPath = "/keyring/survey"
-	ordersPath = "/keyring/orders"
-	absentPath = "/keyring/absent"
-	retirePath = "/keyring/retired"
-	stateKey   = "keyring"
+	surveyPath  = "/keyring/survey"
+	ordersPath  = "/keyring/orders"
+	acceptsPath = "/keyring/accepts"
+	absentPath  = "/keyring/absent"
+	retirePath  = "/keyring/retired"
+	stateKey    = "keyring"
 )
 
 // Config configures the feature.
@@ -38,6 +41,8 @@ type Config struct {
 	File passwordfile.File
 	// Contents is what File held when the core's passwords were taken from it.
 	Contents passwordfile.Contents
+	// SettingsFile is the file of settings from which the password comes, if there is no password file. It may be empty.
+	SettingsFile string
 	// Operator is the key with which orders must be signed. If it is zero, the daemon takes no orders.
 	Operator peer.Key
 	// WeaveNet implies Weave Net's level of security, as a takeover does. Weave Net's manifest sets it.
@@ -46,6 +51,9 @@ type Config struct {
 	// must not stop it.
 	Joining bool
 }
+
+// SecretFile returns the path of the file that holds the password, or "" if it is unknown.
+func (c Config) SecretFile() string { return cmp.Or(c.File.Path, c.SettingsFile) }
 
 // AddFlags defines the feature's flags of the launch command, which set c.
 func (c *Config) AddFlags(s *userinput.FlagSet) {
@@ -96,8 +104,12 @@ func (f *Feature) Init(s Daemon) (err error) {
 		}
 	}()
 
-	s.Hooks().Report = append(s.Hooks().Report, func(r *api.Report) { r.Gaps = slices.Concat(r.Gaps, f.passwords.gaps()) })
-	s.Hook(node.Hooks{Problems: func() []problem.Problem { return problems.OfGaps(f.passwords.gaps()) }})
+	gaps := func() []api.ProtectionGap {
+		return append(f.passwords.gaps(), FileGaps(f.cfg.SecretFile(), f.passwords.acceptsWeak)...)
+	}
+	s.Hooks().Report = append(s.Hooks().Report, func(r *api.Report) { r.Gaps = slices.Concat(r.Gaps, gaps()) })
+	s.Hook(node.Hooks{Problems: func() []problem.Problem { return problems.OfGaps(gaps()) }})
+
 	s.Mux().HandleFunc("GET "+surveyPath, func(w http.ResponseWriter, r *http.Request) {
 		if survey, err := f.manager.Survey(r.Context()); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
@@ -108,6 +120,10 @@ func (f *Feature) Init(s Daemon) (err error) {
 	s.Mux().HandleFunc("POST "+ordersPath, core.Handle(func(ctx context.Context, order []byte) (struct{}, error) {
 		return struct{}{}, f.manager.Submit(ctx, order)
 	}, func([]byte) string { return "the order to be stored" }))
+	s.Mux().HandleFunc("POST "+acceptsPath, core.Handle(func(_ context.Context, hash digest) (bool, error) {
+		return slices.ContainsFunc(f.passwords.Router.Passwords(), func(p []byte) bool { return sha256.Sum256(p) == hash }), nil
+	}, func(digest) string { return "the list of passwords" }))
+
 	if err := f.initHosts(s); err != nil {
 		return err
 	}
@@ -169,6 +185,15 @@ func (c Client) Survey(ctx context.Context) (s keyring.Survey, err error) {
 // Submit implements [keyring.Cluster].
 func (c Client) Submit(ctx context.Context, order []byte) error {
 	return c.API.Call(ctx, http.MethodPost, ordersPath, order, nil)
+}
+
+// A digest stands for a password that the daemon is not meant to learn yet.
+type digest = [sha256.Size]byte
+
+// Accepts reports whether the daemon has a password. It reports false if the daemon is too old to tell.
+func (c Client) Accepts(ctx context.Context, password string) (accepted bool, err error) {
+	err = c.API.Call(ctx, http.MethodPost, acceptsPath, sha256.Sum256([]byte(password)), &accepted)
+	return accepted, unlessTooOld(err)
 }
 
 // Absent returns the hosts that are away, according to all members of the mesh. It returns no hosts if the daemon

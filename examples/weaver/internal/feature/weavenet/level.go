@@ -23,11 +23,12 @@ const LevelFile = "min-security"
 // InheritedLevel returns the lowest level of security that this host may keep for the sake of Weave Net, or "" if
 // the host has nothing to do with Weave Net. takesOver reports whether the next start would take Weave Net's place.
 func (c Config) InheritedLevel(daemon core.Config) (level mesh.Security, takesOver bool) {
-	if c.takesOver(daemon) {
-		return mesh.SecurityNone, true
-	}
+	takesOver = c.takesOver(daemon)
 	if kept := keptLevel(daemon); kept != "" {
-		return kept, false
+		return kept, takesOver
+	}
+	if takesOver {
+		return mesh.SecurityNone, true
 	}
 
 	// The flag alone says that Weave Net has peers in the cluster, but not that they lack a password.
@@ -43,6 +44,11 @@ func (c Config) takesOver(daemon core.Config) bool {
 		return true
 	}
 	if c.Import == "" || daemon.DBPrefix == "" || daemon.HasStore() {
+		return false
+	}
+
+	// A host without an address range never gets a store, which otherwise shows that the import is done.
+	if !daemon.Range.IsValid() && daemon.HasRun() {
 		return false
 	}
 

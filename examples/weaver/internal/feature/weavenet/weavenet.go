@@ -79,6 +79,13 @@ func (f *Feature) Prepare(s *core.Startup) (err error) {
 	}
 	s.Import = data.asImport(s.State, s.Log)
 
+	// After the import, nothing else shows that this start was a takeover, and the process may be killed before Init.
+	if f.cfg.Level != "" && s.DryRun == nil {
+		if err := keepLevel(s.Config, f.cfg.Level); err != nil {
+			return err
+		}
+	}
+
 	f.control = s.Config.HTTPAddr
 	if f.api, err = s.Listen("--weave-addr", f.cfg.Addr, true); err != nil {
 		return err
@@ -96,7 +103,12 @@ func (f *Feature) Init(s Daemon) error {
 		Anonymous: func(addr netip.Addr) error { return s.Owners().SetExternal(addr, true) },
 	})
 	s.Hooks().Control = append(s.Hooks().Control, f.withAPI)
-	return keepLevel(*s.Config(), f.cfg.Level)
+
+	// The level ends only now, so that a start that fails changes nothing.
+	if f.cfg.Level == "" {
+		return keepLevel(*s.Config(), "")
+	}
+	return nil
 }
 
 // Run serves the listeners.
