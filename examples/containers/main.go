@@ -38,12 +38,13 @@ func main() {
 }
 
 func run(ctx context.Context, peers []string, password string) error {
-	if password == "" {
+	plaintext := password == "" && os.Getenv("WEAVER_INSECURE") == "1" // for test labs; any host can join
+	if password == "" && !plaintext {
 		return errors.New("PASSWORD is not set; give all hosts the same random password")
 	}
 
 	_ = os.Link("containers.db", "ipam.db") // the allocator's file of earlier releases, if there is one
-	n, err := node.Join(ctx, node.Config{Dir: ".", Peers: peers, Password: password, Log: slog.Default()})
+	n, err := node.Join(ctx, node.Config{Dir: ".", Peers: peers, Password: password, Plaintext: plaintext, Log: slog.Default()})
 	if err != nil {
 		return err
 	}

@@ -92,7 +92,15 @@ func TestThisKernel(t *testing.T) {
 	twoHosts(t, self, "secret", bestOverlay())
 }
 
+func TestFastdp(t *testing.T) {
+	t.Setenv("WEAVER_INSECURE", "1")
+	if labtest.RequireOpenVSwitch(t) {
+		twoHosts(t, self, "", "fastdp2")
+	}
+}
+
 func TestNeedsPassword(t *testing.T) {
+	t.Setenv("WEAVER_INSECURE", "")
 	require.ErrorContains(t, run(t.Context(), nil, ""), "PASSWORD is not set")
 }
 

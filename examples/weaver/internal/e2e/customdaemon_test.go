@@ -36,7 +36,7 @@ type customDaemon struct {
 
 func (d *customDaemon) start(peer string) {
 	cmd := d.host.Command(context.Background(), d.program, peer)
-	cmd.Dir, cmd.Env, cmd.Stderr = d.dir, append(os.Environ(), "PASSWORD="+stationPassword), d.t.Output()
+	cmd.Dir, cmd.Env, cmd.Stderr = d.dir, append(os.Environ(), "PASSWORD="), d.t.Output()
 	require.NoError(d.t, cmd.Start())
 	d.kill = func() { _, _ = cmd.Process.Kill(), cmd.Wait() }
 	waitFor(d.t, func() bool {
@@ -130,7 +130,7 @@ func TestCustomDaemon(t *testing.T) {
 	b.program = filepath.Join(b.dir, "containers")
 	out, err := exec.CommandContext(t.Context(), "go", "build", "-o", b.program, "github.com/overweave/overweave/examples/containers").CombinedOutput()
 	require.NoError(t, err, "%s", out)
-	a.start("--password", stationPassword)
+	a.start()
 	b.start("192.0.2.1")
 	defer func() { b.kill() }()
 
