@@ -30,7 +30,9 @@ func main() {
 	check(err)
 	web, err := n.Listen("tcp", ":80")
 	check(err)
-	go http.Serve(web, http.FileServer(http.Dir(".")))
+	go http.Serve(web, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprintln(w, "Hello from", n.Hostname())
+	}))
 	chat, err := n.JoinGroup("239.1.1.1:5000")
 	check(err)
 	fmt.Println("http://"+n.Hostname(), n.Addr())

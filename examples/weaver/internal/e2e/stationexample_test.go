@@ -63,7 +63,7 @@ func TestStationExample(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []netip.Addr{addr}, found)
 	require.NoError(t, other.Reach(ctx, addr), "it answers a ping")
-	require.Contains(t, getPage(t, ctx, other, addr), `href="station"`, "it serves its working directory")
+	require.Contains(t, getPage(t, ctx, other, addr), "Hello from anna")
 	var addr6 netip.Addr
 	for !addr6.IsValid() {
 		r, err := other.Client.Report(ctx)
@@ -75,7 +75,7 @@ func TestStationExample(t *testing.T) {
 		}
 	}
 	require.NoError(t, other.Reach(ctx, addr6))
-	require.Contains(t, getPage(t, ctx, other, addr6), `href="station"`)
+	require.Contains(t, getPage(t, ctx, other, addr6), "Hello from anna")
 	chat(t, other, p)
 	require.NoError(t, p.in.Close())
 	require.NoError(t, p.cmd.Wait(), &p.errs)
