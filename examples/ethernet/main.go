@@ -139,7 +139,14 @@ func serve(ctx context.Context, host string, addr netip.Prefix, names *dns.Table
 	if err != nil {
 		return err
 	}
-	server, err := dnsserver.New(dnsserver.Config{Sockets: sockets, Zone: names})
+	server, err := dnsserver.New(dnsserver.Config{
+		Sockets: sockets,
+		Zone:    names,
+
+		// A machine on the LAN also reaches this address if it uses this host as its gateway.
+		Allow:     []netip.Prefix{addr.Masked()},
+		AllowZone: addr.Contains,
+	})
 	if err != nil {
 		return err
 	}
