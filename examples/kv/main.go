@@ -8,6 +8,11 @@
 //	curl 127.0.0.1:8002/colour
 //	curl 127.0.0.1:8002/
 //	curl -X DELETE 127.0.0.1:8002/colour
+//
+// Anybody who reaches the address of -http can change all keys. Without that flag, kv serves only its own
+// user, on a Unix socket in the working directory:
+//
+//	curl --unix-socket kv.sock http://kv/colour
 package main
 
 import (
@@ -15,8 +20,10 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/netip"
+	"os"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -33,7 +40,7 @@ func run(ctx context.Context, args []string, _ io.Writer) error {
 	config, server := mesh.Config{Name: peer.Random()}, &http.Server{ReadTimeout: time.Minute}
 	flags := flag.NewFlagSet("kv", flag.ContinueOnError)
 	flags.TextVar(&config.Listen, "listen", netip.MustParseAddrPort("127.0.0.1:7001"), "`address` for other peers")
-	flags.StringVar(&server.Addr, "http", "127.0.0.1:8001", "`address` for HTTP clients")
+	httpAddr := flags.String("http", "", "TCP `address` for HTTP clients of any user (default: the private socket kv.sock)")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
@@ -53,6 +60,13 @@ func run(ctx context.Context, args []string, _ io.Writer) error {
 	if err != nil {
 		return err
 	}
+
+	clients, err := listen(*httpAddr)
+	if err != nil {
+		return err
+	}
+	defer clients.Close()
+
 	server.Handler = handler(m)
 	return member.Run(ctx, router, func(ctx context.Context) error {
 		g, ctx := errgroup.WithContext(ctx)
@@ -62,10 +76,30 @@ func run(ctx context.Context, args []string, _ io.Writer) error {
 			if err := m.WaitSync(ctx); err != nil { // otherwise existing keys would be "not found"
 				return err
 			}
-			return server.ListenAndServe()
+			return server.Serve(clients)
 		})
 		return g.Wait()
 	})
+}
+
+// listen listens on a TCP address or, if that is empty, on a socket that other users cannot open.
+func listen(address string) (net.Listener, error) {
+	if address != "" {
+		return net.Listen("tcp", address)
+	}
+
+	const path = "kv.sock"
+	if conn, err := net.Dial("unix", path); err == nil {
+		conn.Close()
+		return nil, fmt.Errorf("listen on %s: another peer runs in this directory", path)
+	}
+	_ = os.Remove(path) // left by a crash
+
+	l, err := net.Listen("unix", path)
+	if err != nil {
+		return nil, err
+	}
+	return l, os.Chmod(path, 0o600)
 }
 
 func handler(m *gossip.Map) http.Handler {

@@ -5,10 +5,14 @@
 //	export KV_PASSWORD=...
 //	raft -id kv-0 -dir /var/lib/kv kv.example.com    # and kv-1 and kv-2 on two other hosts
 //
-//	curl -X PUT -d blue 127.0.0.1:8000/colour
-//	curl 127.0.0.1:8000/colour
-//	curl '127.0.0.1:8000/colour?stale'
-//	curl -X DELETE 127.0.0.1:8000/colour
+//	alias kv='curl --unix-socket /var/lib/kv/kv-0.sock'
+//	kv -X PUT -d blue http://kv/colour
+//	kv http://kv/colour
+//	kv 'http://kv/colour?stale'
+//	kv -X DELETE http://kv/colour
+//
+// Only the replica's user can open that socket. The flag -http replaces it with a TCP address, at which
+// anybody can change all keys.
 package main
 
 import (
@@ -22,6 +26,7 @@ import (
 	"net/netip"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -54,15 +59,31 @@ func run() error {
 	if err != nil {
 		return err
 	}
-	clients, err := net.Listen("tcp", c.httpAddr)
-	if err != nil {
-		return err
-	}
 	r, err := openReplica(c)
 	if err != nil {
 		return err
 	}
+	clients, err := listenForClients(c)
+	if err != nil {
+		return err
+	}
 	return r.run(ctx, clients)
+}
+
+// listenForClients listens on the configured TCP address, or on a socket that other users cannot open.
+func listenForClients(c config) (net.Listener, error) {
+	if c.httpAddr != "" {
+		return net.Listen("tcp", c.httpAddr)
+	}
+
+	path := filepath.Join(c.dir, string(c.raft.LocalID)+".sock")
+	_ = os.Remove(path) // left by a crash; the lock on the log has ruled out a second process
+
+	l, err := net.Listen("unix", path)
+	if err != nil {
+		return nil, err
+	}
+	return l, os.Chmod(path, 0o600)
 }
 
 func parseConfig(args []string, password string) (config, error) {
@@ -71,7 +92,7 @@ func parseConfig(args []string, password string) (config, error) {
 	id := flags.String("id", "", "`ID` of this replica")
 	replicas := flags.String("replicas", "kv-0,kv-1,kv-2", "`IDs` of all replicas")
 	flags.StringVar(&c.dir, "dir", "data", "`directory` in which each replica keeps a subdirectory")
-	flags.StringVar(&c.httpAddr, "http", "127.0.0.1:8000", "`address` for HTTP clients")
+	flags.StringVar(&c.httpAddr, "http", "", "TCP `address` for HTTP clients of any user (default: the private socket DIR/ID.sock)")
 	flags.TextVar(&c.mesh.Listen, "listen", netip.MustParseAddrPort("[::]:6783"), "`address` for other replicas")
 	_ = flags.Parse(args) // exits on an error
 
