@@ -117,8 +117,12 @@ test-floods: gate-tools ## flood the conntrack table through a daemon, in a gues
 test-upgrade: gate-tools ## upgrade a cluster from the previous release, and roll one host back
 	@$(NAMED) -timeout=10m -run='^TestUpgrade$$' $(E2E)
 
-test-readme: gate-tools ## follow the README and the guides on machines with Docker and systemd, and reboot them; needs root
+# These entry points need Kubernetes, so test-kubernetes runs them.
+ADDON_ENTRY_POINTS := ^TestEntryPoints$$/^(manifest|chart)$$
+
+test-readme: gate-tools ## on machines with Docker and systemd, follow the README and the guides, and check the defaults of each entry point; needs root
 	@$(NAMED) -tags=docker -timeout=10m -run='^(TestDockerReboot|TestDockerSecondWeek)$$/^debian$$' $(E2E)
+	@$(NAMED) -tags=docker -timeout=10m -parallel=4 -run='^TestEntryPoints$$' -skip='$(ADDON_ENTRY_POINTS)' $(E2E)
 
 PARTS := 24
 # Earlier stages run these tests, or a sample of them. In full, each takes longer than a part may.
@@ -227,6 +231,7 @@ test-kubernetes: ## test the add-on in real clusters of two and three nodes; nee
 	@$(FETCH) kubernetes helm cni docker nft ping uml dnsmasq weaver-$(PREVIOUS)
 	OVERWEAVE_REQUIRE_LAB=1 go test -tags kubernetes -count=1 -timeout=40m -run TestCluster ./examples/weaver/addon
 	OVERWEAVE_REQUIRE_LAB=1 go test -tags kubernetes -count=1 -timeout=40m -run TestNodes ./examples/weaver/addon
+	OVERWEAVE_REQUIRE_LAB=1 go test -tags docker -count=1 -timeout=10m -run '$(ADDON_ENTRY_POINTS)' $(E2E)
 
 test-servers: ## install, upgrade, reboot and uninstall on two virtual machines with Debian's stock packages; needs root
 	@$(FETCH) qemu dnsmasq server weaver-$(PREVIOUS)

@@ -81,6 +81,10 @@ func NewMachine(c MachineConfig) (m *Machine, err error) {
 // /usr, /run and /tmp, which exist only while the machine runs.
 func (m *Machine) Path(path string) string { return filepath.Join(m.cfg.Dir, "root", path) }
 
+// Root returns the root directory of the running machine, with all its mounts. Its absolute symbolic links
+// are valid only after a chroot.
+func (m *Machine) Root() string { return fmt.Sprintf("/proc/%d/root", m.init) }
+
 // Program returns the path at which the machine finds a program of a tool.
 func (*Machine) Program(tool toolbox.Tool, name string) string {
 	return filepath.Join(binOf(tool, machineTools), name)
