@@ -63,7 +63,7 @@ func runForward(ctx context.Context, flags *joinFlags, args []string, out io.Wri
 		fmt.Fprintf(out, "Forwarding %s to %s\n", sockets[i][0].Addr(), net.JoinHostPort(f.host, f.port))
 		for _, l := range sockets[i] {
 			servers.Go(func() {
-				serve(ctx, flags.restrict(l, true), c.log, func(net.Conn) (net.Conn, error) { return c.dial(ctx, f.host, f.port) })
+				serve(ctx, flags.restrict(l), c.log, func(net.Conn) (net.Conn, error) { return c.dial(ctx, f.host, f.port) })
 			})
 		}
 	}

@@ -36,7 +36,7 @@ func newProxy() *cobra.Command {
 		var servers sync.WaitGroup
 		for _, l := range sockets {
 			servers.Go(func() {
-				serve(ctx, flags.restrict(l, false), c.log, func(client net.Conn) (net.Conn, error) { return connectSOCKS(ctx, client, c) })
+				serve(ctx, flags.restrict(l), c.log, func(client net.Conn) (net.Conn, error) { return connectSOCKS(ctx, client, c) })
 			})
 		}
 		servers.Wait()

@@ -55,11 +55,14 @@ func checkForwardUsers(s *entryScene) {
 	require.NoError(t, l.(*net.TCPListener).SetDeadline(time.Now().Add(waitAtMost)))
 
 	// The station is frozen, so the client has certainly closed its socket before the station accepts it.
-	// The kernel has forgotten the client's user by then, so the message of any other user would arrive too.
 	station := s.sh("grep -lx weaver-station /proc/[0-9]*/comm | cut -d / -f 3")
 	s.sh("kill -STOP " + station)
-	require.NoError(t, s.localUser(stationOwner).send("127.0.0.1:8081", "from the owner").Close())
+	require.NoError(t, s.localUser(nobody).send("127.0.0.1:8081", "from nobody").Close())
 	s.sh("kill -CONT " + station)
+
+	owners := s.localUser(stationOwner).send("127.0.0.1:8081", "from the owner")
+	defer owners.Close()
+	require.NoError(t, owners.(*net.TCPConn).CloseWrite())
 
 	conn, err := l.Accept()
 	require.NoError(t, err)

@@ -11,11 +11,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ErrClientClosed is the error for a connection whose addresses no longer identify its client.
-var ErrClientClosed = errors.New("the client has closed its socket")
+// errClosed is the error for a connection whose addresses no longer identify its client.
+var errClosed = errors.New("the client has closed its socket")
 
 // ClientUID returns the user who created the socket at the other end of an accepted connection. It
-// fails unless that socket is in the caller's network namespace and is still open.
+// fails unless that socket is in the caller's network namespace, and may fail if it has been closed.
 //
 // The kernel translates the ID into the caller's user namespace. The root of a user namespace that an
 // ordinary user has created therefore appears as that user.
@@ -28,12 +28,14 @@ func ClientUID(conn *net.TCPConn) (uint32, error) {
 		return 0, err
 	}
 
-	// A closed socket has no inode, and the kernel may report user 0 for it, as in TIME_WAIT. If no
-	// connected socket has the addresses, the kernel returns any listener on the client's port.
+	// If no connected socket has the addresses, the kernel returns any listener on the client's port.
 	// A client that has only shut down its sending side is in one of the FIN_WAIT states.
 	connected := theirs.State == stateEstablished || theirs.State == stateFinWait1 || theirs.State == stateFinWait2
-	if !connected || theirs.Inode == 0 {
-		return 0, ErrClientClosed
+
+	// A closed socket has no inode. Newer kernels know its user until its FIN is acknowledged, and then report user 0.
+	forgotten := theirs.Inode == 0 && theirs.UID == 0
+	if !connected || forgotten {
+		return 0, errClosed
 	}
 
 	// After a reset, the client's request is still readable, and another user may connect from the
@@ -47,7 +49,7 @@ func ClientUID(conn *net.TCPConn) (uint32, error) {
 		return 0, err
 	}
 	if ours.Inode != inode {
-		return 0, ErrClientClosed
+		return 0, errClosed
 	}
 
 	return theirs.UID, nil

@@ -149,12 +149,18 @@ func TestClientsWithSamePort(t *testing.T) {
 	s.requireUser(nobody, ofNobody)
 }
 
-func TestClosedClientIsUnknown(t *testing.T) {
+func TestClosedClientIsNeverRoot(t *testing.T) {
 	s := newServer(t, "127.0.0.1:7000")
 	client, accepted := s.connect(nobody, "127.0.0.1:7001")
 
 	require.NoError(t, client.Close())
 	awaitEnd(accepted)
+	if uid, err := s.clientUID(accepted); err == nil { // it depends on the kernel, and on a delayed ACK
+		require.EqualValues(t, nobody, uid)
+	}
+
+	// Our FIN acknowledges the client's FIN, and the client's socket enters TIME_WAIT.
+	require.NoError(t, accepted.CloseWrite())
 	s.requireUnknown(accepted)
 }
 
