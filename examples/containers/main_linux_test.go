@@ -93,7 +93,6 @@ func TestThisKernel(t *testing.T) {
 }
 
 func TestFastdp(t *testing.T) {
-	t.Setenv("WEAVER_INSECURE", "1")
 	if labtest.RequireOpenVSwitch(t) {
 		twoHosts(t, self, "", "fastdp2")
 	}
@@ -185,7 +184,7 @@ func (d daemon) dial(context.Context, string, string) (net.Conn, error) {
 
 func (d daemon) start(peers ...string) (stop func()) {
 	cmd := d.host.Command(context.Background(), d.program, peers...)
-	cmd.Dir, cmd.Env, cmd.Stderr = d.dir, append(os.Environ(), actVariable+"=1", "PASSWORD="+d.password), d.t.Output()
+	cmd.Dir, cmd.Env, cmd.Stderr = d.dir, append(os.Environ(), actVariable+"=1", "WEAVER_INSECURE=1", "PASSWORD="+d.password), d.t.Output()
 	require.NoError(d.t, cmd.Start())
 	eventually(d.t, "the daemon listens", func() bool {
 		conn, err := d.dial(d.t.Context(), "", "")

@@ -7,6 +7,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
+	"github.com/overweave/overweave/mesh"
 )
 
 // logProtection warns at startup about missing protection. Without the warning, hosts that share a
@@ -15,6 +16,13 @@ func logProtection(c Config) {
 	if len(c.Password) == 0 {
 		c.Log.Warn("no password is set: traffic is unencrypted, and any host that reaches this one can join")
 	}
+	if len(c.Password) > 0 && c.MinSecurity != "" && c.MinSecurity != mesh.SecurityPAKE {
+		c.Log.Warn("minimum security lowered", "min_security", c.MinSecurity)
+	}
+	if len(c.Password) > 0 && len(c.TrustedSubnets) > 0 {
+		c.Log.Warn("traffic in trusted subnets may be unencrypted", "subnets", c.TrustedSubnets)
+	}
+
 	if surplus := PasswordSurplus(string(c.Password)); surplus != "" {
 		c.Log.Warn("password has " + surplus + "; this is part of the password and must be the same on all peers")
 	}

@@ -306,7 +306,10 @@ func TestVXLANTrace(t *testing.T) {
 func TestVXLANIgnoresStrangers(t *testing.T) {
 	labtest.Heavy(t)
 	t.Parallel()
-	m := tunnelHosts(t, "10.99.0.%d", vxlanMode+" "+onlyTunnels, vxlanMode+" "+onlyTunnels)
+
+	// The guard of the peer ports would drop the container's packets before the datapath sees them.
+	flags := vxlanMode + " " + onlyTunnels + " --allow-workload-peers"
+	m := tunnelHosts(t, "10.99.0.%d", flags, flags)
 	a, b := m[0], m[1]
 	labtest.NewStream(t, a.container, b.container, b.addr.Addr())
 	awaitOffloads(t, a, b)
