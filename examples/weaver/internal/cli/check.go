@@ -128,7 +128,10 @@ func checkConfig(d launch.Config, timeout time.Duration) check.Config {
 	}
 
 	d, refusal := d.Secure()
-	if refusal = cmp.Or(refusal, security.CheckPrevious(d.Config)); refusal != nil {
+	if refusal == nil { // a lab needs no password, but must not lose one either
+		refusal = security.CheckPrevious(d.Config)
+	}
+	if refusal != nil {
 		d.Gaps = append(d.Gaps, api.ProtectionGap{Text: refusal.Error(), Mistake: true})
 	} else {
 		d.Gaps = append(d.Gaps, d.WeakPasswords()...)

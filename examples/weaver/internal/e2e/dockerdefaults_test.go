@@ -20,6 +20,7 @@ func newUpgradedMachine(t *testing.T) *machine {
 	m := newMachines(t, docker.Old)[0]
 	m.boot()
 	m.sh("echo " + installedPassword + " >password; mkdir -p /etc/default")
+	m.sh("chmod 600 password")
 
 	m.upload(releasedWeaver(t), "/root/weaver-previous")
 	m.upload("../systemdunit/weaver.service", "/root/weaver.service")

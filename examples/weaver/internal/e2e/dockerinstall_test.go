@@ -265,3 +265,18 @@ func installWithPackage(m *machine) {
 	m.sh("/usr/bin/weaver uninstall --purge; test -s /etc/password; test -x /usr/local/bin/weaver")
 	require.Equal(m.t, "disabled", m.sh("systemctl is-enabled weaver || true"))
 }
+
+// TestDockerServiceReportsPublicPassword runs the daemon in its unit, in which /etc is read-only like a mounted secret.
+func TestDockerServiceReportsPublicPassword(t *testing.T) {
+	t.Parallel()
+	m := newMachines(t, docker.Old)[0]
+	m.boot()
+	require.Contains(t, m.sh("Downloads/weaver check-env"), "no service to check")
+
+	m.sh("head -c 24 /dev/urandom | base64 >/etc/password; chmod 644 /etc/password")
+	m.refuses("Downloads/weaver install --password-file /etc/password", "chmod 600 /etc/password")
+
+	m.sh("chmod 600 /etc/password; Downloads/weaver install --password-file /etc/password; chmod 644 /etc/password")
+	require.Contains(t, m.sh("weaver check-env"), "warning: every user")
+	m.await("weaver status problems | grep 'chmod 600 /etc/password'")
+}
