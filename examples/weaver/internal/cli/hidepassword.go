@@ -62,10 +62,12 @@ func settingsFileOf(f *launchFlags, c launch.Config) string {
 		return ""
 	case f.Lookup("password").Value.String() != "":
 		return f.Lookup(configFlag).Value.String()
+	case c.Systemd.Socket == "":
+		return ""
 	}
 
-	text, _ := textfile.ReadRegular(systemdunit.EnvironmentFile, maxConfigFile) // most hosts have no such file
-	if c.Systemd.Socket != "" && bytes.Contains(text, c.Password) {
+	text, _ := textfile.ReadRegular(systemdunit.EnvironmentFile, maxConfigFile) // the unit works without the file
+	if bytes.Contains(text, c.Password) {
 		return systemdunit.EnvironmentFile
 	}
 	return ""

@@ -25,9 +25,6 @@ import (
 
 const maxIdentitiesFile = 4 << 20
 
-// createPassword is a command that writes a good password to a file that only its owner can read.
-const createPassword = "(umask 077; head -c 24 /dev/urandom | base64 > FILE)"
-
 func newPassword() *cobra.Command {
 	cmd := &cobra.Command{Use: "password", Short: "Compare and rotate the passwords of all hosts"}
 	cmd.AddCommand(newPasswordStatus(), newPasswordRotate())
@@ -158,7 +155,7 @@ func addRotationFlags(cmd *cobra.Command) *rotation {
 // load reads the files, so that a mistake is found before any order is signed.
 func (r *rotation) load() error {
 	if r.passwordFile == "" {
-		return errors.New("--new-password-file is required; create it with: " + createPassword)
+		return errors.New("--new-password-file is required; create it with: " + protection.CreatePasswordFile)
 	}
 	c, err := passwordfile.File{Path: r.passwordFile}.Read()
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/security"
+	"github.com/overweave/overweave/examples/weaver/internal/protection"
 	"github.com/overweave/overweave/mesh/keyring"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -125,7 +126,7 @@ func (s *operatorSession) revokeOnly(text string) error {
 func (s *operatorSession) revokeAndRotate(text string, r *rotation) error {
 	if r.passwordFile == "" {
 		return errors.New("a revoked host can return with the password; pass --new-password-file FILE to rotate it " +
-			"(create the file with: " + createPassword + "), or pass --keep-password")
+			"(create the file with: " + protection.CreatePasswordFile + "), or pass --keep-password")
 	}
 	if err := r.load(); err != nil {
 		return err
@@ -136,7 +137,7 @@ func (s *operatorSession) revokeAndRotate(text string, r *rotation) error {
 		return err
 	}
 	if inUse {
-		return errors.New("--new-password-file: the cluster already has this password, so the revoked host knows it; create another with: " + createPassword)
+		return errors.New("--new-password-file: the cluster already has this password, so the revoked host knows it; create another with: " + protection.CreatePasswordFile)
 	}
 
 	// A revocation is urgent, so other hosts that would hold up the rotation do not prevent it.

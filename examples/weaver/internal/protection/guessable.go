@@ -10,6 +10,9 @@ import (
 // randomPassword is a command that prints a good password.
 const randomPassword = "head -c 24 /dev/urandom | base64"
 
+// CreatePasswordFile is a command that writes a good password to a file that only its owner can read.
+const CreatePasswordFile = "(umask 077; " + randomPassword + " > FILE)"
+
 // ErrGuessable is the refusal to run with a guessable password.
 var ErrGuessable = errors.New("guessable")
 

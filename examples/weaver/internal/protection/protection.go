@@ -69,5 +69,5 @@ func (a Admission) checkPlaintext() error {
 	}
 
 	return fmt.Errorf("%w; pass --password-file FILE or set $%s, or pass --min-security none to let any host join and read the traffic; "+
-		"to create the file for a new cluster, run: (umask 077; %s > FILE)", ErrNoPassword, PasswordVariable, randomPassword)
+		"to create the file for a new cluster, run: %s", ErrNoPassword, PasswordVariable, CreatePasswordFile)
 }
