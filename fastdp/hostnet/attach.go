@@ -82,6 +82,9 @@ type Attachment struct {
 	// Moved says that the workload brings its addresses from another host. Their conntrack entries then belong to
 	// its own connections, and are not deleted.
 	Moved bool
+	// AllowAddresses are further addresses and subnets from which the container may send, such as a floating address.
+	// They are not put on the interface. There may be 32 of them.
+	AllowAddresses []netip.Prefix
 	// Router exempts the container from [Config.RAGuard] and [Config.SpoofGuard].
 	Router bool
 	// Network, if valid, makes the container a member of the named network with this IPv4 subnet; see
@@ -113,10 +116,11 @@ func (a Attachment) forEngine() engine.Attachment {
 			Hairpin:          a.Hairpin,
 			Moved:            a.Moved,
 		},
-		Network:      a.Network,
-		Router:       a.Router,
-		IngressQdisc: a.IngressQdisc,
-		Protect:      a.Protect,
+		Network:        a.Network,
+		AllowAddresses: a.AllowAddresses,
+		Router:         a.Router,
+		IngressQdisc:   a.IngressQdisc,
+		Protect:        a.Protect,
 	}
 }
 

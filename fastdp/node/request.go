@@ -143,7 +143,11 @@ type Request struct {
 	// IngressQdisc lets the caller add an ingress qdisc to [Workload.Port] after Attach, for example to limit its
 	// bandwidth; see hostnet.Attachment.
 	IngressQdisc bool
-	// Router exempts the workload from the host's guards against spoofing and router advertisements.
+	// AllowAddresses lists up to 32 further addresses or subnets from which the workload may send, such as a floating
+	// address. The host drops the workload's packets from any other address of the cluster's ranges. The node does
+	// not put these addresses on the interface. They cannot be combined with AllowFrom or AllowTo.
+	AllowAddresses []netip.Prefix
+	// Router lets the workload send from any address, and send IPv6 router advertisements.
 	Router bool
 }
 
@@ -165,6 +169,10 @@ func (r Request) check() (out workload.Request, err error) {
 		return out, fmt.Errorf("id: %w", err)
 	}
 	out.AllowFrom, out.AllowTo, err = checkLists(r.AllowFrom, r.AllowTo)
+	if err != nil {
+		return out, err
+	}
+	out.AllowAddresses, err = input.CheckAllowedAddresses(r.AllowAddresses)
 	if err != nil {
 		return out, err
 	}

@@ -76,6 +76,7 @@ type Workload struct {
 	Routes          RouteMode // empty unless the workload has made a choice
 	Labels          map[string]string
 	Hairpin, Router bool
+	AllowAddresses  []netip.Prefix
 
 	AllowFrom, AllowTo *allow.List // nil for a direction that is open
 
@@ -100,6 +101,7 @@ func (n *Node) describe(att workload.Record, present bool) Workload {
 		Hairpin: att.Hairpin, Router: att.Router, Adopted: att.Adopted, Unplugged: !present, Changed: n.attachments.Changed(att.ID),
 	}
 	w.AllowFrom, w.AllowTo = cloneList(att.AllowFrom), cloneList(att.AllowTo)
+	w.AllowAddresses = slices.Clone(att.AllowAddresses)
 	w.DHCP, w.Owner, w.Queues = att.DHCP, att.Owner, att.Queues
 	w.Keep, w.Movable, w.Incoming = att.Keep, att.Movable(), att.Phase == workload.Incoming
 	w.MAC, _ = net.ParseMAC(att.MAC) // it may be empty

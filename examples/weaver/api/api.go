@@ -105,8 +105,10 @@ type AttachRequest struct {
 	NoMulticastRoute bool `json:"noMulticastRoute,omitempty"`
 	// Hairpin lets the namespace reach itself via a service address that the host translates.
 	Hairpin bool `json:"hairpin,omitempty"`
-	// Router lets the namespace send IPv6 router advertisements and use any source address, even if the
-	// daemon guards against that. It lasts until the namespace is detached.
+	// AllowAddresses adds further addresses or subnets from which the namespace may send, such as a floating address.
+	AllowAddresses []netip.Prefix `json:"allowAddresses,omitempty"`
+	// Router lets the namespace send from any address, and send IPv6 router advertisements. It lasts until the
+	// namespace is detached.
 	Router bool `json:"router,omitempty"`
 	// Names are the DNS names to register for the addresses, with or without the domain.
 	Names []string `json:"names,omitempty"`
@@ -155,6 +157,8 @@ type Attachment struct {
 	Health    Health         `json:"health,omitempty"`
 	AllowFrom string         `json:"allowFrom,omitempty"` // the access rules for inbound connections; empty if they are all allowed
 	AllowTo   string         `json:"allowTo,omitempty"`   // likewise for outbound connections
+	// AllowAddresses are the further addresses and subnets from which it may send.
+	AllowAddresses []netip.Prefix `json:"allowAddresses,omitempty"`
 	// Warnings describes the parts of the request that are valid but probably unintended. It is set only in the response to an AttachRequest.
 	Warnings []string `json:"warnings,omitempty"`
 	// Resolver and Domain are the name server and search domain for the container's resolv.conf. They are

@@ -130,6 +130,9 @@ type Workload struct {
 	Router        bool              `json:"router,omitempty"`
 	Labels        map[string]string `json:"labels,omitempty"`
 
+	// AllowAddresses are the further addresses and subnets from which the workload may send.
+	AllowAddresses []netip.Prefix `json:"allowAddresses,omitempty"`
+
 	// These fields describe the workload's last device. A request that resumes a guest gets
 	// the options that it omits from here.
 	Interface string `json:"interface,omitempty"`

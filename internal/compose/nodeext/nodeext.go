@@ -119,6 +119,8 @@ type Endpoint struct {
 	MAC                net.HardwareAddr
 	Addresses          []netip.Prefix // already allocated
 	Network, NetworkID string
+	AllowAddresses     []netip.Prefix // as from input.CheckAllowedAddresses
+	Router             bool
 	AllowFrom, AllowTo *allow.List // set only by InNamespace; they must not be modified
 	Exit               bool        // it uses an exit gateway; set only by InNamespace
 }

@@ -22,10 +22,11 @@ type Attachment struct {
 	// Link describes the devices. The Host adds the bridge, the MTUs and the callbacks.
 	Link device.Attachment
 
-	Network      netip.Prefix
-	Router       bool
-	IngressQdisc bool
-	Protect      func() error
+	Network        netip.Prefix
+	AllowAddresses []netip.Prefix
+	Router         bool
+	IngressQdisc   bool
+	Protect        func() error
 }
 
 // Attach connects a container or a virtual machine, and returns its MAC address.

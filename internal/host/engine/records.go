@@ -56,14 +56,15 @@ func (h *Host) nextRecord(a Attachment, before record) (_ record, err error) {
 	}
 	next := record{
 		Port: gate.Port{
-			Name:         link.HostName,
-			Attached:     true,
-			Addresses:    slices.Clone(link.Addresses),
-			Network:      a.Network,
-			Router:       a.Router,
-			TAP:          link.TAP,
-			DHCP:         link.Guest.DHCP,
-			IngressQdisc: a.IngressQdisc || before.IngressQdisc,
+			Name:           link.HostName,
+			Attached:       true,
+			Addresses:      slices.Clone(link.Addresses),
+			Network:        a.Network,
+			AllowAddresses: slices.Clone(a.AllowAddresses),
+			Router:         a.Router,
+			TAP:            link.TAP,
+			DHCP:           link.Guest.DHCP,
+			IngressQdisc:   a.IngressQdisc || before.IngressQdisc,
 			// A container runtime may still give the interface the requested address, which is another member's.
 			PinMAC: requested != nil && !bytes.Equal(requested, link.MAC),
 		},
@@ -161,6 +162,7 @@ func (c Config) adoptRecords(links wiring.Links) []record {
 		r.link.hairpin, r.Router, r.Network = a.Link.Hairpin, a.Router, cmp.Or(a.Network, r.Network)
 		r.DHCP, r.link.gateway = a.Link.Guest.DHCP && r.TAP, a.Link.Gateway
 		r.link.existing = a.Link.Guest.Existing
+		r.AllowAddresses = slices.Clone(a.AllowAddresses)
 		if a.Link.Addresses != nil {
 			r.Addresses, r.Unknown = slices.Clone(a.Link.Addresses), false
 		}

@@ -52,6 +52,9 @@ type Port struct {
 	// PinMAC limits a member of a network to MAC, although its network has a whole block of MAC addresses.
 	PinMAC    bool
 	Addresses []netip.Prefix
+	// AllowAddresses are the further subnets from which the workload may send. Like Router, they do not count while a
+	// source demands the spoof guard, because its lists know only Addresses.
+	AllowAddresses []netip.Prefix
 	// Unknown marks a port of a previous run whose addresses are not known. Config.SpoofGuard skips it.
 	Unknown bool
 	// Network is the IPv4 subnet of the port's named network, or zero for the default network.

@@ -24,7 +24,7 @@ type Attachments struct{ s *Services }
 func (a Attachments) Describe(w node.Workload) api.Attachment {
 	att := api.Attachment{
 		ID: w.ID, NetNS: w.NetNS, Interface: w.Interface, Port: w.Port, Addresses: w.Addresses, Names: w.Names,
-		Gateway: w.Gateway, Gateway6: w.Gateway6, MTU: w.MTU, Hairpin: w.Hairpin, Router: w.Router,
+		Gateway: w.Gateway, Gateway6: w.Gateway6, MTU: w.MTU, Hairpin: w.Hairpin, Router: w.Router, AllowAddresses: w.AllowAddresses,
 		Network: w.Network, NetworkID: w.NetworkID, Service: w.Service, Health: api.Health(w.Health), Routes: string(w.Routes),
 	}
 	if name, ok := w.Labels[nodeext.LabelPodName]; ok {
@@ -117,7 +117,8 @@ func (a Attachments) Attach(ctx context.Context, r api.AttachRequest) (api.Attac
 		Keep: r.Keep, Movable: r.Movable, Resume: r.Resume, Incoming: r.Incoming, Force: r.Force,
 		Network: r.Network, Subnet: r.Subnet, Addresses: r.Addresses, AllowNetworkAddress: r.AllowNetworkAddress, NoAddress: r.NoAddress,
 		Names: r.Names, Service: r.Service, Routes: node.RouteMode(strings.ToLower(input.Trim(r.Routes))), Labels: PodLabels(r.Pod),
-		DefaultRoute: r.DefaultRoute, NoResolver: !r.Resolver, NoMulticastRoute: r.NoMulticastRoute, Hairpin: r.Hairpin, Router: r.Router,
+		DefaultRoute: r.DefaultRoute, NoResolver: !r.Resolver, NoMulticastRoute: r.NoMulticastRoute, Hairpin: r.Hairpin,
+		AllowAddresses: r.AllowAddresses, Router: r.Router,
 		IngressQdisc: strings.HasPrefix(r.ID, overlayip.CNIPrefix), // a plugin cannot see whether "bandwidth" follows it
 	})
 	att := a.Describe(w)

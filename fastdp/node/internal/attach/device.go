@@ -116,7 +116,7 @@ func (c *change) needsConnect() bool {
 	}
 
 	sameOptions := prev.Router == next.Router && prev.Hairpin == next.Hairpin && prev.DHCP == next.DHCP
-	return !sameOptions || !slices.Equal(prev.Addresses, next.Addresses)
+	return !sameOptions || !slices.Equal(prev.Addresses, next.Addresses) || !slices.Equal(prev.AllowAddresses, next.AllowAddresses)
 }
 
 // connect creates the device, or completes an existing device.
@@ -164,6 +164,9 @@ func (c *change) prepareEndpoint(ctx context.Context, e workload.Endpoint) (err 
 		MAC:       requested,
 		Addresses: c.next.Addresses,
 		Network:   c.next.NetworkSubnet(),
+
+		AllowAddresses: c.next.AllowAddresses,
+		Router:         c.next.Router,
 	})
 	return err
 }
@@ -233,6 +236,8 @@ func AttachmentOf(att workload.Record) hostnet.Attachment {
 		Owner:         att.Owner,
 		Queues:        att.Queues,
 		Existing:      att.Existing,
+
+		AllowAddresses: att.AllowAddresses,
 	}
 }
 

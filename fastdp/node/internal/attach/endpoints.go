@@ -28,9 +28,12 @@ func (m Endpoints) Awaits(netns string) bool { return len(lookup(m.Table, m.unlo
 
 func (m Endpoints) Create(ctx context.Context, e nodeext.Endpoint) (net.HardwareAddr, error) {
 	c := &change{intent: workload.Endpoint{
-		Identity: workload.Identity{MAC: e.MAC.String(), Addresses: e.Addresses, Network: e.Network, NetworkID: e.NetworkID},
-		Device:   workload.Device{Port: e.Port, Interface: device.DefaultInterface, MTU: m.cfg.MTU},
-		Peer:     e.Interface,
+		Identity: workload.Identity{
+			MAC: e.MAC.String(), Addresses: e.Addresses, Network: e.Network, NetworkID: e.NetworkID,
+			AllowAddresses: e.AllowAddresses, Router: e.Router,
+		},
+		Device: workload.Device{Port: e.Port, Interface: device.DefaultInterface, MTU: m.cfg.MTU},
+		Peer:   e.Interface,
 	}}
 
 	err := m.withRecord(ctx, e.ID, func(att workload.Record) error {

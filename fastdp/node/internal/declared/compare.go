@@ -56,6 +56,7 @@ func workloadDifferences(now, saved backup.Workload) []string {
 		difference("routes", now.Routes, saved.Routes),
 		difference("hairpin", now.Hairpin, saved.Hairpin),
 		difference("router", now.Router, saved.Router),
+		difference("allowAddresses", setText(now.AllowAddresses), setText(saved.AllowAddresses)),
 	}
 
 	if saved.Gateway.IsValid() && now.Gateway != saved.Gateway {

@@ -107,6 +107,8 @@ func workloadOf(att workload.Record) backup.Workload {
 		Queues:        att.Queues,
 		AllowFrom:     canonicalList(att.AllowFrom),
 		AllowTo:       canonicalList(att.AllowTo),
+
+		AllowAddresses: slices.Clone(att.AllowAddresses),
 	}
 }
 
@@ -127,6 +129,8 @@ func (m *Manager) attachmentOf(w backup.Workload) workload.Record {
 			Labels:        maps.Clone(w.Labels),
 			AllowFrom:     canonicalList(w.AllowFrom),
 			AllowTo:       canonicalList(w.AllowTo),
+
+			AllowAddresses: slices.Compact(slices.SortedFunc(slices.Values(w.AllowAddresses), netip.Prefix.Compare)),
 		},
 		Device: workload.Device{
 			Interface:    w.Interface,

@@ -71,6 +71,8 @@ func (m *Manager) Check(att workload.Record) error {
 		return refusal{fmt.Errorf("access rules need netfilter, which mode %s bypasses", hostnet.ModeFastdp)}
 	case att.Router:
 		return errors.New("a router cannot have access rules, because the rules recognize a workload by its addresses")
+	case len(att.AllowAddresses) > 0:
+		return errors.New("a workload with allowed addresses cannot have access rules, because the rules know only the addresses that it was given")
 	}
 	if att.AllowFrom != nil && att.AllowFrom.Refuse {
 		return errors.New(`"@refuse" is valid only in allow-to, because a denied client must not learn that the workload exists`)

@@ -224,6 +224,10 @@ func (a Attach) mergeIdentity(r Record) Identity {
 	next.AllowFrom = cmp.Or(a.AllowFrom, r.AllowFrom)
 	next.AllowTo = cmp.Or(a.AllowTo, r.AllowTo)
 
+	allowed := slices.Concat(r.AllowAddresses, a.AllowAddresses)
+	slices.SortFunc(allowed, netip.Prefix.Compare)
+	next.AllowAddresses = slices.Compact(allowed)
+
 	if a.DefaultRoute {
 		next.DefaultRoute = true
 		next.FallbackRoute = a.FallbackRoute

@@ -54,6 +54,8 @@ type Identity struct {
 	Hairpin       bool         `json:"hairpin,omitempty"`
 	Router        bool         `json:"router,omitempty"`
 
+	AllowAddresses []netip.Prefix `json:"allowAddresses,omitempty"` // sorted
+
 	Names   []string          `json:"names,omitempty"`
 	Service string            `json:"service,omitempty"`
 	Health  string            `json:"health,omitempty"`
