@@ -145,7 +145,8 @@ type Request struct {
 	IngressQdisc bool
 	// AllowAddresses lists up to 32 further addresses or subnets from which the workload may send, such as a floating
 	// address. The host drops the workload's packets from any other address of the cluster's ranges. The node does
-	// not put these addresses on the interface. They cannot be combined with AllowFrom or AllowTo.
+	// not put these addresses on the interface. They cannot be combined with AllowFrom or AllowTo. If the list is nil, a
+	// known workload keeps its list.
 	AllowAddresses []netip.Prefix
 	// Router lets the workload send from any address, and send IPv6 router advertisements.
 	Router bool

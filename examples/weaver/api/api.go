@@ -105,8 +105,9 @@ type AttachRequest struct {
 	NoMulticastRoute bool `json:"noMulticastRoute,omitempty"`
 	// Hairpin lets the namespace reach itself via a service address that the host translates.
 	Hairpin bool `json:"hairpin,omitempty"`
-	// AllowAddresses adds further addresses or subnets from which the namespace may send, such as a floating address.
-	AllowAddresses []netip.Prefix `json:"allowAddresses,omitempty"`
+	// AllowAddresses replaces the further addresses and subnets from which the namespace may send, such as a floating
+	// address. If it is nil, an existing attachment keeps its list.
+	AllowAddresses []netip.Prefix `json:"allowAddresses,omitzero"`
 	// Router lets the namespace send from any address, and send IPv6 router advertisements. It lasts until the
 	// namespace is detached.
 	Router bool `json:"router,omitempty"`

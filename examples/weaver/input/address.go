@@ -76,9 +76,6 @@ func Network(s string) (netip.Prefix, error) {
 	return p.Masked(), nil
 }
 
-// AllowedAddress parses a further address that a workload may use, or a subnet of such addresses.
-func AllowedAddress(s string) (netip.Prefix, error) { return input.AllowedAddress(s) }
-
 // Addr parses an IP address, optionally in brackets.
 func Addr(s string) (netip.Addr, error) { return input.Addr(s) }
 

@@ -34,6 +34,10 @@ func (k *checker) workload(path string, h Host, w Workload) {
 		k.address(path+".gateway", gateway, n, "a shared gateway")
 	}
 
+	if _, err := input.CheckAllowedAddresses(w.AllowAddresses); err != nil {
+		k.fail(path+".allowAddresses", "%v", err)
+	}
+
 	for i, name := range w.Names {
 		k.hostName(fmt.Sprintf("%s.names[%d]", path, i), name)
 	}

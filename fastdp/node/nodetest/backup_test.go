@@ -87,7 +87,9 @@ func (c *cluster) declareEverything() map[string]node.Workload {
 		ID: "db", TAP: true, DHCP: true, Owner: 1000, Queues: 4, Keep: true, Network: "shop", Names: []string{"db"}, DefaultRoute: true,
 		AllowFrom: mustParse(c.t, "web:5432"), AllowTo: mustParse(c.t, "none,@refuse"), Labels: map[string]string{"team": "x"},
 	})
-	job := c.attach("c", node.Request{ID: "job", Keep: true, Hairpin: true, Router: true, FallbackRoute: true, Routes: node.NoRoutes})
+	job := c.attach("c", node.Request{
+		ID: "job", Keep: true, Hairpin: true, Router: true, FallbackRoute: true, Routes: node.NoRoutes, AllowAddresses: []netip.Prefix{floatingAddress},
+	})
 	c.attach("c", node.Request{ID: "transient"})
 
 	// After the move, the IPv6 address is in the block of another host.

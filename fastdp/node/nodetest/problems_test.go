@@ -374,7 +374,7 @@ func TestEveryProblemIsProvoked(t *testing.T) {
 		problem.MeshFailed, problem.DatapathFailed, problem.EncryptionFailed, problem.FirewallBlocks, problem.FirewallMayBlock,
 		problem.GuardInactive, problem.RefusalFailed, problem.AddressTakeover, problem.IPv6Disabled, problem.HostAddressMissing,
 		problem.PortNotMapped, problem.RouteUnused, problem.DNSNotListening, problem.DNSPortNotShared,
-		problem.DNSOverloaded, problem.ConnectionsLimited, problem.GroupsLimited, problem.MACChanged,
+		problem.DNSOverloaded, problem.ConnectionsLimited, problem.GroupsLimited, problem.MACChanged, problem.AddressUndeclared,
 	}
 	for _, k := range problem.Kinds() {
 		if k.Code == problem.PeerOutdated { // it needs an old release; packages mesh and diagnose test it

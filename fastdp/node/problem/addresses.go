@@ -4,6 +4,7 @@ package problem
 const (
 	AddressConflict    Code = "address-conflict"
 	AddressTakeover    Code = "address-takeover"
+	AddressUndeclared  Code = "address-undeclared"
 	MACChanged         Code = "mac-changed"
 	AddressOutdated    Code = "address-outdated"
 	AddressUnreserved  Code = "address-unreserved"
@@ -24,7 +25,11 @@ var addressKinds = []Kind{{
 }, {
 	Code:    AddressTakeover,
 	Meaning: "A workload claims the address of another workload with ARP or neighbour discovery",
-	Remedy:  "stop the container that should not have the address; Settings.Host.SpoofGuard on its host blocks such claims",
+	Remedy:  "stop the container that should not have the address; the address guard blocks such claims only in the cluster's ranges, and not from a router",
+}, {
+	Code:    AddressUndeclared,
+	Meaning: "A container has added an address of the range to its interface, and that address was not declared for it",
+	Remedy:  "remove the address, or declare it with Request.AllowAddresses",
 }, {
 	Code:    MACChanged,
 	Meaning: "A container has changed its MAC address, so the spoof guard drops its frames",

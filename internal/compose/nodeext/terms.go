@@ -31,6 +31,7 @@ const (
 	TermMovable        Term = "Request.Movable"
 	TermIncoming       Term = "Request.Incoming"
 	TermForce          Term = "Request.Force"
+	TermAllowAddresses Term = "Request.AllowAddresses"
 	TermBackupHost     Term = "backup.Options.Host"
 	TermAlone          Term = "backup.Options.Alone"
 	TermRenumber       Term = "backup.Options.RenumberIPv6"

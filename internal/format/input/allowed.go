@@ -7,11 +7,11 @@ import (
 	"strings"
 )
 
-// MaxAllowedAddresses limits the further addresses of one workload, because its port tests them one by one.
-const MaxAllowedAddresses = 32
+// maxAllowedAddresses limits the further addresses of one workload, because its port tests them one by one.
+const maxAllowedAddresses = 32
 
-// AllowedAddress parses a further address that a workload may use, or a subnet of such addresses.
-func AllowedAddress(s string) (netip.Prefix, error) {
+// allowedAddress parses a further address that a workload may use, or a subnet of such addresses.
+func allowedAddress(s string) (netip.Prefix, error) {
 	s = Trim(s)
 	p, err := netip.ParsePrefix(s)
 	addr, errAddr := Addr(s)
@@ -25,12 +25,16 @@ func AllowedAddress(s string) (netip.Prefix, error) {
 	return p, checkAllowedAddress(p)
 }
 
-// AllowedAddresses parses a list for [AllowedAddress], which is separated by commas, semicolons or white space.
-// Some runtimes take the commas for themselves. The result is as from [CheckAllowedAddresses].
+// AllowedAddresses parses a list of addresses and subnets, which are separated by commas, semicolons or white space,
+// because some runtimes take the commas for themselves. A blank text gives nil, and "none" gives an empty list.
 func AllowedAddresses(s string) ([]netip.Prefix, error) {
+	if strings.EqualFold(Trim(s), "none") {
+		return []netip.Prefix{}, nil
+	}
+
 	var list []netip.Prefix
 	for field := range strings.FieldsSeq(strings.NewReplacer(",", " ", ";", " ").Replace(Trim(s))) {
-		p, err := AllowedAddress(field)
+		p, err := allowedAddress(field)
 		if err != nil {
 			return nil, err
 		}
@@ -39,11 +43,15 @@ func AllowedAddresses(s string) ([]netip.Prefix, error) {
 	return CheckAllowedAddresses(list)
 }
 
-// CheckAllowedAddresses returns a sorted copy of a workload's further addresses, without duplicates.
+// CheckAllowedAddresses returns a sorted copy of a workload's further addresses, without duplicates. The copy
+// is nil only if list is nil.
 func CheckAllowedAddresses(list []netip.Prefix) ([]netip.Prefix, error) {
-	list = slices.Compact(slices.SortedFunc(slices.Values(list), netip.Prefix.Compare))
-	if len(list) > MaxAllowedAddresses {
-		return nil, fmt.Errorf("too many allowed addresses: the limit is %d; allow a subnet instead", MaxAllowedAddresses)
+	list = slices.Clone(list)
+	slices.SortFunc(list, netip.Prefix.Compare)
+	list = slices.Compact(list)
+
+	if len(list) > maxAllowedAddresses {
+		return nil, fmt.Errorf("too many allowed addresses: the limit is %d; allow a subnet instead", maxAllowedAddresses)
 	}
 
 	for _, p := range list {

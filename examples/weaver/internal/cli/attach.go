@@ -52,8 +52,6 @@ Firecracker. The guest gets its configuration by DHCP, including a resolver unle
 	flags.StringVar(&r.Routes, "routes", "", "routes that the container gets: subnets, exit or none; see weaver route (default: as in launch --routes)")
 	flags.BoolVar(&r.DefaultRoute, "default-route", false, "make the host the default gateway of the namespace; requires launch --expose or --network")
 	flags.BoolVar(&r.NoMulticastRoute, "no-multicast-route", false, "do not add a multicast route")
-	userinput.ListVar(flags, &r.AllowAddresses, "allow-address", "further address or subnet from which the container may send, such as a floating address", input.AllowedAddress)
-	flags.BoolVar(&r.Router, "router", false, "let the container send from any address, and send IPv6 router advertisements")
 	flags.BoolVar(&r.Keep, "keep", false, "keep the addresses, MAC address, names and lists until detach, also through reboots (default: true with --tap)")
 	flags.BoolVar(&r.Movable, "movable", false, "like --keep, and let other hosts attach the workload by its ID")
 	flags.BoolVar(&r.Resume, "resume", false, "fail instead of creating a workload; the ID must be running here, kept or movable")
@@ -61,6 +59,7 @@ Firecracker. The guest gets its configuration by DHCP, including a resolver unle
 	addTAPFlags(flags, &r)
 	flags.Bool("json", false, "print the attachment as a JSON object")
 	addAccessFlags(flags, &r)
+	addGuardFlags(flags, &r)
 	return withClient(cmd, func(ctx context.Context, client *api.Client, args []string) error {
 		if err := checkTAPFlags(cmd, r.TAP); err != nil {
 			return err

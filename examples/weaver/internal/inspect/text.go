@@ -65,6 +65,12 @@ func (i Interface) write(p *page) {
 	p.field("Names", i.Names...)
 	p.field("Allow from", rules(i.AllowFrom)...)
 	p.field("Allow to", rules(i.AllowTo)...)
+	switch {
+	case i.Router:
+		p.field("May send from", "any address, as a router")
+	case len(i.AllowAddresses) > 0:
+		p.field("May send from", texts(i.AllowAddresses)...)
+	}
 	if i.Health != "" {
 		p.field("Health", string(i.Health))
 	}

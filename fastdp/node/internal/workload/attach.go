@@ -214,7 +214,7 @@ func (a Attach) phase(r Record) Phase {
 	return Running
 }
 
-// mergeIdentity adds the request to the identity of a workload. It removes nothing.
+// mergeIdentity adds the request to the identity of a workload. It replaces only the lists that the request has.
 func (a Attach) mergeIdentity(r Record) Identity {
 	next := r.Identity
 	next.Routes = cmp.Or(a.Routes, r.Routes)
@@ -224,9 +224,9 @@ func (a Attach) mergeIdentity(r Record) Identity {
 	next.AllowFrom = cmp.Or(a.AllowFrom, r.AllowFrom)
 	next.AllowTo = cmp.Or(a.AllowTo, r.AllowTo)
 
-	allowed := slices.Concat(r.AllowAddresses, a.AllowAddresses)
-	slices.SortFunc(allowed, netip.Prefix.Compare)
-	next.AllowAddresses = slices.Compact(allowed)
+	if a.AllowAddresses != nil {
+		next.AllowAddresses = append([]netip.Prefix(nil), a.AllowAddresses...) // an empty list becomes nil, as when it is loaded
+	}
 
 	if a.DefaultRoute {
 		next.DefaultRoute = true
