@@ -101,6 +101,10 @@ func (a Attach) restarted(r Record) Record {
 	r.Health = ""
 	r.DefaultRoute = false
 	r.Device = a.newRecord().Device
+
+	// A runtime repeats its options at each start, so an inherited exemption would outlast the option.
+	r.Router = false
+	r.AllowAddresses = nil
 	return r
 }
 

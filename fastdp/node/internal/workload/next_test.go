@@ -127,6 +127,8 @@ func TestRestartedContainerInheritsOnlyAddressesLabelsAndLists(t *testing.T) {
 	exited.Service = "web.weave.local"
 	exited.Labels = map[string]string{"team": "shop"}
 	exited.AllowFrom = &allow.List{}
+	exited.Router = true
+	exited.AllowAddresses = addr
 
 	next, err := Next(exited, Attach{Request: Request{ID: "web"}, Reusable: addr})
 	require.NoError(t, err)
