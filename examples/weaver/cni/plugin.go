@@ -143,6 +143,11 @@ func add(ctx context.Context, args *skel.CmdArgs) error {
 	if r.AllowFrom, r.AllowTo, err = c.accessRules(args.StdinData, args.Args); err != nil {
 		return err
 	}
+	exempt, err := exemptions(args.StdinData, args.Args)
+	if err != nil {
+		return err
+	}
+	r.AllowAddresses, r.Router = exempt.AllowAddresses, exempt.Router
 	if r.MAC, err = c.requestedMAC(args.Args); err != nil {
 		return err
 	}

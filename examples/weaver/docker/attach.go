@@ -230,6 +230,13 @@ func (w *Watcher) connect(ctx context.Context, c dockercontainer.InspectResponse
 		return fmt.Errorf("label %s: Docker's bridge would bypass the rules; use a network of the driver %s, or --network none", accesslabel.To, plugin.Name)
 	}
 	request.AllowFrom, request.AllowTo = self.AllowFrom, self.AllowTo
+
+	exempt, err := proxy.Exemptions(c)
+	if err != nil {
+		w.Log.Warn("container's labels ignored", "container", self.Name, "err", err)
+	}
+	request.AllowAddresses, request.Router = exempt.AllowAddresses, exempt.Router
+
 	if name := self.FQDN(); strings.HasSuffix(name, "."+strings.Trim(w.Domain, ".")) {
 		request.Names = []string{name}
 	}

@@ -24,6 +24,10 @@ type Attachment struct {
 	NoMulticastRoute bool
 	RewriteHosts     bool
 	ExtraHosts       []string // NAME:IP, for RewriteHosts
+
+	// AllowAddresses and Router are as in [api.AttachRequest].
+	AllowAddresses []netip.Prefix
+	Router         bool
 }
 
 // Attach connects a container to the overlay, and returns the addresses for the arguments.
@@ -44,7 +48,8 @@ func (h Host) Attach(ctx context.Context, a Attachment) ([]netip.Prefix, error) 
 
 	addrs, err := h.obtain(ctx, c.ID, a.Addresses)
 	if errors.Is(err, api.ErrNoDaemon) {
-		if addrs, fixed := fixedAddresses(a.Addresses); fixed && c.AllowFrom+c.AllowTo == "" { // access rules need the daemon
+		needsDaemon := c.AllowFrom+c.AllowTo != "" || a.Router || len(a.AllowAddresses) > 0 // only the daemon can store these
+		if addrs, fixed := fixedAddresses(a.Addresses); fixed && !needsDaemon {
 			return addrs, h.attachAlone(ctx, c, addrs, a.NoMulticastRoute)
 		}
 	}
@@ -54,6 +59,7 @@ func (h Host) Attach(ctx context.Context, a Attachment) ([]netip.Prefix, error) 
 	if err == nil {
 		request := api.AttachRequest{NetNS: c.NetNS, ID: c.ID, Addresses: addrs, NoMulticastRoute: a.NoMulticastRoute}
 		request.AllowFrom, request.AllowTo = c.AllowFrom, c.AllowTo
+		request.AllowAddresses, request.Router = a.AllowAddresses, a.Router
 		// Set the field only when it is needed, because older daemons reject it.
 		request.AllowNetworkAddress = !h.Client.Strict && slices.ContainsFunc(addrs, func(p netip.Prefix) bool {
 			return p == p.Masked() && input.CheckAddress(p) != nil

@@ -125,7 +125,8 @@ weave report        [-f TEMPLATE]
 weave ps            [CONTAINER...]
 weave version
 
-weave attach        [ADDRESS...] [--without-dns] [--no-multicast-route] [--rewrite-hosts [--add-host NAME:IP]...] CONTAINER
+weave attach        [ADDRESS...] [--without-dns] [--no-multicast-route] [--rewrite-hosts [--add-host NAME:IP]...]
+                    [--allow-address ADDRESS[/BITS]]... [--router] CONTAINER
 weave detach        [ADDRESS...] CONTAINER
 weave expose        [ADDRESS...] [-h NAME] [--without-masquerade]
 weave hide          [ADDRESS...]

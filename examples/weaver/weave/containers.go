@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/container"
+	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/namespace"
 )
@@ -15,14 +17,22 @@ import (
 func (c *Command) attach(ctx context.Context, args []string) error {
 	addrs, rest := splitAddresses(args)
 	given, rest, err := options{
-		flags: []string{"--without-dns", "--rewrite-hosts", "--no-multicast-route"}, values: []string{"--add-host"},
+		flags:  []string{"--without-dns", "--rewrite-hosts", "--no-multicast-route", "--router"},
+		values: []string{"--add-host", "--allow-address"},
 	}.parse(rest)
 	if err != nil || len(rest) != 1 {
 		return errUsage
 	}
+
+	allowed, err := input.AllowedAddresses(strings.Join(given["--allow-address"], ","))
+	if err != nil {
+		return fmt.Errorf("--allow-address: %w", err)
+	}
+
 	list, err := c.Attach(ctx, Attachment{
 		Container: rest[0], Addresses: addrs, WithoutDNS: given["--without-dns"] != nil, RewriteHosts: given["--rewrite-hosts"] != nil,
 		NoMulticastRoute: given["--no-multicast-route"] != nil, ExtraHosts: given["--add-host"],
+		AllowAddresses: allowed, Router: given["--router"] != nil,
 	})
 	return c.printAddresses(list, inspected(rest[0], err))
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/accesslabel"
 	"github.com/overweave/overweave/examples/weaver/internal/driveropt"
+	"github.com/overweave/overweave/examples/weaver/internal/exemption"
 )
 
 // MulticastOption is the network option that gives containers a multicast route.
@@ -43,6 +44,9 @@ func (d *driver) createNetwork(ctx context.Context, r networkRequest) (any, erro
 		return nil, err
 	}
 	for key := range given {
+		if exemption.DockerOptions.Resembles(key) {
+			return nil, fmt.Errorf("%s is not an option of a network; pass --network name=NETWORK,driver-opt=%[1]s=VALUE to docker run", key)
+		}
 		if strings.EqualFold(key, NetworkOption) {
 			return nil, fmt.Errorf("%s is an option of the IPAM driver, not of the network driver; %s", key, remedy)
 		}
@@ -130,9 +134,13 @@ func (d *driver) createEndpoint(ctx context.Context, r endpointRequest) (any, er
 	if err != nil {
 		return nil, err
 	}
+	exempt, err := exemption.DockerOptions.Parse(given)
+	if err != nil {
+		return nil, err
+	}
 	address, err := netip.ParsePrefix(r.Interface.Address)
 	address6, _ := netip.ParsePrefix(r.Interface.AddressIPv6) // zero on a network without IPv6
-	e := Endpoint{ID: r.EndpointID, Address: address, Address6: address6}
+	e := Endpoint{ID: r.EndpointID, Address: address, Address6: address6, AllowAddresses: exempt.AllowAddresses, Router: exempt.Router}
 	switch {
 	case r.Interface.Address == "" && address6.Addr().Is6():
 		e.Address, e.Address6 = address6, netip.Prefix{}

@@ -89,6 +89,10 @@ type Endpoint struct {
 	Address  netip.Prefix     // IPv4, unless the network has only IPv6
 	Address6 netip.Prefix     // set on a network with both IP families
 	MAC      net.HardwareAddr // nil lets the driver choose
+
+	// AllowAddresses and Router exempt the container from the address guard, as in api.AttachRequest.
+	AllowAddresses []netip.Prefix
+	Router         bool
 }
 
 // portIDs is the number of characters of an endpoint's ID in the names of its devices.

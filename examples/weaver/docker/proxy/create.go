@@ -88,8 +88,15 @@ func (p *Proxy) rewrite(r *http.Request, body []byte) ([]byte, error) {
 	if err != nil || found.Config == nil {
 		return body, err
 	}
-	if _, wanted, err := Wanted(mode, append(env, found.Config.Env...), !p.OnlyIfAsked); err != nil || !wanted {
+	addrs, wanted, err := Wanted(mode, append(env, found.Config.Env...), !p.OnlyIfAsked)
+	if err != nil || !wanted {
 		return body, err
+	}
+	if err := checkImageAddresses(env, addrs); err != nil {
+		return nil, err
+	}
+	if err := c.setExemptions(found.ID, found.Config.Labels); err != nil {
+		return nil, err
 	}
 	if runs, err := c.setCommand(found.Config.Entrypoint, found.Config.Cmd); err != nil || !runs {
 		return body, err // Docker has a message for a container without a command

@@ -17,6 +17,7 @@ import (
 	"strings"
 
 	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/client"
 
 	"github.com/overweave/overweave/examples/weaver/docker/wait"
@@ -177,10 +178,10 @@ func Made(c container.InspectResponse) bool {
 }
 
 // WaitSource returns the host directory that a container has mounted at [wait.Dir], or "" if there
-// is no such mount.
+// is no such mount. A volume does not count, because an image can declare a volume to attach itself.
 func WaitSource(c container.InspectResponse) string {
 	for _, m := range c.Mounts {
-		if strings.TrimSuffix(m.Destination, "/") == wait.Dir {
+		if strings.TrimSuffix(m.Destination, "/") == wait.Dir && m.Type != mount.TypeVolume {
 			return m.Source
 		}
 	}

@@ -28,13 +28,11 @@ var directions = []string{"to", "from", "in", "out", "inbound", "outbound", "ing
 // Resembles reports whether a key is the key of a list at any entrance, or nearly so. It ignores letter case and
 // punctuation, and tolerates one typing error. A key with another program's prefix never matches.
 func Resembles(key string) bool {
-	const maxPrefix = 32
-	word := strings.Map(func(c rune) rune {
-		if unicode.IsLetter(c) || unicode.IsDigit(c) {
-			return unicode.ToLower(c)
-		}
-		return -1
-	}, key)
+	if exemption, _ := ResemblesExemption(key); exemption {
+		return false
+	}
+
+	word := letters(key)
 	if strings.HasPrefix(word, "overweaveallow") {
 		return true
 	}
@@ -45,6 +43,39 @@ func Resembles(key string) bool {
 		}
 	}
 	return false
+}
+
+// ResemblesExemption is like [Resembles] for the keys that exempt a workload from the address guard. prefixed says
+// whether the key starts with our name.
+func ResemblesExemption(key string) (resembles, prefixed bool) {
+	word := letters(key)
+	for i := range min(len(word), maxPrefix) {
+		prefix, rest := word[:i], word[i:]
+		if (prefix == "" || isOurs(prefix)) && namesExemption(rest) {
+			return true, prefix != ""
+		}
+	}
+	return false, false
+}
+
+func namesExemption(word string) bool {
+	if strings.HasSuffix(word, "routes") || strings.HasSuffix(word, "route") { // another setting
+		return false
+	}
+	return isSlip(word, "router") || isSlip(word, "allowaddress") || isSlip(word, "allowaddresses") || isSlip(word, "allowedaddresses")
+}
+
+// maxPrefix limits the part of a key that may hold our name.
+const maxPrefix = 32
+
+// letters returns the letters and digits of a key, in lower case.
+func letters(key string) string {
+	return strings.Map(func(c rune) rune {
+		if unicode.IsLetter(c) || unicode.IsDigit(c) {
+			return unicode.ToLower(c)
+		}
+		return -1
+	}, key)
 }
 
 func isOurs(prefix string) bool {

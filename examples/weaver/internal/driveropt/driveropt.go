@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/overweave/overweave/examples/weaver/internal/exemption"
 )
 
 // The options that the driver knows.
@@ -125,7 +127,7 @@ func IgnoredOfNetwork(options, ipamOptions map[string]string, mtu int) []string 
 
 // IgnoredOfEndpoint describes the options of an endpoint that have no effect. iface is the actual name of its interface.
 func IgnoredOfEndpoint(options map[string]string, iface string) []string {
-	list := unknown(options, append(dockersEndpointKeys, MulticastKey, InterfaceKey))
+	list := unknown(options, append(dockersEndpointKeys, MulticastKey, InterfaceKey, exemption.RouterKey, exemption.AllowAddressKey))
 	if wanted := options[InterfaceKey]; wanted != "" && wanted != iface {
 		list = append(list, fmt.Sprintf("its interface is called %s instead of %q, because Docker numbers the interfaces of a plugin; "+
 			"a name works if it ends in 0 and no other network uses its prefix", iface, wanted))

@@ -6,6 +6,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/accesskey"
 	"github.com/overweave/overweave/examples/weaver/internal/confine"
+	"github.com/overweave/overweave/examples/weaver/internal/exemption"
 	"github.com/overweave/overweave/fastdp/allow"
 )
 
@@ -15,6 +16,17 @@ const allowFrom, allowTo = "allow_from", "allow_to"
 // list returns a list of access rules of the container, or else of its network. It returns "" if neither has the list.
 func (c container) list(option string) string {
 	return cmp.Or(c.Endpoint.Options[option], c.Network.Options[option])
+}
+
+// exemptionKeys are the options that exempt a container, or all containers of a network, from the address guard.
+var exemptionKeys = exemption.Keys{Kind: "option", Router: "router", AllowAddress: "allow_address"}
+
+// exemptions returns the exemptions of the container. Each option replaces the option of its network.
+func (c container) exemptions() (exemption.Settings, error) {
+	options := map[string]string{}
+	maps.Copy(options, c.Network.Options)
+	maps.Copy(options, c.Endpoint.Options)
+	return exemptionKeys.Parse(options)
 }
 
 // checkMisplacedLists refuses lists in the other settings of a network. checkOptions refuses all unknown options.

@@ -85,9 +85,16 @@ func (c container) request(path string) (r api.AttachRequest, err error) {
 		Network: c.Network.overlayName(), Names: c.dnsNames(),
 		Resolver: true, FallbackRoute: !c.Network.Internal, Wait: peerTimeout,
 	}
-	if err := checkOptions(c.Endpoint.Options, "service", "ignore_ports", "dns_relay", "routes", allowFrom, allowTo); err != nil {
+	if err := checkOptions(c.Endpoint.Options, "service", "routes"); err != nil {
 		return r, err
 	}
+
+	exempt, err := c.exemptions()
+	if err != nil {
+		return r, err
+	}
+	r.AllowAddresses, r.Router = exempt.AllowAddresses, exempt.Router
+
 	r.Service, r.AllowFrom, r.AllowTo = c.Endpoint.Options["service"], c.list(allowFrom), c.list(allowTo)
 	if restricts(r.AllowTo) && len(c.Ports) > 0 {
 		return r, fmt.Errorf("option %s excludes published ports, because they need a bridge network, which would bypass the rules", allowTo)

@@ -69,7 +69,7 @@ func (n network) request() (want named.Network, err error) {
 	case n.overlayName() == "" && len(n.Subnets) > 0:
 		return want, errors.New("--subnet is not supported for the default network; choose a name other than weave")
 	}
-	if err := checkOptions(n.Options, "socket", "ignore_ports", "dns_relay", allowFrom, allowTo); err != nil {
+	if err := checkOptions(n.Options, "socket"); err != nil {
 		return want, err
 	}
 	if err := checkMisplacedLists(n); err != nil {
@@ -92,8 +92,9 @@ func (n network) request() (want named.Network, err error) {
 	return want, nil
 }
 
-// checkOptions validates the options of a network or of a container.
-func checkOptions(options map[string]string, valid ...string) error {
+// checkOptions validates the options of a network or of a container. own lists the options that only one of them has.
+func checkOptions(options map[string]string, own ...string) error {
+	valid := append(own, "ignore_ports", "dns_relay", allowFrom, allowTo, exemptionKeys.Router, exemptionKeys.AllowAddress)
 	for key, value := range options {
 		if !slices.Contains(valid, key) {
 			return fmt.Errorf("unknown option %q (valid: %s)", key, strings.Join(valid, ", "))
@@ -107,7 +108,9 @@ func checkOptions(options map[string]string, valid ...string) error {
 			return fmt.Errorf("option %s: invalid value %q (valid: true, false)", key, value)
 		}
 	}
-	return nil
+
+	_, err := exemptionKeys.Parse(options)
+	return err
 }
 
 // create creates the isolated network unless it exists, and returns the configuration for Podman to store.

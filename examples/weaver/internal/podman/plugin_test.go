@@ -2,6 +2,7 @@ package podman
 
 import (
 	"encoding/json"
+	"net/netip"
 	"strings"
 	"testing"
 
@@ -33,7 +34,19 @@ func TestNamesThatDNSCannotRepresent(t *testing.T) {
 	require.Equal(t, []string{longest, "db.weave.local."}, r.Names)
 }
 
+func TestExemptions(t *testing.T) {
+	c := container{ID: "1", Network: network{Name: "shop", Options: map[string]string{"router": "true", "allow_address": "10.40.0.9"}}}
+	c.Endpoint.Interface = "eth0"
+	c.Endpoint.Options = map[string]string{"router": "false"}
+
+	r, err := c.request("/run/netns/a")
+	require.NoError(t, err)
+	require.False(t, r.Router)
+	require.Equal(t, []netip.Prefix{netip.MustParsePrefix("10.40.0.9/32")}, r.AllowAddresses)
+}
+
 var refusedNetworks = map[string]string{
+	`{"name":"a","options":{"allow_address":"web"}}`:      "option allow_address: invalid IP address",
 	`{"name":"a","options":{"allow-to":"none"}}`:          "unknown option",
 	`{"name":"a","labels":{"overweave.allow-to":"none"}}`: "use the option allow_from or allow_to",
 	`null`:                                   "no name",

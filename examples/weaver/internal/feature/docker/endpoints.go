@@ -15,6 +15,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/docker/plugin"
 	"github.com/overweave/overweave/examples/weaver/internal/driveropt"
+	"github.com/overweave/overweave/examples/weaver/internal/exemption"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/link/netmac"
@@ -173,15 +174,25 @@ func (n *network) StoppedContainerChanged(c container.InspectResponse) { n.lease
 // checkOptions reports the options of a container's endpoint that have no effect.
 func (n *network) checkOptions(port string, c container.InspectResponse, network string) {
 	options, name := c.NetworkSettings.Networks[network].DriverOpts, strings.TrimPrefix(c.Name, "/")
-	if len(options) == 0 {
+	labelled, err := exemption.DockerLabels.Parse(c.Config.Labels)
+	misplaced := err != nil || !labelled.IsZero()
+	if len(options) == 0 && !misplaced {
 		return
 	}
 	iface, err := device.ContainerInterface(c.NetworkSettings.SandboxKey, port)
 	if err != nil { // the container has exited
 		return
 	}
+
+	texts := driveropt.IgnoredOfEndpoint(options, iface)
+	declared, _ := exemption.DockerOptions.Parse(options) // the driver has accepted them
+	if misplaced && declared.IsZero() {
+		texts = append(texts, "the labels "+exemption.RouterKey+" and "+exemption.AllowAddressKey+
+			" have no effect, because an image could set them; pass them as driver options of the container's endpoint")
+	}
+
 	var ignored []string
-	for _, text := range driveropt.IgnoredOfEndpoint(options, iface) {
+	for _, text := range texts {
 		ignored = append(ignored, fmt.Sprintf("container %s on Docker network %s: %s", name, network, text))
 	}
 	if len(ignored) > 0 && len(n.endpoints.get(port).ignored) == 0 {

@@ -227,6 +227,7 @@ func (n *network) Connect(ctx context.Context, e plugin.Endpoint) (net.HardwareA
 	}
 	mac, err := endpoints.Create(ctx, nodeext.Endpoint{
 		ID: id, Port: port, Interface: plugin.ContainerPort(e.ID), MAC: e.MAC, Addresses: addrs, Network: joined.Name, NetworkID: joined.ID,
+		AllowAddresses: e.AllowAddresses, Router: e.Router,
 	})
 	if err != nil {
 		return nil, err
