@@ -117,6 +117,13 @@ func (c *change) createsDevice() bool {
 	return c.next.Phase.Forwards() && !exists && !c.isFact()
 }
 
+// turnsGuardsOn reports whether the next record's device gets the default guards. That includes a guest that has
+// outlasted its record, because nothing shows that it was attached without them.
+func (c *change) turnsGuardsOn() bool {
+	unrecorded := c.found() && !c.prev.Phase.Exists()
+	return (c.creating || unrecorded) && !c.next.IsHost()
+}
+
 func (c *change) isFact() bool {
 	_, isFact := c.intent.(workload.Fact)
 	return isFact

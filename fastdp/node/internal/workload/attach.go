@@ -280,6 +280,7 @@ func (a Attach) mergeDevice(d Device) Device {
 	}
 	next.Gateway = d.Gateway
 	next.Gateway6 = d.Gateway6
+	next.Guarded = d.Guarded
 
 	if d.Undecided {
 		d.DHCP = a.DefaultDHCP

@@ -89,6 +89,10 @@ type Device struct {
 	// Entry is a path by which this process reaches the namespace if NetNS does not lead there.
 	Entry string `json:"-"`
 
+	// Guarded says that the device was created with the address guard and the RA guard as defaults. A device from
+	// an earlier release or from Weave Net keeps its guards, because its workload may depend on other addresses.
+	Guarded bool `json:"guarded,omitempty"`
+
 	GuestOptions
 	Owner int `json:"tapOwner,omitempty"`
 	// Existing says that another program has created the TAP device, and will delete it.
