@@ -37,7 +37,7 @@ var (
 // another spelling of [Host], which nodes use in their files and messages.
 //
 // Letter case does not matter, and an error names the invalid rule. Parse accepts the text form of every list that an
-// earlier release has accepted, so show [List.Warnings] to whoever has typed the text.
+// earlier release has accepted. A node applies [List.CheckNew] too. Show [List.Warnings] to whoever has typed the text.
 func Parse(text string) (*List, error) {
 	if len(text) > maxText {
 		return nil, errTooMany

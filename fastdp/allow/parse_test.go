@@ -187,6 +187,31 @@ func TestWarnings(t *testing.T) {
 	}
 }
 
+func TestCheckNew(t *testing.T) {
+	for text, want := range map[string]string{
+		"web:53/tcp,udp": `write "web:53/tcp,web:53/udp"`,
+		"web:53 UDP":     `write "web:53/udp"`,
+		"web:80,icmpv6":  `write "web:80,web/icmp"`,
+		"db,tcp:443":     `write "any:443/tcp"`,
+		"icmp":           `write "any/icmp"`,
+		"0.0.0.0:443":    `write "any:443"`,
+		"[::]:53/udp":    `write "any:53/udp"`,
+		"10.0.0.1-9":     "write a prefix",
+	} {
+		list, err := allow.Parse(text)
+		require.NoError(t, err, text)
+		assert.ErrorContains(t, list.CheckNew(nil), want, text)
+		assert.NoError(t, list.CheckNew(list), "a stored list stays valid")
+	}
+
+	// These rules match as soon as something has the name or the address.
+	for _, text := range []string{"any", "none", "any:443", "udp.weave.local", "udp.shop", "host,http", "db.2024-01", "2001:db8::1:443"} {
+		list, err := allow.Parse(text)
+		require.NoError(t, err, text)
+		assert.NoError(t, list.CheckNew(nil), text)
+	}
+}
+
 // One stray character within a rule must never silently allow more than was intended: all outside names, all ports of an
 // address, or another address.
 func TestStrayCharacterIsNeverSilentlyWider(t *testing.T) {
@@ -268,6 +293,9 @@ func FuzzParse(f *testing.F) {
 		require.Equal(t, list, again)
 		for _, warning := range list.Warnings() {
 			require.NotContains(t, warning, "%!")
+		}
+		if list.CheckNew(nil) != nil {
+			require.NotEmpty(t, list.Warnings(), "a stored list gets a warning instead")
 		}
 		if list != nil {
 			require.Equal(t, strings.Contains(strings.ToLower(text), "@refuse"), list.Refuse)

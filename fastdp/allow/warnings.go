@@ -8,7 +8,7 @@ import (
 )
 
 // Warnings describes the rules that are valid, but probably do not mean what their author intended. For example,
-// "db:53/tcp,udp" has a rule for a workload called udp. Each warning says how to write either meaning. The wording may
+// "internet:443" is a rule for a workload called internet. Each warning says how to write either meaning. The wording may
 // change. A nil List has no warnings.
 func (l *List) Warnings() (warnings []string) {
 	if l == nil {

@@ -124,6 +124,9 @@ type AttachRequest struct {
 	// attachment keeps its list, and a new attachment is open. A daemon without access rules refuses the request.
 	AllowFrom string `json:"allowFrom,omitempty"`
 	AllowTo   string `json:"allowTo,omitempty"`
+	// StoredLists says that a container runtime has stored the lists, and repeats them at each start. The daemon then
+	// warns about a rule that can never match, instead of refusing the request.
+	StoredLists bool `json:"storedLists,omitempty"`
 	// Pod is the Kubernetes pod that owns the namespace, or nil. Network policies apply only to
 	// pods.
 	Pod *Pod `json:"pod,omitempty"`

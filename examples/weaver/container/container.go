@@ -24,6 +24,8 @@ type Container struct {
 	// InvalidRules is not nil, it says what is wrong with those labels, and the container must not be attached.
 	AllowFrom, AllowTo string
 	InvalidRules       error
+	// StoredLists is the value for api.AttachRequest.StoredLists.
+	StoredLists bool
 }
 
 // FQDN returns the container's fully qualified host name, or "" if the name has no domain.

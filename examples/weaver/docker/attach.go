@@ -230,6 +230,7 @@ func (w *Watcher) connect(ctx context.Context, c dockercontainer.InspectResponse
 		return fmt.Errorf("label %s: Docker's bridge would bypass the rules; use a network of the driver %s, or --network none", accesslabel.To, plugin.Name)
 	}
 	request.AllowFrom, request.AllowTo = self.AllowFrom, self.AllowTo
+	request.StoredLists = self.StoredLists
 
 	exempt, err := proxy.Exemptions(c)
 	if err != nil {

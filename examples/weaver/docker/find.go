@@ -6,6 +6,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/containerd/errdefs"
 	dockercontainer "github.com/moby/moby/api/types/container"
@@ -76,6 +77,10 @@ func describe(c dockercontainer.InspectResponse) container.Container {
 	}
 	if c.State != nil {
 		out.State, out.PID = string(c.State.Status), c.State.Pid
+
+		// Labels cannot change, so a container that has run before must be able to run again.
+		finished, _ := time.Parse(time.RFC3339Nano, c.State.FinishedAt) // an invalid time counts as never
+		out.StoredLists = !finished.IsZero() && out.AllowFrom+out.AllowTo != ""
 	}
 	if out.PID != 0 {
 		out.NetNS = fmt.Sprintf("/proc/%d/ns/net", out.PID)

@@ -59,6 +59,7 @@ func (h Host) Attach(ctx context.Context, a Attachment) ([]netip.Prefix, error) 
 	if err == nil {
 		request := api.AttachRequest{NetNS: c.NetNS, ID: c.ID, Addresses: addrs, NoMulticastRoute: a.NoMulticastRoute}
 		request.AllowFrom, request.AllowTo = c.AllowFrom, c.AllowTo
+		request.StoredLists = c.StoredLists
 		request.AllowAddresses, request.Router = a.AllowAddresses, a.Router
 		// Set the field only when it is needed, because older daemons reject it.
 		request.AllowNetworkAddress = !h.Client.Strict && slices.ContainsFunc(addrs, func(p netip.Prefix) bool {

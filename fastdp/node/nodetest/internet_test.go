@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/nodetest"
 	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/host/gate"
 )
 
@@ -201,12 +202,42 @@ func TestRefusalIsPartOfTheList(t *testing.T) {
 func TestDoubtfulRuleIsAProblem(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		for _, id := range []string{"job1", "job2"} {
-			c.attach("a", node.Request{ID: id, AllowTo: mustParse(t, "db:53/tcp,udp")})
+			c.attach("a", node.Request{ID: id, AllowTo: mustParse(t, "db:53,internet")})
 		}
 		require.Equal(t, []string{"job1 allow-to"}, c.subjects("a", problem.RulesDoubtful))
 		for _, id := range []string{"job1", "job2"} {
 			c.update("a", id, func(w *node.Workload) { w.AllowTo = mustParse(t, "db:53") })
 		}
 		require.Empty(t, c.subjects("a", problem.RulesDoubtful))
+	})
+}
+
+func TestRuleThatNeverMatches(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		a, b := c.nodes["a"], c.nodes["b"]
+		mistake := mustParse(t, "db:53/tcp,udp")
+		request := node.Request{ID: "vm", TAP: true, Movable: true, AllowTo: mistake}
+
+		_, err := a.Attach(t.Context(), request)
+		require.ErrorContains(t, err, `allow-to: invalid rule "udp": it can never match`)
+		_, err = a.Attach(t.Context(), node.Request{ID: "vm", TAP: true, AllowFrom: mustParse(t, "web,239.0.0.0/8")})
+		require.ErrorContains(t, err, "no client has a multicast address")
+		require.Empty(t, a.Workloads())
+
+		// A stored rule can be repeated on any host, and does not keep its list from changing.
+		_, err = a.Attach(nodeext.WithStoredLists(t.Context()), request)
+		require.NoError(t, err)
+		require.Equal(t, []string{"vm allow-to"}, c.subjects("a", problem.RulesDoubtful))
+		c.attach("a", request)
+		require.NoError(t, a.Unplug(t.Context(), "vm"))
+		synctest.Sleep(time.Minute)
+		c.attach("b", request)
+		c.update("b", "vm", func(w *node.Workload) { w.AllowTo = mustParse(t, "db:53/tcp,udp,web") })
+
+		err = b.Update(t.Context(), "vm", func(w *node.Workload) error {
+			w.AllowFrom = mistake
+			return nil
+		})
+		require.ErrorContains(t, err, `allow-from: invalid rule "udp"`)
 	})
 }

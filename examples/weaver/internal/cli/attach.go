@@ -78,6 +78,7 @@ Firecracker. The guest gets its configuration by DHCP, including a resolver unle
 		r.NetNS = absolute(args[0])
 		if c.NetNS != "" {
 			r.NetNS, r.AllowFrom, r.AllowTo = c.NetNS, c.AllowFrom, c.AllowTo
+			r.StoredLists = c.StoredLists
 			if name := c.FQDN(); len(r.Names) == 0 && name != "" {
 				// A host name in another domain has other purposes, and the daemon would warn about it.
 				if _, err := fullName(ctx, weave.Host{Client: client}, name); !errors.Is(err, errOtherDomain) {

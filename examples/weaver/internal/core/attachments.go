@@ -110,6 +110,9 @@ func (a Attachments) Attach(ctx context.Context, r api.AttachRequest) (api.Attac
 	if err != nil && r.MAC != "" {
 		return api.Attachment{}, err
 	}
+	if r.StoredLists {
+		ctx = nodeext.WithStoredLists(ctx)
+	}
 	w, err := a.attachWithLists(ctx, r.AllowFrom, r.AllowTo, node.Request{
 		ID: r.ID, NetNS: r.NetNS, NetNSFile: control.File(ctx), Interface: r.Interface, MAC: mac, FallbackRoute: r.FallbackRoute,
 		TAP: r.TAP, Device: r.Device, Owner: r.Owner, NoOwner: r.NoOwner, Queues: r.Queues,

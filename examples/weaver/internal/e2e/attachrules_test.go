@@ -92,8 +92,11 @@ func TestAttachWithRules(t *testing.T) {
 	require.Contains(t, b.ps(db), " allow-from=job:5432\n", "a request that fails lifts nothing")
 
 	t.Log("a doubtful rule gets a warning")
-	_, stderr, _ := a.weaver("attach", "--allow-to", "db:53/tcp,udp", job)
-	require.Contains(t, stderr, `WARNING: allow-to: rule "udp" is for a workload called udp`)
+	_, stderr, _ := a.weaver("attach", "--allow-to", "db:53,internet", job)
+	require.Contains(t, stderr, `WARNING: allow-to: rule "internet" is for a workload called internet`)
+
+	t.Log("a rule that can never match is refused")
+	a.refuses(`write "db:53/tcp,db:53/udp"`, "attach", "--allow-to", "db:53/tcp,udp", job)
 
 	t.Log("a container's CNI arguments replace the lists of its network")
 	cni := a.runtime("jobs", "1.0.0", map[string]any{"defaultRoute": false, "allowFrom": "none", "allowTo": "none"})
@@ -138,6 +141,7 @@ func TestRulesInRollback(t *testing.T) {
 	restart(weaverPath(t))
 	require.Contains(t, h.ps(kept), " allow-to="+list+"\n")
 	require.Contains(t, h.ps(changed), " allow-to=db:53/tcp,udp\n")
+	h.says("attach", "--allow-to", "db:53/tcp,udp", changed)
 	require.Contains(t, h.ps(tightened), " allow-to=none\n")
 	out, _, _ := run(t, exec.Command(released, "inspect", kept, "--http-addr", h.socket()))
 	require.Contains(t, out, "@internet:443", "the released client shows the list")

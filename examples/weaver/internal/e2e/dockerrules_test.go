@@ -150,6 +150,7 @@ func testDockerRuleRefusals(h *host) {
 	h.t.Log("a container whose rules cannot be enforced does not run")
 	for flags, says := range map[string]string{
 		"run --network shop_default -l overweave.allow-to=db,db:http":      `label overweave.allow-to: invalid rule "db:http"`,
+		"run --network shop_default -l overweave.allow-to=db:53,udp":       "it can never match",
 		"run --network shop_default -l overweave.allow_to=db":              `unknown label "overweave.allow_to"`,
 		"run --network shop_default -l overweave.allow-to=db -p 8080:80":   "published ports",
 		"run --network weave -l overweave.allow-to=partner.example":        "weaver expose",

@@ -96,6 +96,7 @@ func (c container) request(path string) (r api.AttachRequest, err error) {
 	r.AllowAddresses, r.Router = exempt.AllowAddresses, exempt.Router
 
 	r.Service, r.AllowFrom, r.AllowTo = c.Endpoint.Options["service"], c.list(allowFrom), c.list(allowTo)
+	r.StoredLists = c.hasStoredMistake()
 	if restricts(r.AllowTo) && len(c.Ports) > 0 {
 		return r, fmt.Errorf("option %s excludes published ports, because they need a bridge network, which would bypass the rules", allowTo)
 	}

@@ -72,7 +72,7 @@ func (n network) request() (want named.Network, err error) {
 	if err := checkOptions(n.Options, "socket"); err != nil {
 		return want, err
 	}
-	if err := checkMisplacedLists(n); err != nil {
+	if err := cmp.Or(checkMisplacedLists(n), checkNewLists(n.Options)); err != nil {
 		return want, err
 	}
 	want.Name = n.overlayName()

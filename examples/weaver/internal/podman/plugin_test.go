@@ -48,6 +48,7 @@ func TestExemptions(t *testing.T) {
 var refusedNetworks = map[string]string{
 	`{"name":"a","options":{"allow_address":"web"}}`:      "option allow_address: invalid IP address",
 	`{"name":"a","options":{"allow-to":"none"}}`:          "unknown option",
+	`{"name":"a","options":{"allow_to":"db:53,udp"}}`:     "it can never match",
 	`{"name":"a","labels":{"overweave.allow-to":"none"}}`: "use the option allow_from or allow_to",
 	`null`:                                   "no name",
 	`{"name":"a","network_interface":"br0"}`: "--interface-name",

@@ -61,6 +61,14 @@ func (m *Manager) attach(ctx context.Context, att workload.Record, req workload.
 		return att, err
 	}
 
+	known := att.Identity
+	if move.Source != nil {
+		known = move.Source.Identity
+	}
+	if err := checkNewRules(ctx, known, req.Identity); err != nil {
+		return att, err
+	}
+
 	intent := workload.Attach{
 		Request: req,
 		Source:  move.Source,

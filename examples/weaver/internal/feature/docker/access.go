@@ -20,6 +20,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/host/namespace"
@@ -78,6 +79,11 @@ func (a *access) Restrict(ctx context.Context, j accesslabel.Join) (routing acce
 	id, known := a.core.Ext().Endpoints.OfPort(plugin.HostPort(j.Endpoint))
 	if !known {
 		return routing, fmt.Errorf("apply access rules: unknown endpoint %.12s", j.Endpoint)
+	}
+
+	// Labels cannot change, so a container that has run before must be able to run again.
+	if c.State != container.StateCreated {
+		ctx = nodeext.WithStoredLists(ctx)
 	}
 	if err := a.apply(ctx, id, lists); err != nil || lists.To == nil {
 		return routing, err
