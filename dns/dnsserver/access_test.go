@@ -47,13 +47,13 @@ func setHostAddrs(a *access, addr string) {
 }
 
 func TestWhoIsAStranger(t *testing.T) {
-	var a access
+	a := access{inRange: netip.MustParsePrefix("10.32.0.0/12").Contains}
 	setHostAddrs(&a, "192.0.2.1")
 	wildcard, specific := listenOn(t, ":0"), listenLoopback(t)
 
 	for want, clients := range map[bool]string{
-		false: "127.0.0.1 127.1.2.3 ::1 10.0.0.1 172.31.0.1 192.168.0.1 fd00::1 169.254.0.1 fe80::1 192.0.2.1",
-		true:  "192.0.2.2 172.32.0.1 100.64.0.1 2001:db8::1 64:ff9b::a00:1 0.0.0.0 ::",
+		false: "127.0.0.1 127.1.2.3 ::1 10.32.0.1 192.0.2.1",
+		true:  "10.0.0.1 172.31.0.1 192.168.0.1 fd00::1 169.254.0.1 fe80::1 192.0.2.2 172.32.0.1 100.64.0.1 2001:db8::1 64:ff9b::a00:1 0.0.0.0 ::",
 	} {
 		for client := range strings.FieldsSeq(clients) {
 			require.Equal(t, want, a.isStranger(netip.MustParseAddr(client), wildcard), client)
@@ -63,7 +63,7 @@ func TestWhoIsAStranger(t *testing.T) {
 }
 
 func TestAccessDefaults(t *testing.T) {
-	const private, public = "10.0.0.1", "203.0.113.1"
+	const member, lan, public = "10.32.0.9", "192.168.1.9", "203.0.113.1"
 	listed := []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}
 	all := func(netip.Addr) bool { return true }
 	nobody := func(netip.Addr) bool { return false }
@@ -73,25 +73,31 @@ func TestAccessDefaults(t *testing.T) {
 		config         Config
 		zone, forward  bool
 	}{
-		{":0", private, Config{}, true, true},
+		{":0", member, Config{}, true, true},
+		{":0", lan, Config{}, false, false},
 		{":0", public, Config{}, false, false},
-		{"0.0.0.0:0", private, Config{}, true, true},
+		{":0", lan, Config{AllowClient: all}, true, true},
+		{"127.0.0.1:0", lan, Config{AllowClient: nobody}, false, false},
+		{"127.0.0.1:0", lan, Config{AllowClient: nobody, AllowZone: all}, true, false},
+		{"127.0.0.1:0", public, Config{AllowClient: nobody, Allow: listed}, true, true},
+		{"0.0.0.0:0", member, Config{}, true, true},
 		{"0.0.0.0:0", public, Config{}, false, false},
 		{"0.0.0.0:0", public, Config{Allow: listed}, true, true},
 		{"[::]:0", public, Config{}, false, false},
 		{"[::ffff:0.0.0.0]:0", public, Config{}, false, false},
 		{"[::]:0", public, Config{Allow: []netip.Prefix{}}, false, false},
 		{":0", public, Config{AllowZone: all}, true, false},
-		{":0", private, Config{AllowZone: nobody}, true, true},
+		{":0", member, Config{AllowZone: nobody}, true, true},
 		{":0", public, Config{Allow: listed}, true, true},
 		{":0", "198.51.100.1", Config{Allow: listed}, false, false},
-		{":0", private, Config{Allow: listed}, true, false},
-		{":0", private, Config{Allow: listed, AllowZone: nobody}, false, false},
+		{":0", member, Config{Allow: listed}, true, false},
+		{":0", member, Config{Allow: listed, AllowZone: nobody}, false, false},
 		{"127.0.0.1:0", public, Config{}, true, true},
 		{"127.0.0.1:0", public, Config{AllowZone: nobody}, true, true},
 		{"127.0.0.1:0", public, Config{Allow: []netip.Prefix{}}, true, false},
 	} {
 		test.config.Sockets = listenOn(t, test.listen)
+		test.config.Ranges = []netip.Prefix{netip.MustParsePrefix("10.32.0.0/12")}
 		s := newServer(t, test.config)
 		setHostAddrs(&s.access, "192.0.2.1")
 

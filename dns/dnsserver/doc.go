@@ -2,7 +2,7 @@
 // forwards all other queries to upstream resolvers.
 //
 //	sockets, err := dnsserver.Listen(":53")
-//	server, err := dnsserver.New(dnsserver.Config{Sockets: sockets, Zone: table, HostResolvers: true})
+//	server, err := dnsserver.New(dnsserver.Config{Sockets: sockets, Zone: table, Ranges: overlay, HostResolvers: true})
 //	go server.Run(ctx)
 //
 // Package [github.com/overweave/overweave/dns] begins with a complete program.
@@ -13,23 +13,17 @@
 // # Who gets answers
 //
 // On a wildcard address, such as ":53", "0.0.0.0:53" or "[::]:53", the server refuses strangers by default.
-// It is therefore not an open resolver, and does not reveal the zone to the Internet. A stranger is a
-// client whose source address is not in this list:
+// It is therefore not an open resolver, and does not reveal the zone to the Internet or to a LAN such as a
+// hotel's. A stranger is a client whose source address is not in this list:
 //
 //   - loopback addresses, and the addresses of the host's interfaces, which are at most 5 seconds out of date
-//   - private addresses: 10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16 and fc00::/7
-//   - link-local addresses: 169.254.0.0/16 and fe80::/10
+//   - [Config.Ranges], and the ranges of an [AuthoritativeZone]
 //
-// Clients in 100.64.0.0/10 are strangers, because they may be other customers of the same provider. So
-// are neighbours that use global IPv6 addresses. Behind a proxy or a NAT that replaces source addresses
-// with a private address, the server cannot recognize strangers.
+// [Config.Allow] and [Config.AllowClient] replace the list for forwarding, and also admit their clients to
+// the zone. [Config.AllowZone] decides which of the remaining clients may use the zone.
 //
-// [Config.Allow] replaces the list for forwarding, and also admits its clients to the zone.
-// [Config.AllowZone] decides which of the remaining clients may use the zone. To admit only some
-// private networks, set both.
-//
-// On a specific address, such as "10.32.0.1:53", the server answers every client by default. If the
-// Internet can reach that address, set both Allow and AllowZone.
+// On a specific address, such as "10.32.0.1:53", the server answers every client by default. If other
+// machines can reach that address, set AllowClient.
 //
 // On Linux, a wildcard socket sends each response from the address that the query was sent to. On macOS
 // and Windows, the system selects the source address, so bind each address of a multi-homed host.

@@ -87,7 +87,12 @@ func TestRecordsRespectAccessAndViews(t *testing.T) {
 		"10.0.0.2": zone.Table,
 		"10.0.0.3": recordZone{zone.loadingZone, map[string][]string{"_http._tcp.weave.local.": {`TXT "own"`}}},
 	}
-	s := newServer(t, Config{Sockets: listenOn(t, ":0"), Zone: zone, View: func(client netip.Addr) Zone { return views[client.String()] }})
+	s := newServer(t, Config{
+		Sockets: listenOn(t, ":0"),
+		Zone:    zone,
+		Ranges:  []netip.Prefix{netip.MustParsePrefix("10.0.0.0/24")},
+		View:    func(client netip.Addr) Zone { return views[client.String()] },
+	})
 	setHostAddrs(&s.access, "192.0.2.1")
 
 	for client, want := range map[string]string{

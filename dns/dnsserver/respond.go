@@ -7,7 +7,7 @@ import "net/netip"
 // the server would have to wait for the zone or for an upstream, and for a message that is not a query.
 //
 // The server does not know how the query has arrived, so it does not treat any client as a stranger.
-// [Config.Allow] and [Config.AllowZone] apply.
+// [Config.Allow], [Config.AllowClient] and [Config.AllowZone] apply.
 //
 // Answer does not block, and works whether or not [Server.Run] is running.
 func (s *Server) Answer(query []byte, network string, client netip.Addr) []byte {

@@ -74,7 +74,7 @@ type Config struct {
 	Domain string
 	// Ranges are the address ranges for which the zone is authoritative. A reverse lookup of an
 	// unnamed address in these ranges gets NXDOMAIN instead of being forwarded. If the ranges change at
-	// run time, implement [AuthoritativeZone] instead.
+	// run time, implement [AuthoritativeZone] instead. Clients in these ranges get answers by default.
 	Ranges []netip.Prefix
 	// TTL is how long clients may cache a response from the zone, rounded down to seconds. The
 	// default is 1 second. A negative value means a TTL of zero.
@@ -101,10 +101,13 @@ type Config struct {
 	// address has strangers, so set Allow if the server listens on a specific public address. An empty
 	// slice allows no client.
 	Allow []netip.Prefix
-	// AllowZone reports whether a client that Allow does not admit may look up names in the zone. If it
-	// returns false, every query of that client gets REFUSED. It is called concurrently, once for each
-	// query of such a client, and also when a stranger opens a TCP connection. If it is nil, names in the
-	// zone are answered for all clients except strangers.
+	// AllowClient, if not nil, reports whether a client outside Allow may resolve all names too. It replaces
+	// the defaults on every address, so a client that neither Allow, AllowClient nor AllowZone admits gets
+	// REFUSED. It is called concurrently for each query and TCP connection, and must not block.
+	AllowClient func(client netip.Addr) bool
+	// AllowZone reports whether any other client may look up names in the zone. If it returns false, every
+	// query of that client gets REFUSED. It is called concurrently for each query and TCP connection of
+	// such a client. Without AllowZone and AllowClient, names in the zone are answered for all clients except strangers.
 	AllowZone func(client netip.Addr) bool
 	// Restrict, if not nil, decides which names outside the zone a client may resolve. It is called
 	// concurrently for every query that would be forwarded or answered from the cache, and must not
@@ -128,8 +131,8 @@ type Config struct {
 	// wait for a [ReadyZone]. The default is 1024.
 	MaxForwards int
 	// MaxConns limits the number of TCP connections from clients, and separately the number of
-	// TCP connections to upstreams. The default is 256. Strangers that neither Allow nor AllowZone
-	// admits do not count; they share 16 further connections.
+	// TCP connections to upstreams. The default is 256. Clients whose queries are all
+	// refused do not count; they share 16 further connections.
 	MaxConns int
 	// Shuffle randomizes the order of the addresses in a response. It must be safe for concurrent
 	// use. The default is [rand.Shuffle].
@@ -153,7 +156,7 @@ type Server struct {
 	waiting   *quota                                      // limits the queries that wait for upstreams
 	early     *quota                                      // limits the queries that wait for the zone
 	conns     *quota                                      // limits the open TCP connections
-	strangers *quota                                      // replaces conns for strangers that are refused
+	strangers *quota                                      // replaces conns for clients that are refused
 	ran       atomic.Bool
 	counts    counts
 	invalid   sync.Once // see logInvalid
@@ -192,7 +195,7 @@ func New(c Config) (*Server, error) {
 		strangers: newQuota(maxStrangerConns),
 	}
 	s.drainTimeout = drainTimeout
-	s.access = access{allow: slices.Clone(c.Allow), allowZone: c.AllowZone, log: s.log}
+	s.access = access{allow: slices.Clone(c.Allow), allowClient: c.AllowClient, allowZone: c.AllowZone, inRange: s.answerer.inRange, log: s.log}
 	s.answerer.invalid = s.logInvalid
 	if s.answerer.shuffle == nil {
 		s.answerer.shuffle = rand.Shuffle

@@ -21,7 +21,7 @@ type Status struct {
 	Malformed uint64 // queries that could not be parsed
 	Forwarded uint64 // queries forwarded to upstreams
 	Failed    uint64 // queries that no upstream answered, or for which admit failed; see Config.Restrict
-	Denied    uint64 // queries refused because of Config.Allow, Config.AllowZone or Config.Restrict, or of their defaults
+	Denied    uint64 // queries refused because of Config.Allow, Config.AllowClient, Config.AllowZone or Config.Restrict, or of their defaults
 	Dropped   uint64 // queries dropped or abandoned because of Config.MaxForwards
 	Refused   uint64 // TCP connections closed because of Config.MaxConns
 

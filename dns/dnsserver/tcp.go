@@ -39,7 +39,7 @@ func (s *Server) serveTCP(reading, ctx context.Context, wg *sync.WaitGroup, sock
 
 		// Strangers have so many addresses that fair sharing would give them every slot.
 		c.quota = s.conns
-		if c.stranger && !s.access.mayUseZone(c.client, c.stranger) {
+		if !s.access.mayUseZone(c.client, c.stranger) {
 			c.quota = s.strangers
 		}
 

@@ -144,8 +144,7 @@ func serve(ctx context.Context, host string, addr netip.Prefix, names *dns.Table
 		Zone:    names,
 
 		// A machine on the LAN also reaches this address if it uses this host as its gateway.
-		Allow:     []netip.Prefix{addr.Masked()},
-		AllowZone: addr.Contains,
+		AllowClient: addr.Contains,
 	})
 	if err != nil {
 		return err

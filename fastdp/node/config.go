@@ -115,6 +115,7 @@ type Settings struct {
 	Ephemeral bool
 
 	// Resolver configures the DNS server, including the domain of workloads, which is "weave.local." by default.
+	// The server answers this host, its local bridges and the overlay. Allow, AllowClient and AllowZone admit further clients.
 	Resolver dnsserver.Config
 	// ResolverAddr is the listen address of the DNS server, such as "0.0.0.0:53". If it is empty, the server binds
 	// port 53 of each IPv4 address of the host and of each address on the overlay, except where another name

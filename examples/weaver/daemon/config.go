@@ -189,8 +189,8 @@ type Config struct {
 	// ResolvConf is the file that lists the upstream servers for other domains. The default is the
 	// host's resolvers.
 	ResolvConf string
-	// DNSAllow lists the subnets whose queries for other domains are forwarded. The default is the
-	// host's addresses, Range and all private addresses.
+	// DNSAllow lists further subnets that may use the DNS server, which always answers the host, its
+	// local bridges and the overlay.
 	DNSAllow []netip.Prefix
 	// MinAnswerLifetime is the least time for which the addresses of an outside name stay open for a workload with
 	// an allow-to list. The default is one minute. See node.Settings.MinAnswerLifetime.

@@ -145,7 +145,7 @@ func firewallSummary(r api.Report) (text string) {
 // deniedSummary returns a line with the number of refused queries, "" if there were none.
 func deniedSummary(s dnsserver.Status) (lines string) {
 	if s.Denied > s.Restricted {
-		lines += field("Refused", fmt.Sprintf("%d questions from outside of --dns-allow", s.Denied-s.Restricted))
+		lines += field("Refused", fmt.Sprintf("%d questions from other machines; --dns-allow admits their subnets", s.Denied-s.Restricted))
 	}
 	if s.Restricted > 0 {
 		lines += field("Denied", fmt.Sprintf("%d questions for names that allow-to lists lack; the log and \"weaver flows --denied\" show them", s.Restricted))

@@ -272,7 +272,7 @@ var provocations = map[problem.Code]provocation{
 	},
 	problem.RulesDoubtful: func(t *testing.T, c *cluster) (string, func()) {
 		c.start("a", node.Config{})
-		c.attach("a", node.Request{ID: "job", AllowTo: mustParse(t, "db:53/tcp,udp")})
+		c.attach("a", node.Request{ID: "job", AllowTo: mustParse(t, "db:53,internet")})
 		return "job allow-to", func() { c.update("a", "job", func(w *node.Workload) { w.AllowTo = mustParse(t, "db:53") }) }
 	},
 	problem.RulesSpoofable: func(t *testing.T, c *cluster) (string, func()) {
@@ -375,6 +375,7 @@ func TestEveryProblemIsProvoked(t *testing.T) {
 		problem.GuardInactive, problem.RefusalFailed, problem.AddressTakeover, problem.IPv6Disabled, problem.HostAddressMissing,
 		problem.PortNotMapped, problem.RouteUnused, problem.DNSNotListening, problem.DNSPortNotShared,
 		problem.DNSOverloaded, problem.ConnectionsLimited, problem.GroupsLimited, problem.MACChanged, problem.AddressUndeclared,
+		problem.DNSClientRefused,
 	}
 	for _, k := range problem.Kinds() {
 		if k.Code == problem.PeerOutdated { // it needs an old release; packages mesh and diagnose test it

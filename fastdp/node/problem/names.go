@@ -6,6 +6,7 @@ const (
 	DNSNotListening  Code = "dns-not-listening"
 	DNSPortNotShared Code = "dns-port-not-shared"
 	DNSOverloaded    Code = "dns-overloaded"
+	DNSClientRefused Code = "dns-client-refused"
 )
 
 var nameKinds = []Kind{{
@@ -26,5 +27,10 @@ var nameKinds = []Kind{{
 	Code:    DNSOverloaded,
 	Meaning: "A network has exceeded its share of the DNS server in the last minute, so some of its own lookups fail",
 	Remedy:  "find out why that workload has so many lookups in progress; usually it asks for a domain whose servers are down, or the upstream servers do not respond",
+	Warning: true,
+}, {
+	Code:    DNSClientRefused,
+	Meaning: "The DNS server has refused a private address outside this host, its local bridges and the overlay in the last ten minutes",
+	Remedy:  "if that machine should get answers, add its subnet to Settings.Resolver.Allow",
 	Warning: true,
 }}

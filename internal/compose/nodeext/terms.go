@@ -24,6 +24,7 @@ const (
 	TermOverlays       Term = "Settings.Overlays"
 	TermUplinkRate     Term = "Settings.UplinkRate"
 	TermResolverAddr   Term = "Settings.ResolverAddr, or set Settings.NoDNS"
+	TermResolverAllow  Term = "Settings.Resolver.Allow"
 	TermExpose         Term = "set Settings.Expose, or request no default route"
 	TermDefaultSubnet  Term = "Settings.IPAM.DefaultSubnet, or request no default route"
 	TermCreateNetwork  Term = "Parts.Networks.Create"

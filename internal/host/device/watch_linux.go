@@ -3,7 +3,6 @@ package device
 import (
 	"context"
 	"errors"
-	"slices"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -76,7 +75,8 @@ func affectsSubnets(m nlwatch.Message) bool {
 		if len(m.Data) == 0 || m.Data[0] != unix.AF_UNSPEC {
 			return false
 		}
-		return slices.Contains([]string{"", "bond", "team", "vlan"}, kind) || losesRoutes(m)
+		name := nlmsg.After(unix.SizeofIfInfomsg, m.Data).Get(unix.IFLA_IFNAME).Text()
+		return LeadsToLAN(kind, name) || losesRoutes(m)
 	}
 	return !isLinkLocal(m)
 }

@@ -55,6 +55,7 @@ func runServer(listen, domain string, upstreams []netip.AddrPort) *dnsserver.Ser
 	server := must(dnsserver.New(dnsserver.Config{
 		Sockets:   must(dnsserver.Listen(listen)),
 		Zone:      table,
+		Ranges:    []netip.Prefix{netip.MustParsePrefix("10.0.0.0/24"), netip.MustParsePrefix("fd00::/64")},
 		MaxConns:  maxConns,
 		Upstreams: func() []netip.AddrPort { return upstreams },
 	}))

@@ -108,7 +108,7 @@ func (c *Config) AddFlags(s *userinput.FlagSet) {
 	dnsCache := s.Int("dns-cache-size", 10000, "number of upstream responses that the DNS server caches; 0 disables the cache")
 	s.DurationVar(&c.DNSForwardTimeout, "dns-fallback-timeout", 5*time.Second, "timeout for queries to upstream name servers")
 	userinput.Var(s, &c.ResolvConf, "resolv-conf", "", "resolv.conf file with the upstream name servers (default: the host's resolvers)", input.Text)
-	userinput.ListVar(s, &c.DNSAllow, "dns-allow", "subnets that may use the DNS server; containers and this host can always look up container names (default: this host, the address range and private addresses)", input.Network)
+	userinput.ListVar(s, &c.DNSAllow, "dns-allow", "further subnets that may use the DNS server, which always answers this host, its local bridges and the overlay", input.Network)
 	s.DurationVar(&c.MinAnswerLifetime, "min-answer-lifetime", 0, "how long the addresses of a name in an allow-to list stay open if its TTL is shorter (default: 1m)")
 
 	s.OnRead(func() error {

@@ -20,17 +20,17 @@ import (
 	"github.com/overweave/overweave/ipam/network"
 )
 
-// TestDNSClients checks who can look up a container's name. All clients have public addresses.
+// TestDNSClients checks who can look up a container's name, and whose queries are forwarded.
 func TestDNSClients(t *testing.T) {
 	t.Parallel()
 	g := newGateway(t)
-	onBridge := func(bridge, own, client string) *lab.Namespace {
+	onBridge := func(bridge, port, own, client string) *lab.Namespace {
 		ns := g.host.container(bridge)
 		require.NoError(t, g.Do(func() error {
 			_, err := device.EnsureBridge(device.Bridge{Name: bridge})
 			require.NoError(t, err)
 			_, err = device.Attach(t.Context(), device.Attachment{
-				Bridge: bridge, HostName: "to-" + bridge, NetNS: ns.Path(), Addresses: []netip.Prefix{netip.MustParsePrefix(client + "/24")},
+				Bridge: bridge, HostName: port, NetNS: ns.Path(), Addresses: []netip.Prefix{netip.MustParsePrefix(client + "/24")},
 			})
 			return err
 		}))
@@ -38,10 +38,16 @@ func TestDNSClients(t *testing.T) {
 		return ns
 	}
 	g.args = slices.DeleteFunc(g.args, func(arg string) bool { return arg == "--no-dns" })
-	g.start("--mode", "bridge", "--dns-listen-address", "0.0.0.0:53", "--resolv-conf", "/dev/null")
+	g.start("--mode", "bridge", "--dns-listen-address", "0.0.0.0:53", "--resolv-conf", "/dev/null", "--dns-allow", "192.168.60.0/24")
 	own, addr := g.connect()
 	g.attach(api.AttachRequest{NetNS: g.host.container("db").Path(), ID: "db", Names: []string{"db"}})
-	local, uplink := onBridge("br-local", "198.51.100.1", "198.51.100.2"), onBridge("vmbr0", "203.0.113.1", "203.0.113.2")
+	local := onBridge("br-local", "to-local", "198.51.100.1", "198.51.100.2")
+
+	// A bridge leads to a LAN if it holds a network card, or has the default route.
+	hotel := onBridge("br-hotel", "eth7", "192.168.50.1", "192.168.50.2")
+	office := onBridge("br-office", "eth8", "192.168.60.1", "192.168.60.2")
+	inRange := onBridge("br-overlap", "eth9", "10.47.1.1", "10.47.1.2")
+	uplink := onBridge("vmbr0", "to-vmbr0", "203.0.113.1", "203.0.113.2")
 	require.NoError(t, g.Do(func() error { return netlink.RouteAdd(&netlink.Route{Gw: []byte{203, 0, 113, 254}}) }))
 
 	// The daemon learns of changes from notifications. Wait for the last address, and then for the route.
@@ -59,6 +65,7 @@ func TestDNSClients(t *testing.T) {
 	}{
 		{g.container, own.String(), false}, {g.Namespace, "192.0.2.1", false}, {g.Namespace, "203.0.113.1", false}, {local, "198.51.100.1", false},
 		{g.server.Namespace, "192.0.2.1", true}, {uplink, "203.0.113.1", true},
+		{office, "192.168.60.1", false}, {inRange, "10.47.1.1", true}, {hotel, "192.168.50.1", true},
 	} {
 		for _, network := range []string{"udp", "tcp"} {
 			conn, err := c.from.DialContext(t.Context(), network, c.server+":53")
@@ -71,7 +78,13 @@ func TestDNSClients(t *testing.T) {
 			}
 			require.NoError(t, conn.Close())
 		}
+
+		outside := lookUpFrom(t, c.from, c.server+":53", "example.com.")
+		require.Equal(t, c.refused, outside.Rcode == dns.RcodeRefused, "%s asks for an outside name", c.from.Name())
 	}
+
+	g.awaitOutput("dns-client-refused: the DNS server has refused 192.168.50.2", "status", "problems")
+	require.Contains(t, g.says("status", "problems"), "add its subnet to --dns-allow")
 }
 
 // lookUpFrom sends a query for a name's IPv4 addresses from a namespace.

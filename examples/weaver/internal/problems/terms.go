@@ -15,6 +15,7 @@ var Terms = nodeext.Terms{
 	nodeext.TermWorkloadPeers:  "--allow-workload-peers",
 	nodeext.TermOverlays:       "--overlays",
 	nodeext.TermUplinkRate:     "--uplink-rate",
+	nodeext.TermResolverAllow:  "--dns-allow",
 	nodeext.TermResolverAddr:   "--dns-listen-address, or use --no-dns",
 	nodeext.TermExpose:         `run "weaver expose", launch it with --expose, or set "defaultRoute" to false`,
 	nodeext.TermDefaultSubnet:  `--ipalloc-default-subnet, or set "defaultRoute" to false`,

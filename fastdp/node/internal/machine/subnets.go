@@ -66,7 +66,7 @@ func isLocalBridge(bridge device.Link, links []device.Link) bool {
 		return false
 	}
 	uplink := slices.ContainsFunc(links, func(port device.Link) bool {
-		return port.Master == bridge.Index && slices.Contains([]string{"device", "bond", "team", "vlan"}, port.Kind)
+		return port.Master == bridge.Index && device.LeadsToLAN(port.Kind, port.Name)
 	})
 	gateways, err := device.Gateways(bridge.Name) // a bridge that was just removed has no clients
 	return !uplink && err == nil && len(gateways) == 0

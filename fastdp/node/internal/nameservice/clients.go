@@ -35,6 +35,7 @@ func (n *Service) readSubnets() (ok bool) {
 		return false
 	}
 	n.local.Store(newLocalSubnets(machine.SubnetsOf(devices)))
+	n.lan.Store(newLocalSubnets(n.overlappingLANs(devices)))
 	n.noteDevices(devices)
 	return true
 }

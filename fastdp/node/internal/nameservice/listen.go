@@ -279,7 +279,8 @@ func bindErrors(err error, port uint16) map[netip.AddrPort]error {
 	return failed
 }
 
-// Problems returns the addresses on which the server should listen but does not, and the networks that overload it.
+// Problems returns the addresses on which the server should listen but does not, the networks that overload it, and
+// the clients that it refuses.
 func (n *Service) Problems() (list []problem.Problem) {
 	l := &n.listening
 	l.mu.Lock()
@@ -292,7 +293,7 @@ func (n *Service) Problems() (list []problem.Problem) {
 		p.Remedy, p.Warning = "listen on 0.0.0.0:53 with "+n.cfg.Terms.Of(nodeext.TermResolverAddr), true
 		list = append(list, p)
 	}
-	return slices.Concat(list, n.sharingProblems(), l.silentServers(), n.overloads())
+	return slices.Concat(list, n.sharingProblems(), l.silentServers(), n.overloads(), n.refusedClients())
 }
 
 // listensAt reports whether the configuration makes the server listen on port 53 of an address on the overlay.

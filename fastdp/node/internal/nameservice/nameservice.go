@@ -69,6 +69,8 @@ type Service struct {
 	all         zone
 	defaultView dnsserver.Zone // for clients outside the named networks
 	local       atomic.Pointer[localSubnets]
+	lan         atomic.Pointer[localSubnets] // see overlappingLANs
+	refused     refusals
 	listening   listening
 	kept        *keptSockets
 	hold        *dnshold.Keeper
@@ -84,6 +86,7 @@ func New(c Config) *Service {
 	n := &Service{cfg: c, kept: newKeptSockets(c), hold: dnshold.NewKeeper(c.Bridge, c.Log), changed: make(chan struct{}, 1)}
 	n.manualDue = make(chan struct{}, 1)
 	n.local.Store(&localSubnets{})
+	n.lan.Store(&localSubnets{})
 	return n
 }
 
@@ -179,13 +182,8 @@ func (n *Service) Close() error {
 
 func (n *Service) newServer() (*dnsserver.Server, error) {
 	c := n.cfg.Server
-	c.Sockets, c.Zone, c.View, c.AllowZone, c.Ranges, c.Log = n.sockets, screeningZone{n.all, n}, n.view, n.IsLocal, []netip.Prefix{n.cfg.Range}, n.cfg.Log
-	if len(c.Allow) == 0 {
-		c.Allow = overlayip.DNSClients(n.cfg.Range)
-		if range6 := n.pools.Range6(); range6.IsValid() { // a derived range is private, and so already allowed
-			c.Allow = append(c.Allow, range6)
-		}
-	}
+	c.Sockets, c.Zone, c.View, c.Ranges, c.Log = n.sockets, screeningZone{n.all, n}, n.view, []netip.Prefix{n.cfg.Range}, n.cfg.Log
+	c.AllowClient = n.admits
 	c.Addresses, c.Listen = n.initListening(), n.listenAt
 	if c.Tenant == nil {
 		c.Tenant = n.tenant
