@@ -13,7 +13,7 @@ import (
 // between the overlay and other networks. See [Host.Expose].
 type Exposure struct {
 	// Addresses are the host's addresses on the bridge, each with the prefix length of its subnet.
-	// The firewall lets the host route between these subnets and other networks, so an address can
+	// The firewall lets the host route from its own workloads to other networks, so an address can
 	// serve as [Attachment.Gateway]. The Host does not turn on IP forwarding.
 	Addresses []netip.Prefix
 	// Masquerade translates addresses between these subnets and other networks in both directions, so
@@ -31,12 +31,13 @@ type Exposure struct {
 	Underlay []netip.Addr
 	// Routes lists the subnet routes of all gateways, so that this host does not masquerade packets on their way to
 	// another gateway. If this host is a gateway itself, it routes between the overlay and other networks only for
-	// its own routes, for published ports and for Workloads.
+	// its own routes, for published ports and for its own workloads.
 	Routes []Route
-	// Restrictions limits forwarding in addition to Routes. Use it to keep a gateway's limits in
-	// place after its routes have been removed.
+	// Restrictions limits forwarding in addition to Routes. With the zero value, the host is no router
+	// for other machines.
 	Restrictions Restrictions
-	// Workloads lists the addresses of this host's containers. Only a gateway, or a host with Restrictions, needs them.
+	// Workloads lists the addresses of containers that another program has connected to the bridge. The host
+	// forwards for them as for the containers that it has attached.
 	Workloads []netip.Addr
 }
 
@@ -55,13 +56,13 @@ func (h *Host) Expose(e Exposure) error {
 	return h.engine().Expose(engine.Exposure{
 		Addresses: slices.Clone(e.Addresses),
 		Underlay:  slices.Clone(e.Underlay),
+		Workloads: slices.Clone(e.Workloads),
 		Rules: firewall.Rules{
 			Masquerade:   e.Masquerade,
 			Routed:       slices.Clone(e.Routed),
 			Local:        slices.Clone(e.Local),
 			Routes:       firewallRoutes(bridge, e.Routes),
 			Restrictions: firewallRestrictions(bridge, e.Restrictions),
-			Workloads:    slices.Clone(e.Workloads),
 		},
 	})
 }

@@ -141,8 +141,11 @@ type Status struct {
 type FirewallStatus struct {
 	Exposed []netip.Prefix `json:"exposed,omitempty"` // subnets for which the rules are in place
 	Repairs int            `json:"repairs"`           // how often the rules were restored since Open
-	// Restricted says that the host forwards only what its routes permit, because it is or was a gateway.
+	// Restricted says that the host forwards only for its own workloads, published ports and routes; see [Restrictions].
 	Restricted bool `json:"restricted,omitempty"`
+	// Refused lists some of the clients whose connections the host has refused in the last hour, and would have
+	// forwarded with [Restrictions.Lifted]. It lags by up to 10 seconds.
+	Refused []netip.Addr `json:"refused,omitempty"`
 	// GuardedPeerPort is Config.PeerPort while Config.GuardPeerPorts applies, and otherwise 0.
 	GuardedPeerPort uint16 `json:"guardedPeerPort,omitempty"`
 	// Warnings describe errors, and rules or settings of other programs that may block traffic.
@@ -172,6 +175,7 @@ func (h *Host) Status() Status {
 			Exposed:    slices.Clone(rules.Exposed),
 			Repairs:    rules.Repairs,
 			Restricted: rules.Restricted,
+			Refused:    slices.Clone(rules.Refused),
 			Warnings:   firewall.Texts(rules.Trouble),
 
 			GuardedPeerPort: e.GuardedPeerPort(),

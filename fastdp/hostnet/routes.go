@@ -24,14 +24,18 @@ type Route struct {
 	NoMasquerade, Inbound bool
 }
 
-// Restrictions limit the traffic that a host forwards. [Exposure.Routes] implies similar limits,
-// but only while the routes exist. Restrictions apply in addition, and regardless of the routes.
+// Restrictions limit the traffic that a host forwards between the overlay and other networks. By default,
+// connections leave the overlay only from the host's own workloads and for its routes, and enter it only
+// for published ports, inbound routes and [Config.AllowDockerBridge].
+//
+// The host's own workloads are those that it has attached, and [Exposure.Workloads]. The firewall recognizes them
+// by [Attachment.Addresses] and [Attachment.AllowAddresses]. It recognizes a router, and a workload without
+// addresses, by its MAC address.
 type Restrictions struct {
-	// Outbound lets connections leave the overlay via this host only for its routes and for [Exposure.Workloads].
-	Outbound bool
-	// Inbound lets connections enter the default network only for inbound routes and published ports. It implies
-	// Outbound.
-	Inbound bool
+	// Lifted makes the host a router: any machine that sends packets via the host reaches the exposed subnets,
+	// and the workloads of all hosts reach the host's other networks. The limits of a gateway stay in force
+	// while it has routes; see [Exposure.Routes].
+	Lifted bool
 	// NoExit lists, for each network, the subnets to which the host does not forward as that network's exit gateway.
 	// The key is [Route.Network].
 	NoExit map[netip.Prefix][]netip.Prefix
@@ -54,7 +58,7 @@ func firewallRestrictions(bridge string, r Restrictions) firewall.Restrictions {
 	for network, subnets := range r.NoExit {
 		noExit[hostInterface(bridge, network)] = slices.Clone(subnets)
 	}
-	return firewall.Restrictions{Outbound: r.Outbound, Inbound: r.Inbound, NoExit: noExit}
+	return firewall.Restrictions{Lifted: r.Lifted, NoExit: noExit}
 }
 
 // hostInterface returns the name of the host's interface in a network. The default network is zero.

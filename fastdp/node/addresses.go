@@ -281,7 +281,7 @@ func (b *builder) startRouting() {
 	if b.ipv6 {
 		b.machine.RaiseNeighbourLimits(allIPv6, b.log)
 	}
-	routing := hostaddr.Routing{Expose: b.host.Expose, Masquerade: !s.NoMasquerade}
+	routing := hostaddr.Routing{Expose: b.host.Expose, Masquerade: !s.NoMasquerade, Lifted: b.isUnrestricted, Workloads: b.unattachedAddresses}
 	if b.machine.Underlay == nil { // a simulated host has no routing table
 		routing.Underlay = (&hostaddr.Underlay{
 			Bridge: s.Host.Bridge, Targets: b.targets.Current, Mesh: b.engines.Router.Status, ResolvConf: s.Resolver.ResolvConf,
@@ -293,10 +293,6 @@ func (b *builder) startRouting() {
 	}
 	if b.routes != nil {
 		routing.Routes = b.routes.Firewall
-		routing.Workloads = func() []netip.Addr {
-			// The result is sorted, because a different order would count as a change of the firewall.
-			return slices.SortedFunc(slices.Values(localAddresses(b.attachments.List(), b.pools)), netip.Addr.Compare)
-		}
 	}
 	b.hostAddrs.Start(routing)
 }

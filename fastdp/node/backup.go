@@ -51,6 +51,9 @@ func (b *builder) buildDeclared() error {
 		Range:  b.settings.IPAM.Universe,
 		Domain: strings.ToLower(strings.Trim(b.settings.Resolver.Domain, ".")),
 
+		Restrictions: b.restrictions,
+		SetMark:      b.setMark,
+
 		Machine:     b.machine,
 		Store:       b.store,
 		Router:      b.engines.Router,

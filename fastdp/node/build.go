@@ -53,8 +53,8 @@ type builder struct {
 func (b *builder) build() error {
 	defer b.machine.CacheLinks(b.log)()
 	for _, step := range []func() error{
-		b.checkIPv6, b.openStore, b.lockBridge, b.openSockets, b.identify, b.switchAllocations, b.survey, b.checkSettings, b.openHost,
-		b.buildEngines, b.buildRules, b.buildAttachments, b.buildConflicts, b.buildQuota, b.provideLeases, b.announceSettings,
+		b.checkIPv6, b.openStore, b.lockBridge, b.openSockets, b.identify, b.switchAllocations, b.survey, b.checkSettings,
+		b.openRestrictions, b.openHost, b.buildEngines, b.buildRules, b.buildAttachments, b.buildConflicts, b.buildQuota, b.provideLeases, b.announceSettings,
 		b.buildDeclared, b.setup, b.storeSettings,
 	} {
 		if err := step(); err != nil {
@@ -248,7 +248,8 @@ func (b *builder) openHost() (err error) {
 	b.hostAddrs, err = hostaddr.Open(hostaddr.Config{
 		Machine: b.machine, Bridge: c.Bridge, Adopted: b.host.Status().Adopted, Store: b.store,
 		Range: s.IPAM.Universe, IPv6: b.ipv6, Expose: s.Expose, Fresh: b.fresh, Imported: b.imported != nil, Terms: b.options.Terms,
-		Changed: b.watchers.markAllWorkloads, // the addresses are their resolvers
+		TakeOver: b.keepRouting,
+		Changed:  b.watchers.markAllWorkloads, // the addresses are their resolvers
 	})
 	return err
 }

@@ -135,7 +135,11 @@ type Settings struct {
 	// Expose gives the host an address in the default network, where it is the workloads' resolver and
 	// gateway. It is true by default. The node does not turn on IP forwarding.
 	Expose bool
-	// NoMasquerade routes between the default network and other networks without translating addresses.
+	// Unrestricted makes the host a router for other machines, as [Node.Unrestrict] does, but is not stored. By
+	// default, the host forwards only for its own workloads, published ports and routes.
+	Unrestricted bool
+	// NoMasquerade routes between the default network and other networks without translating addresses. It
+	// implies Unrestricted.
 	NoMasquerade bool
 	// NoMasqueradeLocal preserves the source address of external connections to this host's workloads.
 	NoMasqueradeLocal bool

@@ -49,7 +49,7 @@ func (n *Node) checkDispensable() error {
 	if count := n.countWorkloads(); count > 0 {
 		return fmt.Errorf("it has running or kept workloads (%d)", count)
 	}
-	if n.routes != nil && len(n.routes.Declared().Routes) > 0 {
+	if n.routes != nil && len(n.routes.Declared()) > 0 {
 		return errors.New("it has routes")
 	}
 

@@ -97,11 +97,6 @@ func (n *Node) Hook(h Hooks) {
 // attachHooks combines the hooks that Setup is going to add.
 func (n *Node) attachHooks() attach.Hooks {
 	return attach.Hooks{
-		Readdressed: func() {
-			if n.routes != nil && n.routes.Restricted() {
-				_ = n.hostAddrs.Refresh() // a gateway has to know its own workloads; Status reports the error
-			}
-		},
 		Admit: func(ctx context.Context, att workload.Record) (err error) {
 			for _, h := range n.hooks {
 				if h.Admit != nil && err == nil {
@@ -186,6 +181,7 @@ func (w weaveNet) Expose(addr netip.Prefix, masquerade bool) error {
 	defer w.n.dns.Rebind()
 	return w.n.hostAddrs.Add(addr, masquerade)
 }
+func (w weaveNet) Unrestrict() error                { return w.n.Unrestrict(context.Background(), Route{}) }
 func (w weaveNet) Hide(addr netip.Prefix) error     { return w.n.hostAddrs.Remove(addr) }
 func (w weaveNet) ReserveInUse(ctx context.Context) { w.n.attachments.Extras.Reserve(ctx) }
 

@@ -38,38 +38,39 @@ import (
 // A Node is a host on the overlay network. It is safe for concurrent use.
 type Node struct {
 	// constant after Join
-	settings    Settings
-	log         *slog.Logger
-	machine     *machine.Machine
-	store       *store.Store
-	files       *fdstore.Store // nil without Config.Handover
-	identity    identity.Identity
-	key         ed25519.PrivateKey
-	host        machine.Host
-	plane       *dataplane.Plane
-	engines     *compose.Engines
-	pools       overlayip.Pools
-	targets     *targets.List
-	hostAddrs   *hostaddr.Set
-	dns         *nameservice.Service
-	attachments *attach.Manager
-	rules       *rules.Manager
-	routes      *routing.Manager // nil without IPv4
-	declared    *declared.Manager
-	conflicts   *conflicts.Monitor
-	quota       *quota.Keeper // nil on a simulated host
-	changes     settings.Changes
-	hosts       *hosts.Tracker
-	announced   *settings.Peers
-	terms       nodeext.Terms
-	lab         bool // a missing password is no problem
-	supervised  bool // see nodeext.Options
-	found       adopt.Inventory
-	leftovers   []hostaddr.Leftover
-	hooks       []Hooks
-	watchers    *watchers
-	ipv6Off     string         // why IPv6 is not used although it is configured
-	closers     []func() error // called in reverse order
+	settings     Settings
+	log          *slog.Logger
+	machine      *machine.Machine
+	store        *store.Store
+	files        *fdstore.Store // nil without Config.Handover
+	identity     identity.Identity
+	key          ed25519.PrivateKey
+	host         machine.Host
+	plane        *dataplane.Plane
+	engines      *compose.Engines
+	pools        overlayip.Pools
+	targets      *targets.List
+	hostAddrs    *hostaddr.Set
+	dns          *nameservice.Service
+	attachments  *attach.Manager
+	rules        *rules.Manager
+	restrictions *routing.Restrictions
+	routes       *routing.Manager // nil without IPv4
+	declared     *declared.Manager
+	conflicts    *conflicts.Monitor
+	quota        *quota.Keeper // nil on a simulated host
+	changes      settings.Changes
+	hosts        *hosts.Tracker
+	announced    *settings.Peers
+	terms        nodeext.Terms
+	lab          bool // a missing password is no problem
+	supervised   bool // see nodeext.Options
+	found        adopt.Inventory
+	leftovers    []hostaddr.Leftover
+	hooks        []Hooks
+	watchers     *watchers
+	ipv6Off      string         // why IPv6 is not used although it is configured
+	closers      []func() error // called in reverse order
 
 	stop    context.CancelFunc
 	done    chan struct{} // closed when all goroutines have exited

@@ -43,6 +43,7 @@ func (n *Node) problems(st *Status, attachments []workload.Record, routeConflict
 		n.attachments.Problems(attachments),
 		n.attachments.ChangedMACs(attachments, n.describeOwner),
 		n.routeProblems(st),
+		n.refusalProblems(st),
 		unusedRoutes(routeConflicts),
 		missingExits(st.Routes, attachments),
 		n.attachments.Names.Problems(attachments),

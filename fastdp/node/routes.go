@@ -76,10 +76,9 @@ func (n *Node) AddRoute(ctx context.Context, r Route) (offer network.Offer, err 
 // RemoveRoute reverses [Node.AddRoute] for r.Prefix and r.Network. When the last gateway has removed a route,
 // the workloads lose the route.
 //
-// Removing a route never grants additional access: the host keeps its address, and still forwards
-// only for its remaining routes, its own workloads and published ports. This restriction persists
-// across restarts, until [Node.Unrestrict] or [Reset] is called, or the node starts without any
-// address on the overlay.
+// The host keeps its address, and still forwards only for its remaining routes, its own workloads and
+// published ports, as after [Node.Restrict]. Only a host on which [Node.Unrestrict] was called becomes
+// a router when its last route ends.
 func (n *Node) RemoveRoute(ctx context.Context, r Route) error {
 	return n.do(ctx, func(ctx context.Context) error {
 		offer, err := n.offerFor(ctx, r)
@@ -96,31 +95,6 @@ func (n *Node) RemoveRoute(ctx context.Context, r Route) error {
 			return err
 		}
 		return fmt.Errorf("remove route %s: this host is not a gateway for it in that network", r.Prefix)
-	})
-}
-
-// Unrestrict lifts restrictions that remain from removed routes; see [Node.RemoveRoute]. The restrictions of existing
-// routes stay in force. Call Unrestrict on an operator's request, and not at every start.
-//
-// If exit is zero, a former gateway again forwards like any other host with an address on the
-// overlay. Otherwise exit.Prefix and exit.Network name one of the host's exit routes. An exit
-// gateway refuses subnets that other networks had routes to, even after those routes are removed.
-// Unrestrict opens these subnets for the given exit route, and logs them.
-func (n *Node) Unrestrict(ctx context.Context, exit Route) error {
-	return n.do(ctx, func(ctx context.Context) error {
-		offer, err := n.offerFor(ctx, exit)
-		switch {
-		case err != nil:
-			return err
-		case exit == Route{}:
-			return n.routes.UnrestrictHost()
-		case exit.Prefix.Bits() != 0:
-			return errors.New("unrestrict route: not an exit route; name 0.0.0.0/0 or ::/0")
-		}
-		if found, err := n.routes.UnrestrictExit(offer); found {
-			return err
-		}
-		return fmt.Errorf("unrestrict route %s: this host is not a gateway for it in that network", exit.Prefix)
 	})
 }
 
@@ -148,7 +122,7 @@ func (b *builder) openRoutes() (err error) {
 	b.routes, err = routing.Open(routing.Config{
 		Self: b.identity.Name, Bridge: b.settings.Host.Bridge, Machine: b.machine, Store: b.store, Registry: b.engines.Networks,
 		Forwarder: b.plane.Forwarder, Pools: b.pools, HostAddrs: b.hostAddrs, Attachments: b.attachments,
-		Changed: b.routesChanged, Log: b.log,
+		Restrictions: b.restrictions, Changed: b.routesChanged, Log: b.log,
 	})
 	return err
 }

@@ -27,8 +27,13 @@ func (c *Client) RemoveRoute(ctx context.Context, r RouteRequest) error {
 	return c.Call(ctx, http.MethodPost, "/routes/remove", r, nil)
 }
 
-// Unrestrict lifts restrictions that remain from removed routes. If exit is zero, a former gateway forwards like any
-// exposed host again. Otherwise the exit route with exit.Prefix and exit.Network leads to the subnets of removed routes.
+// Restrict makes the daemon's host forward only for its own containers, published ports and routes.
+func (c *Client) Restrict(ctx context.Context) error {
+	return c.Call(ctx, http.MethodPost, "/routes/restrict", struct{}{}, nil)
+}
+
+// Unrestrict makes the daemon's host a router for other machines, if exit is zero. Otherwise the exit route with
+// exit.Prefix and exit.Network leads to the subnets of removed routes.
 func (c *Client) Unrestrict(ctx context.Context, exit RouteRequest) error {
 	return c.Call(ctx, http.MethodPost, "/routes/unrestrict", exit, nil)
 }

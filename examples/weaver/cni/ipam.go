@@ -110,7 +110,7 @@ func (n network) expose(ctx context.Context, subnet netip.Prefix) error {
 	}
 	addr, err := n.address(ctx, http.MethodPost, "weave:expose", subnet)
 	if err == nil {
-		_, err = n.client().WeaveNet(ctx, http.MethodPost, "/expose/"+addr.String())
+		_, err = n.client().WeaveNet(ctx, http.MethodPost, "/expose/"+addr.String()+"?route=false")
 	}
 	return err
 }

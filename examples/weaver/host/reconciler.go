@@ -59,13 +59,16 @@ type Exposed struct {
 }
 
 // OpenFirewall creates the rules for a bridge and adds a task that maintains them. Call it before
-// attaching containers. The rules are removed together with the bridge.
+// attaching containers. The rules are removed together with the bridge. They let the host route for any machine.
 //
-// Deprecated: hostnet.Host maintains the rules itself.
+// Deprecated: hostnet.Host maintains the rules itself, and routes only for its own containers.
 func OpenFirewall(b *Bridge, masquerade bool, exposed func() Exposed) (*Firewall, error) {
 	f, err := b.bridge.KeepFirewall(func() firewall.Rules {
 		e := exposed()
-		return firewall.Rules{Exposed: e.Subnets, Routed: e.Routed, Local: e.Local, Masquerade: masquerade}
+		return firewall.Rules{
+			Exposed: e.Subnets, Routed: e.Routed, Local: e.Local, Masquerade: masquerade,
+			Restrictions: firewall.Restrictions{Lifted: true}, // the rules would not know the host's containers
+		}
 	})
 	if err != nil {
 		return nil, err

@@ -3,13 +3,13 @@ package status
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 	"text/tabwriter"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/ipam/network"
 )
 
@@ -36,11 +36,6 @@ func Routes(r api.Report) string {
 	_ = w.Flush() // a strings.Builder does not fail
 	for _, text := range routeConflicts(r) {
 		fmt.Fprintln(&b, "WARNING:", OneLine(text))
-	}
-	if r.Bridge.Firewall.Restricted && !slices.ContainsFunc(r.Routes, func(route network.Route) bool {
-		return slices.ContainsFunc(route.Gateways, func(g network.Gateway) bool { return g.Peer == r.Router.Name })
-	}) {
-		fmt.Fprintln(&b, "NOTE: this host was a gateway, and still forwards only for its own containers; `weaver route unrestrict` lifts that restriction")
 	}
 	return b.String()
 }
@@ -82,6 +77,19 @@ func routeSummary(r api.Report) string {
 		text += field("Route", fmt.Sprintf("%s via %s", route, describeGateways(route)))
 	}
 	return text + trouble(append(routeProblems(r), routeConflicts(r)...)...)
+}
+
+// isHostInterface reports whether an attachment is the host's own membership in a named network.
+func isHostInterface(att api.Attachment) bool {
+	return strings.HasPrefix(att.ID, overlayip.HostNetworkPrefix)
+}
+
+// forwardsFor says whose connections an exposed host forwards between the overlay and other networks.
+func forwardsFor(f api.FirewallStatus) string {
+	if f.Restricted {
+		return "only for this host's containers, published ports and routes"
+	}
+	return "for any machine; `weaver route restrict` ends that"
 }
 
 // routeProblems describes the routes whose packets are refused.

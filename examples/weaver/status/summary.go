@@ -130,6 +130,9 @@ func firewallSummary(r api.Report) (text string) {
 	if len(f.Exposed) > 0 {
 		text = field("Exposed", listOrNone(f.Exposed)) + field("Masquerade", enabled(f.Masquerade))
 	}
+	if len(f.Exposed) > 0 || slices.ContainsFunc(r.Attachments, isHostInterface) {
+		text += field("Forwarding", forwardsFor(f))
+	}
 	if len(f.Trouble) == 0 && !slices.ContainsFunc(problems.Of(r), blamesRules) {
 		text += field("Firewall", "open for the overlay")
 	}

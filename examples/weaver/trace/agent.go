@@ -133,11 +133,15 @@ func (a *Agent) source(r watchRequest) (api.Attachment, error) {
 		if route, found := routeTo(report, att.Network, r.To.Addr); found {
 			return att, checkUsesRoute(att, r.From.Name, route, r.To.Addr)
 		}
+		via := a.foreignGateway(report, att, r.To.Addr)
 		switch d := a.decide(r); {
 		case d.Denied:
 			return att, fmt.Errorf("%s is outside the overlay, and the connection is denied: %s", r.To.Addr, d.Reason)
 		case a.peerPortFault(r) != "" && isWorkload(report, att):
 			return att, fmt.Errorf("%s is outside the overlay, and the connection is denied: %s", r.To.Addr, a.peerPortFault(r))
+		case via.IsValid():
+			return att, fmt.Errorf("%s is outside the overlay, where no probe is sent; %s sends via %s, and if that is another host, "+
+				"it refuses the connection until you run 'weaver route add' or 'weaver route unrestrict' there", r.To.Addr, r.From.Name, via)
 		case att.AllowTo != "":
 			return att, fmt.Errorf("%s is outside the overlay, where no probe is sent; the connection is allowed: %s", r.To.Addr, d.Reason)
 		}

@@ -83,3 +83,20 @@ func checkUsesRoute(att api.Attachment, name string, route network.Route, addr n
 		return fmt.Errorf("%s does not use the route %s: it gets no routes, or reaches %s through its own host or another interface", name, route, addr)
 	})
 }
+
+// foreignGateway returns the next hop of a container's packets for addr, if that is in one of the container's overlay
+// subnets, but not on this host. Otherwise it returns the zero Addr.
+func (a *Agent) foreignGateway(report api.Report, att api.Attachment, addr netip.Addr) (via netip.Addr) {
+	_ = within(att, func() error { // an exited container has no gateway
+		if chosen, _ := netlink.RouteGet(addr.AsSlice()); len(chosen) > 0 {
+			via, _ = netip.AddrFromSlice(chosen[0].Gw)
+		}
+		return nil
+	})
+
+	_, isHere := a.attachment(report, via)
+	if isHere || !slices.ContainsFunc(att.Addresses, func(p netip.Prefix) bool { return p.Contains(via) }) {
+		return netip.Addr{}
+	}
+	return via
+}

@@ -72,7 +72,10 @@ func (c *Command) expose(ctx context.Context, args []string) error {
 	if err != nil || len(rest) > 0 || len(given["-h"]) > 1 {
 		return errUsage
 	}
-	list, err := c.Expose(ctx, addrs, cmp.Or(given["-h"]...), given["--without-masquerade"] == nil)
+
+	// As in Weave Net, the host then routes for any machine.
+	query := fmt.Sprint("route=true&skipNAT=", given["--without-masquerade"] != nil)
+	list, err := c.addAddresses(ctx, addrs, cmp.Or(given["-h"]...), query)
 	return c.printAddresses(list, err)
 }
 

@@ -78,6 +78,11 @@ func (h Host) findRunning(ctx context.Context, ref string) (container.Container,
 
 // Expose gives this host addresses on the overlay, with an optional name, and returns them.
 func (h Host) Expose(ctx context.Context, args []string, name string, masquerade bool) ([]netip.Prefix, error) {
+	return h.addAddresses(ctx, args, name, fmt.Sprint("route=false&skipNAT=", !masquerade))
+}
+
+// addAddresses is like Expose, and passes a query to the daemon with each address.
+func (h Host) addAddresses(ctx context.Context, args []string, name, query string) ([]netip.Prefix, error) {
 	args, err := h.hostDefaults(ctx, args, true)
 	if err != nil {
 		return nil, err
@@ -87,7 +92,7 @@ func (h Host) Expose(ctx context.Context, args []string, name string, masquerade
 		return nil, err
 	}
 	for _, addr := range addrs {
-		if _, err := h.Client.WeaveNet(ctx, http.MethodPost, fmt.Sprintf("/expose/%s?skipNAT=%t", addr, !masquerade)); err != nil {
+		if _, err := h.Client.WeaveNet(ctx, http.MethodPost, fmt.Sprintf("/expose/%s?%s", addr, query)); err != nil {
 			return nil, err
 		}
 		if name == "" {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/netip"
 	"strconv"
@@ -33,6 +34,9 @@ type Config struct {
 	// Anonymous, if not nil, is called for each address allocated to the ID [ipam.Anonymous],
 	// before the response is sent.
 	Anonymous func(netip.Addr) error
+	// Unrestrict, if not nil, lets the host route for any machine. It is called when a client of Weave Net, or the
+	// weave command, exposes the host.
+	Unrestrict func() error
 	// Host changes the host and the mesh.
 	Host Host
 	// ProxyAddresses returns the listen addresses of the Docker API proxy. It is nil if the proxy
@@ -205,11 +209,26 @@ func (s server) expose(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	if err := s.Host.Expose(addr, !skipNAT); err != nil {
+
+	err = s.Host.Expose(addr, !skipNAT)
+	if err == nil && wantsRouter(r) && s.Unrestrict != nil {
+		err = s.Unrestrict()
+	}
+	if err != nil {
 		http.Error(w, "unable to expose: "+err.Error(), http.StatusInternalServerError)
 		return
 	}
 	w.WriteHeader(http.StatusNoContent)
+}
+
+// wantsRouter reports whether a request to expose the host also asks it to route for any machine. Weave Net always
+// does, and its clients, which know only the TCP port, rely on that. The option "route" is an addition.
+func wantsRouter(r *http.Request) bool {
+	if text := r.FormValue("route"); text != "" {
+		return text == "true"
+	}
+	_, overTCP := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
+	return overTCP
 }
 
 // hide is an addition: the weave command of Weave Net changes the bridge itself.

@@ -53,8 +53,9 @@ type Host struct {
 	// only the movable workloads and the subnet routes that other hosts know. See also [LeafAway].
 	Missed string `json:"missed,omitempty"`
 
-	// RestrictOutbound and RestrictInbound say that the host is or was a gateway, and therefore
-	// forwards from and to the overlay only for its routes and its own workloads.
+	// Unrestricted says that the host routes for other machines; see node.Node.Unrestrict.
+	Unrestricted bool `json:"unrestricted,omitempty"`
+	// RestrictOutbound and RestrictInbound each say that it does not, whatever its settings are; see node.Node.Restrict.
 	RestrictOutbound bool `json:"restrictOutbound,omitempty"`
 	RestrictInbound  bool `json:"restrictInbound,omitempty"`
 

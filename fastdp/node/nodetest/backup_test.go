@@ -104,6 +104,8 @@ func (c *cluster) declareEverything() map[string]node.Workload {
 	c.addRoute("c", node.Route{Prefix: officeLAN})
 	require.NoError(c.t, c.nodes["c"].RemoveRoute(c.t.Context(), node.Route{Prefix: officeLAN}))
 
+	require.NoError(c.t, c.nodes["b"].Unrestrict(c.t.Context(), node.Route{}))
+
 	names := []backup.Name{{Name: "printer", Address: printer}}
 	c.applyFully("b", backup.Cluster{Version: 1, Hosts: []backup.Host{{Nickname: "b", Names: names}}}, backup.Options{})
 
@@ -139,6 +141,8 @@ func testLostCluster(t *testing.T, generation int) {
 		restored.Hosts[i].Peer = saved.Hosts[i].Peer
 	}
 	require.Equal(t, saved, restored)
+	require.True(t, restored.Hosts[1].Unrestricted)
+	require.True(t, restored.Hosts[2].RestrictInbound, "a former gateway")
 	require.Contains(t, restored.Hosts[0].Routes[0].Closed, officeLAN, "a removed route stays closed")
 
 	kept := func(w node.Workload) string {
@@ -153,7 +157,7 @@ func testLostCluster(t *testing.T, generation int) {
 		resumed := c.attach(host, node.Request{ID: w.ID, TAP: w.TAP})
 		require.Equal(t, kept(w), kept(resumed))
 		require.Empty(t, c.apply(host, saved, backup.Options{}))
-		require.Equal(t, old.Host(host).Restrictions().Outbound, c.Host(host).Restrictions().Outbound)
+		require.Equal(t, old.Host(host).Restrictions().Lifted, c.Host(host).Restrictions().Lifted)
 		require.Empty(t, c.nodes[host].Status().IPAM6.Duplicates)
 	}
 

@@ -373,7 +373,7 @@ func TestEveryProblemIsProvoked(t *testing.T) {
 	needsKernel := []problem.Code{
 		problem.MeshFailed, problem.DatapathFailed, problem.EncryptionFailed, problem.FirewallBlocks, problem.FirewallMayBlock,
 		problem.GuardInactive, problem.RefusalFailed, problem.AddressTakeover, problem.IPv6Disabled, problem.HostAddressMissing,
-		problem.PortNotMapped, problem.RouteUnused, problem.DNSNotListening, problem.DNSPortNotShared,
+		problem.PortNotMapped, problem.RouteUnused, problem.RoutingRefused, problem.DNSNotListening, problem.DNSPortNotShared,
 		problem.DNSOverloaded, problem.ConnectionsLimited, problem.GroupsLimited, problem.MACChanged, problem.AddressUndeclared,
 		problem.DNSClientRefused,
 	}

@@ -205,8 +205,10 @@ func TestRemovedRouteOpensNothing(t *testing.T) {
 		inShop, exit := node.Route{Prefix: officeLAN, Network: "shop"}, node.Route{Prefix: netip.MustParsePrefix("0.0.0.0/0")}
 		c.addRoute("a", inShop)
 		c.removeRoute("a", inShop)
-		requireRestrictions(hostnet.Restrictions{Outbound: true})
+		requireRestrictions(hostnet.Restrictions{})
 		require.NoError(t, c.nodes["a"].Unrestrict(t.Context(), node.Route{}))
+		requireRestrictions(hostnet.Restrictions{Lifted: true})
+		require.NoError(t, c.nodes["a"].Restrict(t.Context()))
 		requireRestrictions(hostnet.Restrictions{})
 
 		// The exit gateway of the default network refuses the subnet of another host's route.
@@ -214,18 +216,45 @@ func TestRemovedRouteOpensNothing(t *testing.T) {
 		c.addRoute("b", inShop)
 		require.Empty(t, c.subjects("a", problem.RouteStillClosed))
 		c.removeRoute("b", inShop)
-		requireRestrictions(hostnet.Restrictions{Outbound: true, Inbound: true, NoExit: map[netip.Prefix][]netip.Prefix{{}: {officeLAN}}})
+		requireRestrictions(hostnet.Restrictions{NoExit: map[netip.Prefix][]netip.Prefix{{}: {officeLAN}}})
 		require.Equal(t, []string{officeLAN.String()}, c.subjects("a", problem.RouteStillClosed))
 		require.NoError(t, c.nodes["a"].Unrestrict(t.Context(), exit))
 		require.Empty(t, c.subjects("a", problem.RouteStillClosed))
 
 		c.removeRoute("a", exit)
-		requireRestrictions(hostnet.Restrictions{Outbound: true, Inbound: true})
+		requireRestrictions(hostnet.Restrictions{})
+		require.NoError(t, c.nodes["a"].Unrestrict(t.Context(), node.Route{}))
 		require.NoError(t, c.nodes["a"].Close())
 		require.NoError(t, c.Host("a").Reset(t.Context(), node.Config{}))
 		c.join("a")
 		require.Zero(t, c.Host("a").Restrictions())
 	})
+}
+
+func TestSettingsThatMakeARouter(t *testing.T) {
+	for name, tune := range map[string]func(*node.Settings){
+		"Unrestricted": func(s *node.Settings) { s.Unrestricted = true },
+		"NoMasquerade": func(s *node.Settings) { s.NoMasquerade = true },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := &cluster{nodetest.NewNetwork(t, time.Millisecond), t, map[string]*node.Node{}}
+				routesWith := func(tune func(*node.Settings)) bool {
+					c.start("a", node.Config{Tune: tune})
+					defer c.Host("a").Crash()
+					return c.Host("a").Restrictions().Lifted
+				}
+				require.True(t, routesWith(tune))
+				require.False(t, routesWith(nil), "a setting is not stored")
+
+				c.start("a", node.Config{Tune: tune})
+				c.addRoute("a", node.Route{Prefix: officeLAN})
+				c.removeRoute("a", node.Route{Prefix: officeLAN})
+				c.Host("a").Crash()
+				require.False(t, routesWith(tune), "the end of a route opens nothing")
+			})
+		})
+	}
 }
 
 func TestClosedSubnetsBelongToOneExitRoute(t *testing.T) {

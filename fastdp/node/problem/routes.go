@@ -7,6 +7,7 @@ const (
 	RouteInDoubt     Code = "route-in-doubt"
 	RouteStillClosed Code = "route-still-closed"
 	ExitMissing      Code = "exit-missing"
+	RoutingRefused   Code = "routing-refused"
 )
 
 var routeKinds = []Kind{{
@@ -32,5 +33,10 @@ var routeKinds = []Kind{{
 	Code:    ExitMissing,
 	Meaning: "A workload asks for an exit gateway, but its network has none",
 	Remedy:  "add the route 0.0.0.0/0 to that network on some host, with Node.AddRoute",
+	Warning: true,
+}, {
+	Code:    RoutingRefused,
+	Meaning: "In the last hour, a machine outside the overlay or a workload of another host has tried to use this host as a router",
+	Remedy:  "to route for all of them, use Node.Unrestrict; for one subnet, use Node.AddRoute; to keep refusing without this warning, use Node.Restrict",
 	Warning: true,
 }}

@@ -102,6 +102,8 @@ type WeaveNet interface {
 	// Expose gives the host an address on the overlay, and Hide removes such an address.
 	Expose(addr netip.Prefix, masquerade bool) error
 	Hide(addr netip.Prefix) error
+	// Unrestrict lets the host route for any machine, like a host that Weave Net has exposed.
+	Unrestrict() error
 	// AddName registers a DNS record, and stores it.
 	AddName(name, owner string, addr netip.Addr) error
 	// Vacate frees an address whose container has exited, without waiting for the grace period.

@@ -48,6 +48,7 @@ const (
 	TermRemoveNetwork  Term = "Parts.Networks.Remove"
 	TermSpoofGuard     Term = "Settings.Host.SpoofGuard"
 	TermAddRoute       Term = "Node.AddRoute"
+	TermRestrict       Term = "Node.Restrict"
 	TermUnrestrict     Term = "Node.Unrestrict"
 	TermShortcut       Term = "Settings.Shortcut"
 )

@@ -18,6 +18,7 @@ import (
 type Exposure struct {
 	Addresses []netip.Prefix
 	Underlay  []netip.Addr
+	Workloads []netip.Addr
 	// Rules say how the host routes. The Host adds the rules that follow from its ports and addresses.
 	Rules firewall.Rules
 }
@@ -27,6 +28,8 @@ func (h *Host) Expose(e Exposure) error {
 	if err := errors.Join(h.checkOpen(), device.Attachment{HostName: h.cfg.Bridge, Addresses: e.Addresses}.Check()); err != nil {
 		return err
 	}
+	h.firewall.SetWorkload(portlessWorkloads, workloadWith(e.Workloads))
+
 	before := h.exposure.current().Addresses
 	err := h.exposure.set(e)
 	if !slices.Equal(before, e.Addresses) {

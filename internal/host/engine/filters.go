@@ -82,8 +82,11 @@ func (h *Host) wantedFirewall() firewall.Rules {
 	rules.IPv6 = h.cfg.IPv6
 	rules.PeerPort = h.cfg.PeerPort
 	rules.GuardPeers = h.GuardedPeerPort() != 0
+	rules.SharedBridge = !h.bridge.IsOwn()
 
-	if !h.cfg.AllowDockerBridge {
+	if h.cfg.AllowDockerBridge {
+		rules.Admitted = h.cfg.DockerBridge
+	} else {
 		rules.Isolated = h.cfg.DockerBridge
 	}
 	if h.gate.HasMembers() {

@@ -142,6 +142,7 @@ func (h *Host) keep(records []record, links wiring.Links) (err error) {
 	if h.firewall, err = h.bridge.KeepFirewall(h.wantedFirewall); err != nil {
 		return err
 	}
+	h.adoptWorkloads(records)
 	h.reconciler.Add("addresses of the host", h.exposure.repair)
 	h.reconciler.Loop.Add("bridge ports", h.markPorts)
 	h.devices = h.reconciler.AddGroup("port", h.deviceNames, h.portTask)

@@ -70,7 +70,7 @@ func (h *Host) nextRecord(a Attachment, before record) (_ record, err error) {
 		},
 		link: linkSettings{wanted: true, hairpin: link.Hairpin, gateway: link.Gateway, existing: link.Guest.Existing},
 	}
-	guarded := h.cfg.SpoofGuard || before.NeedsMAC()
+	guarded := h.cfg.SpoofGuard || before.NeedsMAC() || knownByMAC(next.Port)
 	if !link.TAP && !guarded && !a.Network.IsValid() && !before.Network.IsValid() {
 		return next, nil
 	}
@@ -112,6 +112,7 @@ func (h *Host) setRecord(p *port, r record) error {
 	_, wasHost := h.gate.Port(p.name).HostInterface()
 	h.ports.setLink(p, r.link)
 	firstOrLast, err := h.gate.Set(r.Port)
+	h.firewall.SetWorkload(p.name, workloadOf(r.Port))
 	if !r.DHCP {
 		h.dhcp.Stop(p.name)
 	}

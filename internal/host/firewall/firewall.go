@@ -22,6 +22,9 @@ func Table(bridge string) string { return tablePrefix + bridge }
 type Rules struct {
 	// Bridge is the name of the bridge, or of a datapath's local port. It need not exist.
 	Bridge string
+	// SharedBridge says that the bridge belongs to another program, so that it may also connect machines outside the
+	// overlay, such as the host's LAN. Unless the host is a gateway, it keeps routing for those machines.
+	SharedBridge bool
 	// Exposed are the subnets in which the host has an address on the bridge. Traffic from other networks is accepted for
 	// these subnets only.
 	Exposed []netip.Prefix
@@ -44,10 +47,12 @@ type Rules struct {
 	Docker string
 	// Routes are the subnet routes of all gateways.
 	Routes []SubnetRoute
-	// Restrictions apply in addition to the restrictions that follow from Routes.
+	// Restrictions apply in addition to the restrictions that follow from Routes. A restricted host forwards for
+	// the workloads of [Keeper.SetWorkload].
 	Restrictions Restrictions
-	// Workloads are the addresses of this host's containers. They matter only if forwarding is restricted.
-	Workloads []netip.Addr
+	// Admitted is a device, usually Docker's bridge, whose containers may open connections to the default network
+	// although the host is restricted. It may be empty.
+	Admitted string
 	// Isolated is a device, usually Docker's bridge, whose containers may neither open connections to
 	// the overlay nor reach the ports on which this host talks to its peers. It may be empty.
 	Isolated string
@@ -65,6 +70,8 @@ type Rules struct {
 	only6       bool // set by family
 	bridgedOnly bool // FORWARD accepts only the traffic within the bridge
 	lapsed      bool // the filters were missing recently; see lapseTime
+
+	workloads *workloadIndex // set by the Keeper; Equal ignores it
 }
 
 // family returns the part of f that concerns IPv4, or IPv6. The kernel has separate tables for them.
@@ -84,33 +91,41 @@ func (f Rules) HasIPv6() bool { return f.IPv6 || slices.ContainsFunc(f.Exposed, 
 func (f Rules) Equal(g Rules) bool {
 	return f.Bridge == g.Bridge && f.lapsed == g.lapsed && f.Masquerade == g.Masquerade && f.IPv6 == g.IPv6 && f.Isolated == g.Isolated && f.PeerPort == g.PeerPort &&
 		slices.Equal(f.Exposed, g.Exposed) && slices.Equal(f.Routed, g.Routed) && slices.Equal(f.Local, g.Local) && f.Docker == g.Docker &&
-		slices.EqualFunc(f.Networks, g.Networks, Network.equal) && slices.Equal(f.Routes, g.Routes) && slices.Equal(f.Workloads, g.Workloads) &&
-		f.Restrictions.equal(g.Restrictions) && f.GuardPeers == g.GuardPeers
+		slices.EqualFunc(f.Networks, g.Networks, Network.equal) && slices.Equal(f.Routes, g.Routes) &&
+		f.Restrictions.equal(g.Restrictions) && f.GuardPeers == g.GuardPeers && f.Admitted == g.Admitted && f.SharedBridge == g.SharedBridge
 }
 
-// filterTable returns the table for [Rules.Isolated] and for a gateway. It covers both IP versions, because
+// filterTable returns the table for [Rules.Isolated] and for a restricted host. It covers both IP versions, because
 // the peer ports are also reachable via the link-local IPv6 address of the isolated device.
 func (f Rules) filterTable() table {
-	t := f.gatewayTable()
+	if f.Isolated == "" && f.restricted() {
+		return f.gatewayTable()
+	}
 	if f.Isolated == "" {
-		return t
+		return table{}
 	}
 
 	const toOverlay, toHost = "isolated-forward", "isolated-input"
 	in, out := named(f.Isolated), named(f.Bridge)
-	t.chains = append(t.chains,
-		chain{toOverlay, noHook, []rule{
+	chains := []chain{
+		{toOverlay, noHook, []rule{
 			{in: in, out: out, state: reply, verdict: goBack}, // the overlay may connect to the ports that Docker has published
 			{in: in, out: out, verdict: drop},
 		}},
-		chain{toHost, noHook, []rule{
+		{toHost, noHook, []rule{
 			{in: in, protocol: tcp, port: f.PeerPort, verdict: drop},
 			{in: in, protocol: udp, port: f.PeerPort, verdict: drop},
 			{in: in, protocol: udp, port: f.PeerPort + 1, verdict: drop},
 		}},
-		chain{"forward", forwardHook, []rule{{in: in, verdict: goTo, chain: toOverlay}}},
-		chain{"input", inputHook, []rule{{in: in, verdict: goTo, chain: toHost}}},
-	)
+		{"input", inputHook, []rule{{in: in, verdict: goTo, chain: toHost}}},
+	}
+	if !f.restricted() {
+		return table{chains: append(chains, chain{"forward", forwardHook, []rule{{in: in, verdict: goTo, chain: toOverlay}}})}
+	}
+
+	// Both filters share one base chain, because each base chain costs every bridged frame.
+	t := f.gatewayTable(rule{in: in, verdict: jump, chain: toOverlay})
+	t.chains = append(chains, t.chains...)
 	return t
 }
 
@@ -251,6 +266,7 @@ type Status struct {
 	Exposed    []netip.Prefix // subnets for which the rules were last applied
 	Subnets    []netip.Prefix // those subnets, and the subnets of this host's containers
 	Restricted bool           // those rules include the filter of a gateway
+	Refused    []netip.Addr   // some recent clients whose connections Restrictions.Lifted would have let through
 	Repairs    int            // how often missing rules were restored
 	Trouble    []Trouble      // rules and settings that may block the overlay's traffic
 	Unfiltered string         // why the guard of encrypted tunnels is missing or incomplete

@@ -57,6 +57,9 @@ type Keeper struct {
 	foreignChange atomic.Bool  // another program has changed its rules since the last inspection
 	readingTime   atomic.Int64 // of the last inspection, in nanoseconds
 
+	workloads workloadIndex
+	restricts atomic.Bool // the rules depend on the workloads
+
 	mu        sync.Mutex // held while rules are read or written; guards the fields below
 	rules     Rules      // zero before the first Check, except for Tunnels
 	tables    [len(tableKinds)]*nft.Owner
@@ -189,6 +192,11 @@ func (k *Keeper) apply(want Rules) (done Result, err error) {
 	if err := want.check(); err != nil {
 		return done, err
 	}
+
+	want.workloads = &k.workloads
+	k.restricts.Store(want.restricted()) // first, so that no later workload stays pending
+	k.settleWorkloads()
+
 	changed := !want.Equal(k.rules)
 	if changed {
 		k.remember(k.rules)
@@ -300,6 +308,8 @@ func (k *Keeper) report(done Result, err error) {
 		trouble = append(trouble, Trouble{Subject: SubjectUndecided, Text: fmt.Sprintf("%s%s: %v", Undecided, Bridged, k.locked)})
 	}
 
+	refused := k.refusedClients()
+
 	k.statusMu.Lock()
 	defer k.statusMu.Unlock()
 	for _, t := range trouble {
@@ -309,6 +319,7 @@ func (k *Keeper) report(done Result, err error) {
 	}
 	k.status.Trouble = trouble
 	k.status.Subnets = subnets
+	k.status.Refused = refused
 	k.status.Blocked = done.Blocked
 	if k.migrated {
 		k.status.Blocked = cmp.Or(done.Blocked, done.stranded)

@@ -18,6 +18,7 @@ type Keeper struct{}
 func Keep(*repair.Loop, string, func() Rules, *slog.Logger) *Keeper { return nil }
 func (*Keeper) Check() error                                        { return errors.ErrUnsupported }
 func (*Keeper) GuardTunnels([]uint16, []tunnelguard.Tunnel)         {}
+func (*Keeper) SetWorkload(string, Workload)                        {}
 func (*Keeper) SetBridgedUplink(bool)                               {}
 func (*Keeper) GuardedPorts() []uint16                              { return nil }
 func (*Keeper) Status() Status                                      { return Status{} }

@@ -19,20 +19,30 @@ type SubnetRoute struct {
 
 // Restrictions has the fields of hostnet.Restrictions, which documents them.
 type Restrictions struct {
-	Outbound, Inbound bool
-	NoExit            map[string][]netip.Prefix // by SubnetRoute.Device
+	Lifted bool
+	NoExit map[string][]netip.Prefix // by SubnetRoute.Device
 }
 
 func (r Restrictions) equal(other Restrictions) bool {
-	return r.Outbound == other.Outbound && r.Inbound == other.Inbound && maps.EqualFunc(r.NoExit, other.NoExit, slices.Equal)
+	return r.Lifted == other.Lifted && maps.EqualFunc(r.NoExit, other.NoExit, slices.Equal)
 }
 
-// restricted reports whether the host needs the filter of a gateway. The filter turns on connection tracking, so a
-// former gateway does without it while it has no address on the overlay.
-func (f Rules) restricted() bool {
-	return slices.ContainsFunc(f.Routes, func(r SubnetRoute) bool { return r.Gateway }) ||
-		(f.Restrictions.Outbound || f.Restrictions.Inbound) && len(f.Exposed)+len(f.Networks) > 0
+func (f Rules) isGateway() bool {
+	return slices.ContainsFunc(f.Routes, func(r SubnetRoute) bool { return r.Gateway })
 }
+
+func (f Rules) isDefaultNetworkGateway() bool {
+	return slices.ContainsFunc(f.Routes, func(r SubnetRoute) bool { return r.Gateway && r.Device == f.Bridge })
+}
+
+// awaitsRequest reports whether the host is restricted because nobody has asked it to route. The filter turns on
+// connection tracking, so a host does without it while it has no address on the overlay.
+func (f Rules) awaitsRequest() bool {
+	return !f.Restrictions.Lifted && len(f.Exposed)+len(f.Networks) > 0
+}
+
+// restricted reports whether the host needs the filter of a gateway.
+func (f Rules) restricted() bool { return f.awaitsRequest() || f.isGateway() }
 
 // metadataServices are the addresses at which clouds give a host its credentials: IPv4's link-local range, and
 // the IPv6 addresses of Amazon EC2 and Google Compute Engine.
@@ -96,16 +106,20 @@ func (f Rules) routeForwarding() (rules []rule) {
 	return rules
 }
 
-// gatewayTable returns the rules, for both IP versions, with which a gateway forwards only what its routes permit.
-// It is empty on unrestricted hosts. The host's own workloads may use the host as their default gateway, and are exempt.
-func (f Rules) gatewayTable() table {
-	if !f.restricted() {
-		return table{}
-	}
+// gatewayTable returns the rules, for both IP versions, with which a restricted host forwards only what its routes
+// permit. The host's own workloads may use the host as their default gateway, and are exempt. The rules in first
+// judge all routed packets before that.
+func (f Rules) gatewayTable(first ...rule) table {
 	routes := f.sortedRoutes()
-	workloads := []*addrSet{newAddrSet("workloads", false, f.Workloads), newAddrSet("workloads6", true, f.Workloads)}
+	workloads := f.workloads.sets()
 	bridge := named(f.Bridge)
-	rules := []rule{{in: bridge, out: bridge, verdict: goBack}, {state: reply, verdict: goBack}, {state: published, verdict: goBack}}
+
+	// With br_netfilter, every frame on the bridge passes this chain, and pays only for the first rule.
+	rules := slices.Concat(
+		[]rule{{in: bridge, out: bridge, verdict: goBack}},
+		first,
+		[]rule{{state: reply, verdict: goBack}, {state: published, verdict: goBack}},
+	)
 	for _, r := range routes {
 		// If the subnet has opened a connection while the rules were missing, the container must not revive it.
 		if f.lapsed && r.Gateway && r.NoMasquerade && !r.Inbound {
@@ -127,24 +141,48 @@ func (f Rules) gatewayTable() table {
 		rules = append(rules, rule{in: named(device), verdict: goTo, chain: name})
 	}
 
-	// Named networks admit no connections anyway, but an exposed host routes into the default network.
+	rules = append(rules, f.entering(routes)...)
+	return table{chains: append(chains, chain{"subnet-routes", forwardHook, rules}), workloads: workloads, records: f.awaitsRequest()}
+}
+
+// entering returns the rules for the connections from other networks to the default network. Named networks admit
+// no connections anyway.
+func (f Rules) entering(routes []SubnetRoute) (rules []rule) {
+	bridge := named(f.Bridge)
 	for _, r := range routes {
 		if r.Gateway && r.Device == f.Bridge && r.Inbound {
 			rules = append(rules, rule{out: bridge, from: inside(r.Prefix), verdict: goBack})
 		}
 	}
-	if f.Restrictions.Inbound || slices.ContainsFunc(routes, func(r SubnetRoute) bool { return r.Gateway && r.Device == f.Bridge }) {
-		rules = append(rules, rule{out: bridge, state: related, verdict: goBack}, rule{out: bridge, verdict: drop})
+	if f.Admitted != "" {
+		rules = append(rules, rule{in: named(f.Admitted), out: bridge, verdict: goBack})
 	}
-	return table{chains: append(chains, chain{"subnet-routes", forwardHook, rules}), sets: workloads}
+	rules = append(rules, rule{out: bridge, state: related, verdict: goBack})
+
+	if f.isDefaultNetworkGateway() {
+		return append(rules, rule{out: bridge, verdict: drop})
+	}
+	if !f.awaitsRequest() {
+		return nil
+	}
+
+	// The host routes other subnets via the bridge only if its administrator has added a route.
+	for _, p := range f.subnets() {
+		rules = append(rules, rule{out: bridge, to: inside(p), verdict: record}, rule{out: bridge, to: inside(p), verdict: drop})
+	}
+	return rules
 }
 
-// leaving returns a gateway's rules for the connections that come from the network behind a device.
-func (f Rules) leaving(device string, routes []SubnetRoute, workloads []*addrSet) (rules []rule) {
+// leaving returns the rules for the connections that come from the network behind a device.
+func (f Rules) leaving(device string, routes []SubnetRoute, workloads []workloadSet) (rules []rule) {
 	in := named(device)
 	for _, set := range workloads {
-		rules = append(rules, rule{in: in, fromSet: set, verdict: goBack})
+		rules = append(rules, rule{in: in, fromWorkload: set, verdict: goBack})
 	}
+	if !f.isGateway() {
+		return append(rules, f.refusals(device)...)
+	}
+
 	// After masquerading, other hosts would take such a packet for a tunnel packet from this host.
 	rules = append(rules, rule{in: in, protocol: udp, port: f.PeerPort, verdict: reject}, rule{in: in, protocol: udp, port: f.PeerPort + 1, verdict: reject})
 	var exits []SubnetRoute
@@ -174,4 +212,17 @@ func (f Rules) leaving(device string, routes []SubnetRoute, workloads []*addrSet
 		rules = append(rules, exit.outbound(in, link{}, goBack))
 	}
 	return append(rules, rule{in: in, verdict: reject})
+}
+
+// refusals returns the rules with which a host without routes refuses the workloads of other hosts.
+func (f Rules) refusals(device string) (rules []rule) {
+	in := named(device)
+	if device != f.Bridge || !f.SharedBridge {
+		return []rule{{in: in, verdict: record}, {in: in, verdict: reject}}
+	}
+
+	for _, p := range f.subnets() {
+		rules = append(rules, rule{in: in, from: inside(p), verdict: record}, rule{in: in, from: inside(p), verdict: reject})
+	}
+	return rules
 }

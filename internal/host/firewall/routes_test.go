@@ -37,23 +37,38 @@ func TestExitRulesExcludeMetadata(t *testing.T) {
 	}
 }
 
-func TestRestrictionsOutlastRoutes(t *testing.T) {
+func TestRestrictionsWithoutRoutes(t *testing.T) {
 	lan := netip.MustParsePrefix("192.168.7.0/24")
-	former := Rules{
+	host := Rules{
 		Bridge: "weave", PeerPort: 6783, Exposed: []netip.Prefix{netip.MustParsePrefix("10.32.0.0/12")}, Networks: []Network{{Interface: "shop"}},
-		Workloads: []netip.Addr{netip.MustParseAddr("10.32.0.7")}, Restrictions: Restrictions{Outbound: true, Inbound: true},
+		Isolated: "docker0", workloads: new(workloadIndex),
 	}
-	for f, want := range map[flow]verdict{
-		flowOf("weave", "10.32.0.1", "eth0", "192.168.7.5"):  reject,
-		flowOf("weave", "fd01::1", "eth0", "fd07::5"):        reject,
-		flowOf("shop", "10.39.255.1", "eth0", "192.168.7.5"): reject,
-		flowOf("eth0", "192.168.7.5", "weave", "10.32.0.1"):  drop,
-		flowOf("weave", "10.32.0.7", "eth0", "192.168.7.5"):  accept,
+	host.workloads.put("web", Workload{Sources: []netip.Prefix{netip.MustParsePrefix("10.32.0.7/32"), netip.MustParsePrefix("10.33.0.0/28")}})
+	host.workloads.settle()
+
+	shared, router, admitting := host, host, host
+	shared.SharedBridge = true
+	router.Restrictions.Lifted = true
+	admitting.Isolated, admitting.Admitted = "", "docker0"
+
+	// The verdicts are for those four hosts.
+	for f, want := range map[flow][4]verdict{
+		flowOf("weave", "10.32.0.1", "eth0", "192.168.7.5"):      {reject, reject, accept, reject},
+		flowOf("weave", "fd01::1", "eth0", "fd07::5"):            {reject, accept, accept, reject},
+		flowOf("shop", "10.39.255.1", "eth0", "192.168.7.5"):     {reject, reject, accept, reject},
+		flowOf("eth0", "192.168.7.5", "weave", "10.32.0.1"):      {drop, drop, accept, drop},
+		flowOf("br-project", "172.18.0.2", "weave", "10.32.0.1"): {drop, drop, accept, drop},
+		flowOf("docker0", "172.17.0.2", "weave", "10.32.0.1"):    {drop, drop, drop, accept},
+		flowOf("virbr0", "192.168.122.2", "weave", "192.0.2.1"):  {accept, accept, accept, accept},
+		flowOf("weave", "10.32.0.7", "eth0", "192.168.7.5"):      {accept, accept, accept, accept},
+		flowOf("weave", "10.33.0.9", "eth0", "192.168.7.5"):      {accept, accept, accept, accept},
 	} {
-		require.Equal(t, want, former.filterTable().judge(forwardHook, f), f)
+		for i, rules := range []Rules{host, shared, router, admitting} {
+			require.Equal(t, want[i], rules.filterTable().judge(forwardHook, f), "%v on host %d", f, i)
+		}
 	}
 
-	exit := former
+	exit := router
 	exit.Routes, exit.Restrictions.NoExit = []SubnetRoute{gatewayRoute("weave", "10.32.0.0/12", "0.0.0.0/0")}, map[string][]netip.Prefix{"weave": {lan}}
 	exit.Routes = append(exit.Routes, gatewayRoute("shop", "10.39.255.0/24", "0.0.0.0/0"))
 	require.Equal(t, accept, exit.filterTable().judge(forwardHook, flowOf("shop", "10.39.255.1", "eth0", "192.168.7.5")))
@@ -61,6 +76,6 @@ func TestRestrictionsOutlastRoutes(t *testing.T) {
 	exit.Routes = append(exit.Routes, gatewayRoute("weave", "10.32.0.0/12", "192.168.7.5/32"))
 	require.Equal(t, accept, exit.filterTable().judge(forwardHook, flowOf("weave", "10.32.0.1", "eth0", "192.168.7.5")))
 
-	former.Exposed, former.Networks = nil, nil
-	require.Empty(t, former.filterTable().chains, "a host without addresses does not track connections")
+	host.Exposed, host.Networks, host.Isolated = nil, nil, ""
+	require.Empty(t, host.filterTable().chains, "a host without addresses does not track connections")
 }

@@ -13,11 +13,12 @@ import (
 type rule struct {
 	in, out  link
 	from, to subnet
-	// fromSet and toSet require an address to be in a set of the rule's table.
-	fromSet, toSet *addrSet
-	protocol       protocol
-	port           uint16 // the destination port; requires protocol
-	state          state
+	// fromWorkload and toSet require an address to be in a set of the rule's table.
+	fromWorkload workloadSet
+	toSet        *addrSet
+	protocol     protocol
+	port         uint16 // the destination port; requires protocol
+	state        state
 
 	verdict verdict
 	chain   string // the target of jump and goTo
@@ -124,11 +125,15 @@ const (
 	masquerade
 	jump
 	goTo
+	record // calls refusedChain, and continues with the next rule
 )
+
+// refusedChain records the source of a packet for [Status.Refused].
+const refusedChain = "refused"
 
 var verdictOptions = [...]string{
 	accept: "-j ACCEPT", goBack: "-j RETURN", drop: "-j DROP", reject: "-j REJECT", reset: "-j REJECT --reject-with tcp-reset",
-	masquerade: "-j MASQUERADE", jump: "-j ", goTo: "-g ",
+	masquerade: "-j MASQUERADE", jump: "-j ", goTo: "-g ", record: "-j " + refusedChain,
 }
 
 // String returns the rule in a syntax that resembles iptables.
@@ -146,8 +151,8 @@ func (r rule) String() string {
 	add(r.out.name != "", r.out.negated, "-o "+r.out.pattern())
 	add(r.from.prefix.IsValid(), r.from.negated, "-s "+r.from.prefix.String())
 	add(r.to.prefix.IsValid(), r.to.negated, "-d "+r.to.prefix.String())
-	if r.fromSet != nil {
-		words = append(words, "-s @"+r.fromSet.name)
+	if r.fromWorkload.index != nil {
+		words = append(words, "-s @"+r.fromWorkload.setName())
 	}
 	if r.toSet != nil {
 		words = append(words, "-d @"+r.toSet.name)
@@ -169,12 +174,12 @@ func (l link) pattern() string {
 // version returns the IP version that the rule's addresses require, or 0 if it has no addresses.
 func (r rule) version() int {
 	switch {
-	case is6(r.from.prefix), is6(r.to.prefix), r.fromSet != nil && r.fromSet.v6, r.toSet != nil && r.toSet.v6:
+	case is6(r.from.prefix), is6(r.to.prefix), r.toSet != nil && r.toSet.v6:
 		return 6
-	case r.from.prefix.IsValid(), r.to.prefix.IsValid(), r.fromSet != nil, r.toSet != nil:
+	case r.from.prefix.IsValid(), r.to.prefix.IsValid(), r.toSet != nil:
 		return 4
 	}
-	return 0
+	return r.fromWorkload.version
 }
 
 func is6(p netip.Prefix) bool { return p.Addr().Is6() }

@@ -27,10 +27,7 @@ const filterFamily = nftables.TableFamilyIPv4
 // compile converts a rule to nftables expressions. In a table of the inet family, bothVersions must be set.
 func (r rule) compile(bothVersions bool) nft.Expr {
 	list := slices.Concat(r.in.compile(nft.InputName), r.out.compile(nft.OutputName))
-	ip := nft.IPv4
-	if r.version() == 6 {
-		ip = nft.IPv6
-	}
+	ip := ipVersion(r.version())
 	if bothVersions && r.version() != 0 {
 		list = append(list, ip.Only()...)
 	}
@@ -40,9 +37,7 @@ func (r rule) compile(bothVersions bool) nft.Expr {
 	if r.to.prefix.Bits() > 0 {
 		list = append(list, nft.To(operator(r.to.negated), r.to.prefix)...)
 	}
-	if r.fromSet != nil {
-		list = append(list, nft.In(r.fromSet.name, ip.Source)...)
-	}
+	list = append(list, r.fromWorkload.compile()...)
 	if r.toSet != nil {
 		list = append(list, nft.In(r.toSet.name, ip.Destination)...)
 	}
@@ -129,6 +124,8 @@ func (v verdict) compile(chain string) nft.Expr {
 		return nft.Jump(chain)
 	case goTo:
 		return nft.Goto(chain)
+	case record:
+		return nft.Jump(refusedChain)
 	}
 	return nft.Accept()
 }

@@ -9,6 +9,9 @@ import (
 type table struct {
 	chains []chain // a chain comes before the chains that jump to it
 	sets   []*addrSet
+
+	workloads []workloadSet
+	records   bool // the rules use the verdict record
 }
 
 type chain struct {
@@ -43,7 +46,7 @@ type flow struct {
 
 func (r rule) matches(f flow) bool {
 	return r.in.matches(f.in) && r.out.matches(f.out) &&
-		r.from.matches(f.from) && r.to.matches(f.to.Addr()) && r.fromSet.matches(f.from) && r.toSet.matches(f.to.Addr()) &&
+		r.from.matches(f.from) && r.to.matches(f.to.Addr()) && r.fromWorkload.matches(f.from) && r.toSet.matches(f.to.Addr()) &&
 		(r.protocol == 0 || r.protocol == f.protocol) && (r.port == 0 || r.port == f.to.Port()) &&
 		(r.state == anyState || r.state == published && f.published)
 }
@@ -66,7 +69,7 @@ func (t table) run(name string, f flow) verdict {
 	i := slices.IndexFunc(t.chains, func(c chain) bool { return c.name == name })
 	for _, r := range t.chains[i].rules {
 		switch {
-		case !r.matches(f):
+		case !r.matches(f), r.verdict == record:
 		case r.verdict == goTo:
 			return t.run(r.chain, f)
 		case r.verdict != jump:

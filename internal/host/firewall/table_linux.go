@@ -52,6 +52,12 @@ func addTable(b *nft.Batch, kind int, f Rules, ended *conntrack.Ended) map[nft.R
 			b.Add(set.name, nftables.SetElement{Key: addr.AsSlice()})
 		}
 	}
+	for _, set := range t.workloads {
+		set.declare(b)
+	}
+	if t.records {
+		addRefusedChain(b)
+	}
 	for _, c := range t.chains {
 		c.declare(b)
 		for _, r := range c.rules {

@@ -24,7 +24,7 @@ if it is attached with --routes exit.`,
   weaver route add --network shop 0.0.0.0/0
   weaver route list`,
 	}
-	cmd.AddCommand(newRouteAdd(), newRouteList(), newRouteRemove(), newRouteUnrestrict())
+	cmd.AddCommand(newRouteAdd(), newRouteList(), newRouteRemove(), newRouteRestrict(), newRouteUnrestrict())
 	return cmd
 }
 
@@ -77,9 +77,19 @@ func newRouteRemove() *cobra.Command {
 	return cmd
 }
 
+func newRouteRestrict() *cobra.Command {
+	cmd := networkCommand("restrict", "Stop this host from routing for other machines", cobra.NoArgs,
+		func(cmd *cobra.Command, client *api.Client, _ []string) error { return client.Restrict(cmd.Context()) })
+	cmd.Long = `Let this host forward only for its own containers, published ports and routes, as it does by default.
+The choice is stored until "weaver route unrestrict". It takes precedence over --no-masquerade, and
+ends the warning routing-refused.`
+	cmd.Example = "  weaver route restrict"
+	return cmd
+}
+
 func newRouteUnrestrict() *cobra.Command {
 	var r api.RouteRequest
-	cmd := networkCommand("unrestrict [EXIT-ROUTE]", "Lift the restrictions that remain from removed routes", cobra.MaximumNArgs(1),
+	cmd := networkCommand("unrestrict [EXIT-ROUTE]", "Let this host route for other machines", cobra.MaximumNArgs(1),
 		func(cmd *cobra.Command, client *api.Client, args []string) (err error) {
 			if len(args) > 0 {
 				if r.Prefix, err = parseRoute(args[0]); err != nil {
@@ -88,9 +98,13 @@ func newRouteUnrestrict() *cobra.Command {
 			}
 			return client.Unrestrict(cmd.Context(), r)
 		})
-	cmd.Long = `Let a former gateway forward like any exposed host again. With 0.0.0.0/0 or ::/0, let that exit route
-lead to the subnets of other networks' removed routes instead. The restrictions of existing routes
-stay in force.`
+	cmd.Long = `Let this host route between the overlay and its other networks for anybody. Any machine that sends
+packets via this host then reaches all containers of the default network, without a password, and the
+containers of other hosts reach this host's LANs. The choice is stored until "weaver route restrict".
+A gateway stays restricted while it has routes.
+
+With 0.0.0.0/0 or ::/0, let that exit route lead to the subnets of other networks' removed routes
+instead.`
 	cmd.Example = `  weaver route unrestrict
   weaver route unrestrict --network shop 0.0.0.0/0`
 	cmd.Flags().StringVar(&r.Network, "network", "", "the named network that has the exit route")

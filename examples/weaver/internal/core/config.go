@@ -96,6 +96,9 @@ type Config struct {
 	DBPrefix string
 	Log      *slog.Logger
 
+	// Unrestricted comes from the configuration of the Kubernetes feature; see node.Settings.
+	Unrestricted bool
+
 	// DockerBridge and AllowDockerBridge come from the configuration of the Docker feature; see hostnet.Config.
 	DockerBridge      string
 	AllowDockerBridge bool

@@ -48,6 +48,9 @@ func (s controlAPI) networkRoutes(mux *http.ServeMux) {
 	mux.HandleFunc("POST /routes/remove", Handle(func(ctx context.Context, r api.RouteRequest) (struct{}, error) {
 		return struct{}{}, s.Node.RemoveRoute(ctx, node.Route(r))
 	}, routeWaitsFor))
+	mux.HandleFunc("POST /routes/restrict", Handle(func(ctx context.Context, _ struct{}) (struct{}, error) {
+		return struct{}{}, s.Node.Restrict(ctx)
+	}, nil))
 	mux.HandleFunc("POST /routes/unrestrict", Handle(func(ctx context.Context, r api.RouteRequest) (struct{}, error) {
 		return struct{}{}, s.Node.Unrestrict(ctx, node.Route(r))
 	}, routeWaitsFor))

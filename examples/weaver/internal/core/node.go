@@ -51,6 +51,7 @@ func nodeConfig(c Config, hostExists func(netip.Addr) bool) node.Config {
 		r.CacheSize, s.ResolverAddr, s.NoDNS = c.DNSCacheSize, c.DNSListen, c.NoDNS
 		s.MinAnswerLifetime = c.MinAnswerLifetime
 		s.NoRoutes = c.NoRoutes
+		s.Unrestricted = c.Unrestricted
 		s.Expose, s.NoMasquerade, s.NoMasqueradeLocal = c.Expose, c.NoMasquerade, c.NoMasqueradeLocal
 	}
 	return node.Config{

@@ -105,7 +105,6 @@ func TestRoutesOnSharedHosts(t *testing.T) {
 		}
 	}
 	for range 2 {
-		require.Contains(t, first.says("route", "list"), "this host was a gateway")
 		awaitCall(t, other, printer, "refused")
 		awaitCall(t, other, printer6, "refused")
 		first.run(weaverPath(t))
@@ -113,7 +112,7 @@ func TestRoutesOnSharedHosts(t *testing.T) {
 	awaitCall(t, first.tenant("own", api.AttachRequest{DefaultRoute: true}), partner, "office 192.168.7.1")
 	first.says("expose") // as a boot script does
 	first.refuses("not an exit route", "route", "unrestrict", officeLAN)
-	require.Contains(t, first.says("route", "list"), "`weaver route unrestrict` lifts")
+	require.Contains(t, first.says("status"), "Forwarding: only for this host's containers")
 	requireRefused(t, other, printer)
 	first.says("route", "unrestrict")
 	awaitCall(t, other, printer, "office 192.168.7.1")
@@ -168,7 +167,7 @@ func (s *twoSites) checkSubnet(web *tenant) {
 	require.Contains(t, s.cloud.says("inspect", "web"), officeLAN)
 	require.Contains(t, s.cloud.says("status"), "Route: "+officeLAN+" via office1")
 	out, _, _ = office.weaver("check")
-	require.NotContains(t, out, "via this host", "the gateway's own filter would drop that probe")
+	require.NotRegexp(t, "via this host .* are lost", out, "the probe is one of the gateway's containers")
 	requireRefused(t, s.cloud, printer, "the host's own routes do not change")
 	requireRefused(t, s.cloud.tenant("closed", api.AttachRequest{Routes: "none"}), printer)
 

@@ -39,6 +39,7 @@ func (c Config) withDefaults() (_ Config, err error) {
 		return c, err
 	}
 	c.DockerBridge, c.AllowDockerBridge = c.Docker.Bridge, c.Docker.AllowBridge
+	c.Unrestricted = c.Kubernetes.Addon != nil // Kubernetes expects its nodes to route to and from pods
 	c.NoBackstop = c.NoBackstop || c.Kubernetes.ExcludesBackstop()
 	return c, errors.Join(c.Docker.Validate(c.Config), c.HostDNS.Validate(c.Config))
 }

@@ -42,9 +42,6 @@ func (r *run) testRoute(ctx context.Context, conn mesh.ConnStatus) {
 	if r.network.ID != "" && !forwards(to.Addr()) { // the status warns if a member has a route via the host
 		return
 	}
-	if r.report.Bridge.Firewall.Restricted { // it forwards only for its routes and its attachments, and a probe is neither
-		return
-	}
 	direct, err := (&net.Dialer{Timeout: r.patience}).DialContext(ctx, "tcp", to.String())
 	if err != nil {
 		return

@@ -40,6 +40,7 @@ var Terms = nodeext.Terms{
 	nodeext.TermRemoveNetwork:  "`weaver network remove`",
 	nodeext.TermSpoofGuard:     "--spoof-guard",
 	nodeext.TermAddRoute:       "`weaver route add`",
+	nodeext.TermRestrict:       "`weaver route restrict`",
 	nodeext.TermUnrestrict:     "`weaver route unrestrict`",
 	nodeext.TermShortcut:       "--shortcut",
 }

@@ -164,10 +164,6 @@ func (c *change) announce() {
 		c.releaseGateway()
 	}
 
-	if !c.isFact() {
-		c.m.cfg.Hooks.Readdressed()
-	}
-
 	// The host's address in a network is the resolver of the members.
 	if c.next.IsHost() {
 		c.m.notifyMembers(cmp.Or(c.next.NetworkID, c.prev.NetworkID))

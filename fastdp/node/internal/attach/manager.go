@@ -66,11 +66,10 @@ type Config struct {
 
 // Hooks are the combined node.Hooks. All fields are required.
 type Hooks struct {
-	Readdressed func() // called when the addresses of this host's workloads may have changed
-	Admit       func(context.Context, workload.Record) error
-	Gone        func(workload.Record)
-	Check       func(context.Context, workload.Record) error
-	Linger      func(att workload.Record, lost time.Time) time.Duration
+	Admit  func(context.Context, workload.Record) error
+	Gone   func(workload.Record)
+	Check  func(context.Context, workload.Record) error
+	Linger func(att workload.Record, lost time.Time) time.Duration
 }
 
 // A Manager holds the records of a host's workloads. It handles one change at a time for each namespace

@@ -111,7 +111,7 @@ func newManager(t *testing.T, c Config, ports ...string) *Manager {
 	c.Machine.Kernel, c.Machine.Rules = fakeKernel{c.Machine.Kernel, host}, idleRules{}
 	c.Rules = rules.New(rules.Config{Machine: c.Machine, Host: host})
 	c.HostAddrs, c.Bus = noGateways{}, gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: 1, UID: 1})
-	c.Hooks.Readdressed, c.Hooks.Gone = func() {}, func(workload.Record) {}
+	c.Hooks.Gone = func(workload.Record) {}
 	c.Hooks.Admit = func(context.Context, workload.Record) error { return nil }
 	if c.Hooks.Linger == nil {
 		c.Hooks.Linger = func(workload.Record, time.Time) time.Duration { return 0 }

@@ -133,7 +133,6 @@ func (c *change) admit(ctx context.Context) error {
 		return nil
 	}
 
-	c.m.cfg.Hooks.Readdressed()
 	c.notified = c.creating || !reflect.DeepEqual(c.prev, c.next)
 	return c.m.cfg.Hooks.Admit(ctx, c.next)
 }

@@ -48,6 +48,9 @@ type Config struct {
 	Range  netip.Prefix // of Pools.V4
 	Domain string       // in lower case, without the final dot
 
+	Restrictions *routing.Restrictions
+	SetMark      func(routing.Mark) error // stores a mark, and puts it into effect
+
 	Machine     *machine.Machine
 	Store       *store.Store
 	Router      *mesh.Router

@@ -8,25 +8,50 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/fastdp/node/backup"
+	"github.com/overweave/overweave/fastdp/node/internal/routing"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/ipam/network"
 )
 
 // This file applies the host's own restrictions, addresses and routes.
 
-// applyRestrictions gives the host the saved restrictions, or sets r.unrestricted.
+// markOf returns the mark that a part of a backup declares.
+func markOf(h backup.Host) routing.Mark {
+	switch {
+	case h.RestrictOutbound || h.RestrictInbound:
+		return routing.Restricted
+	case h.Unrestricted:
+		return routing.Unrestricted
+	}
+	return routing.Unmarked
+}
+
+// applyRestrictions gives the host the saved mark. It sets r.unrestricted if the host may route more than the
+// backup permits.
 func (r *run) applyRestrictions(ctx context.Context, saved, present backup.Host) {
-	lacksOutbound := saved.RestrictOutbound && !present.RestrictOutbound
-	lacksInbound := saved.RestrictInbound && !present.RestrictInbound
-	if !lacksOutbound && !lacksInbound {
+	want, have := markOf(saved), markOf(present)
+	if want == routing.Unmarked {
 		return
 	}
 
-	plan := creation{item: "gateway restrictions", obstacle: r.routesObstacle()}
-	created := r.create(ctx, plan, func(context.Context) error {
-		return r.cfg.Routes.RestrictHost(saved.RestrictOutbound, saved.RestrictInbound)
-	})
-	if !created {
+	item := "routing for other machines"
+	if want == routing.Restricted {
+		item = "gateway restrictions"
+	}
+
+	// Like any other declaration, the host's own mark is not replaced.
+	applied := false
+	switch have {
+	case want:
+		r.report(item, backup.Unchanged, "")
+		applied = true
+	case routing.Unmarked:
+		applied = r.create(ctx, creation{item: item}, func(context.Context) error { return r.cfg.SetMark(want) })
+	default:
+		r.report(item, backup.Differs, difference("unrestricted", present.Unrestricted, saved.Unrestricted))
+	}
+
+	if want == routing.Restricted && !applied {
 		r.unrestricted = errors.New("the host lacks its gateway restrictions")
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/node/backup"
+	"github.com/overweave/overweave/fastdp/node/internal/routing"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/overlayip"
@@ -21,8 +22,13 @@ const externOwner = "weave:extern"
 
 // local returns this host's part of a backup. The workloads are sorted by ID.
 func (m *Manager) local() (h backup.Host, err error) {
+	mark := m.cfg.Restrictions.Mark()
+	h.Unrestricted = mark == routing.Unrestricted
+	h.RestrictOutbound = mark == routing.Restricted
+	h.RestrictInbound = mark == routing.Restricted
+
 	if m.cfg.Routes != nil {
-		h = m.cfg.Routes.Declared()
+		h.Routes = m.cfg.Routes.Declared()
 	}
 	attachments := m.cfg.Attachments.List()
 	networks := m.exportedNetworks() // last, so that they include the network of a new workload

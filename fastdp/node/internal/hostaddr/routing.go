@@ -20,7 +20,10 @@ type Routing struct {
 	Masquerade bool
 	Local      func() []netip.Addr                            // see hostnet.Exposure; may be nil
 	Routes     func() ([]hostnet.Route, hostnet.Restrictions) // likewise
-	Workloads  func() []netip.Addr                            // required with Routes
+	Workloads  func() []netip.Addr                            // likewise
+	// Lifted returns hostnet.Restrictions.Lifted. Unmasqueraded says that the user has turned masquerading off for
+	// the host, or for one of its addresses. Lifted may be nil.
+	Lifted func(unmasqueraded bool) bool
 	// Underlay is [Underlay.Find]. The Set makes one call at a time. It may be nil.
 	Underlay func(context.Context, []netip.Prefix) []netip.Addr
 }
@@ -53,7 +56,7 @@ func (e *Set) update(ctx context.Context) {
 	_ = e.apply(e.list) // the host retries, and reports the error in its status
 }
 
-// Refresh applies the current results of Routing.Local, Routes and Workloads.
+// Refresh applies the current results of Routing.Local, Routes, Workloads and Lifted.
 func (e *Set) Refresh() error {
 	e.applying.Lock() // not changing, whose holder may be waiting for a DNS server
 	defer e.applying.Unlock()
@@ -123,7 +126,10 @@ func (e *Set) expose() error {
 	if r.Routes != nil {
 		want.Routes, want.Restrictions = r.Routes()
 	}
-	if want.Restrictions.Outbound || slices.ContainsFunc(want.Routes, func(r hostnet.Route) bool { return r.Gateway }) {
+	if r.Lifted != nil {
+		want.Restrictions.Lifted = r.Lifted(!want.Masquerade || len(want.Routed) > 0)
+	}
+	if r.Workloads != nil {
 		want.Workloads = r.Workloads()
 	}
 	return r.Expose(want)

@@ -33,6 +33,8 @@ type Config struct {
 	Expose   bool // node.Settings.Expose
 	Fresh    bool // there was no state file
 	Imported bool // another program has managed the bridge since the last run
+	// TakeOver is called if the other program has exposed the host, before that address is stored. It may be nil.
+	TakeOver func() error
 	Terms    nodeext.Terms
 	Changed  func() // called when the result of Set.Addresses may have changed; it must not block, and may be nil
 }
@@ -90,6 +92,9 @@ func Open(c Config) (*Set, error) {
 		if err != nil {
 			return nil, err
 		}
+		if err := c.noteTakeover(list, found); err != nil {
+			return nil, err
+		}
 		list = append(found, ofFamily(list, true)...)
 	}
 	e := &Set{machine: c.Machine, device: c.Bridge, within: c.Range, ipv6: c.IPv6, terms: c.Terms, changed: c.Changed, save: func(list []exposure) error { return save(c.Store, list) }}
@@ -118,6 +123,16 @@ func Open(c Config) (*Set, error) {
 		return slices.Contains(present, addr) || !c.Range.Contains(addr.Addr())
 	})
 	return e, nil
+}
+
+// noteTakeover calls TakeOver if Weave Net has added one of the found addresses. Without imported data, such an address
+// may as well be from a run whose state file is lost.
+func (c Config) noteTakeover(stored, found []exposure) error {
+	isNew := func(x exposure) bool { return !slices.Contains(stored, x) }
+	if c.TakeOver == nil || !c.Imported || !slices.ContainsFunc(found, isNew) {
+		return nil
+	}
+	return c.TakeOver()
 }
 
 // findExposures returns the bridge's addresses that are stored or lie in the range. An address without a record

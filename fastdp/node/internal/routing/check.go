@@ -27,7 +27,7 @@ type assessment struct {
 
 // check finds out which routes the host can serve, and announces the result. The caller holds mu.
 func (m *Manager) check() error {
-	m.restrict()
+	m.closeSubnets()
 	c := checker{Manager: m, routes: m.cfg.Registry.Routes(), local: sync.OnceValues(m.cfg.Machine.LocalSubnets)}
 	if len(m.records) > 0 {
 		var err error

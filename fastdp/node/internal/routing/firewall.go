@@ -8,7 +8,7 @@ import (
 	"github.com/overweave/overweave/ipam/network"
 )
 
-// Firewall returns the routes and restrictions for the host's firewall. The result does not depend on which gateway
+// Firewall returns the routes and closed subnets for the host's firewall. The result does not depend on which gateway
 // is active, so a standby is ready at all times, and a failover changes no rules.
 func (m *Manager) Firewall() (list []hostnet.Route, _ hostnet.Restrictions) {
 	for _, route := range m.cfg.Registry.Routes() {
@@ -30,9 +30,8 @@ func (m *Manager) Firewall() (list []hostnet.Route, _ hostnet.Restrictions) {
 }
 
 func (m *Manager) firewallRestrictions() hostnet.Restrictions {
-	stored := m.restrictions.Load()
-	r := hostnet.Restrictions{Outbound: stored.Outbound, Inbound: stored.Inbound}
-	for id, subnets := range stored.Closed {
+	var r hostnet.Restrictions
+	for id, subnets := range m.cfg.Restrictions.closed() {
 		if n, exists := m.network(id); exists {
 			if r.NoExit == nil {
 				r.NoExit = map[netip.Prefix][]netip.Prefix{}

@@ -1,127 +1,113 @@
 package routing
 
 import (
-	"errors"
+	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
+	"sync"
+	"sync/atomic"
 
 	"github.com/overweave/overweave/fastdp/node/internal/store"
-	"github.com/overweave/overweave/ipam/network"
 )
 
-// maxClosed bounds the closed subnets of one network, which other peers can extend. The firewall excludes the
-// subnets of existing routes in any case.
-const maxClosed = 1024
+// A Mark is the user's choice of whether the host routes between the overlay and other networks for other machines.
+type Mark uint8
 
-// restrictions is the stored form of hostnet.Restrictions. It accumulates the restrictions of all routes that the
-// host has had, so that the end of a route opens nothing, whatever the cause. It is not modified in place.
+const (
+	// Unmarked leaves the choice to the settings. By default, the host does not route.
+	Unmarked Mark = iota
+	// Unrestricted lets the host route, unless it is a gateway.
+	Unrestricted
+	// Restricted keeps the host from routing, whatever its settings are.
+	Restricted
+)
+
+// restrictions is the state of Restrictions. It is not modified in place.
 type restrictions struct {
-	Outbound bool `json:"outbound,omitempty"`
-	Inbound  bool `json:"inbound,omitempty"`
-	// Closed lists, by network ID, the subnets that the network's exit routes must not lead to. A subnet belongs
+	mark Mark
+	// closed lists, by network ID, the subnets that the network's exit routes must not lead to. A subnet belongs
 	// to the exit route of its own IP version. It outlasts that route, so removing the route and adding it again
 	// opens nothing.
-	Closed map[string][]netip.Prefix `json:"closed,omitempty"`
+	closed map[string][]netip.Prefix
 }
 
-// loadRestrictions loads the restrictions. A host that has left the overlay's networks starts afresh.
-func (m *Manager) loadRestrictions() error {
-	var stored restrictions
-	if _, err := m.cfg.Store.Lookup(store.KeyRestrictions, &stored); err != nil {
-		return err
-	}
-	m.restrictions.Store(&stored)
-	if len(m.cfg.HostAddrs.Addresses())+len(m.cfg.Attachments.HostInterfaces()) == 0 {
-		m.restrictFrom(restrictions{})
-	}
-	return nil
+// storedRestrictions is the stored form of restrictions.
+type storedRestrictions struct {
+	Unrestricted bool `json:"unrestricted,omitempty"`
+	// Outbound and Inbound both stand for Restricted. Release 0.9 sets them for a gateway, and obeys them.
+	Outbound bool                      `json:"outbound,omitempty"`
+	Inbound  bool                      `json:"inbound,omitempty"`
+	Closed   map[string][]netip.Prefix `json:"closed,omitempty"`
 }
 
-// restrict adds the restrictions of the present routes. The caller holds mu.
-func (m *Manager) restrict() { m.restrictFrom(*m.restrictions.Load()) }
+// Restrictions stores what the host refuses to forward, apart from the limits that follow from its present routes.
+// Unlike a Manager, it also exists on a host without an address range. It is safe for concurrent use.
+type Restrictions struct {
+	store *store.Store
 
-// restrictFrom replaces the restrictions with next and the restrictions of the present routes. The caller holds mu.
-func (m *Manager) restrictFrom(next restrictions) {
-	next.Closed = maps.Collect(maps.All(next.Closed)) // a copy that is never nil
-	maps.DeleteFunc(next.Closed, func(id string, subnets []netip.Prefix) bool {
-		return m.isRemoved(id) || len(subnets) == 0
+	mu  sync.Mutex                   // held while now is replaced
+	now atomic.Pointer[restrictions] // never nil
+}
+
+// OpenRestrictions loads the stored restrictions.
+func OpenRestrictions(s *store.Store) (*Restrictions, error) {
+	var stored storedRestrictions
+	if _, err := s.Lookup(store.KeyRestrictions, &stored); err != nil {
+		return nil, fmt.Errorf("read the host's restrictions in the state file: %w", err)
+	}
+
+	now := restrictions{closed: stored.Closed}
+	if stored.Outbound || stored.Inbound {
+		now.mark = Restricted
+	} else if stored.Unrestricted {
+		now.mark = Unrestricted
+	}
+
+	r := &Restrictions{store: s}
+	r.now.Store(&now)
+	return r, nil
+}
+
+// Mark returns the host's mark. It does not block.
+func (r *Restrictions) Mark() Mark { return r.now.Load().mark }
+
+// SetMark replaces the host's mark, and has it stored. The caller flushes the store, and refreshes the firewall.
+func (r *Restrictions) SetMark(mark Mark) {
+	r.change(func(next *restrictions) { next.mark = mark })
+}
+
+// restrictUnlessMarked restricts a host that routes at most because of its settings.
+func (r *Restrictions) restrictUnlessMarked() {
+	r.change(func(next *restrictions) {
+		if next.mark == Unmarked {
+			next.mark = Restricted
+		}
 	})
-	routes := m.cfg.Registry.Routes()
-	for _, r := range m.records {
-		next.Outbound, next.Inbound = true, next.Inbound || r.NetworkID == ""
-		if r.Prefix.Bits() > 0 {
-			continue
-		}
-		for _, route := range routes {
-			closed := next.Closed[r.NetworkID]
-			excluded := route.Prefix.Bits() > 0 && route.NetworkID != r.NetworkID && r.Prefix.Overlaps(route.Prefix)
-			if excluded && len(closed) < maxClosed && !slices.Contains(closed, route.Prefix) {
-				next.Closed[r.NetworkID] = append(slices.Clip(closed), route.Prefix)
-			}
-		}
-	}
-	old := m.restrictions.Load()
-	if old.Outbound == next.Outbound && old.Inbound == next.Inbound && maps.EqualFunc(old.Closed, next.Closed, slices.Equal) {
+}
+
+// closed returns the closed subnets by network ID. The caller must not change them.
+func (r *Restrictions) closed() map[string][]netip.Prefix { return r.now.Load().closed }
+
+// change lets edit change a copy of the restrictions, and has the result stored if it differs. edit must not
+// change the elements of a slice.
+func (r *Restrictions) change(edit func(next *restrictions)) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	old := r.now.Load()
+	next := restrictions{old.mark, maps.Collect(maps.All(old.closed))} // a copy that is never nil
+	edit(&next)
+	maps.DeleteFunc(next.closed, func(_ string, subnets []netip.Prefix) bool { return len(subnets) == 0 })
+	if old.mark == next.mark && maps.EqualFunc(old.closed, next.closed, slices.Equal) {
 		return
 	}
-	m.restrictions.Store(&next)
-	m.cfg.Store.SetLater(store.KeyRestrictions, next)
-}
 
-// UnrestrictHost lifts the restrictions that remain from the host's removed routes, except for the subnets that are
-// closed to exit routes.
-func (m *Manager) UnrestrictHost() error { return errors.Join(m.unrestrictHost(), m.cfg.Store.Flush()) }
-
-func (m *Manager) unrestrictHost() error {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	old := m.restrictions.Load()
-	m.restrictFrom(restrictions{Closed: old.Closed})
-	if now := m.restrictions.Load(); now != old {
-		m.cfg.Log.Info("gateway restrictions lifted", "outbound", old.Outbound && !now.Outbound, "inbound", old.Inbound && !now.Inbound)
-	}
-	return m.cfg.HostAddrs.Refresh()
-}
-
-// UnrestrictExit lets one exit route lead to the subnets of removed routes. It reports whether the host is a gateway
-// for that exit route.
-func (m *Manager) UnrestrictExit(exit network.Offer) (found bool, err error) {
-	found, err = m.unrestrictExit(exit)
-	return found, errors.Join(err, m.cfg.Store.Flush())
-}
-
-func (m *Manager) unrestrictExit(exit network.Offer) (found bool, err error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if !slices.ContainsFunc(m.records, func(r record) bool { return sameRoute(r.Offer, exit) }) {
-		return false, nil
-	}
-	next := *m.restrictions.Load()
-	before := next.Closed[exit.NetworkID]
-	next.Closed = maps.Collect(maps.All(next.Closed))
-	next.Closed[exit.NetworkID] = slices.DeleteFunc(slices.Clone(before), exit.Prefix.Overlaps)
-	m.restrictFrom(next) // closes the subnets of existing routes again
-	after := m.restrictions.Load().Closed[exit.NetworkID]
-	if opened := slices.DeleteFunc(slices.Clone(before), func(p netip.Prefix) bool { return slices.Contains(after, p) }); len(opened) > 0 {
-		n, _ := m.network(exit.NetworkID)
-		m.cfg.Log.Info("subnets opened to an exit route", "route", network.Route{Prefix: exit.Prefix, Network: n.Name}.String(), "subnets", opened)
-	}
-	return true, m.cfg.HostAddrs.Refresh()
-}
-
-// Restricted reports whether the host is or was a gateway, so that its firewall has to know its workloads. It does
-// not block.
-func (m *Manager) Restricted() bool { return m.restrictions.Load().Outbound }
-
-// ClosedSubnets returns the subnets that this host refuses as a gateway of an exit route, although their routes have
-// been removed. It does not block.
-func (m *Manager) ClosedSubnets(exit network.Route) []netip.Prefix {
-	if exit.Prefix.Bits() > 0 {
-		return nil
-	}
-	routes := m.cfg.Registry.Routes()
-	return slices.DeleteFunc(slices.Clone(m.restrictions.Load().Closed[exit.NetworkID]), func(p netip.Prefix) bool {
-		return !exit.Prefix.Overlaps(p) || slices.ContainsFunc(routes, func(r network.Route) bool { return r.Prefix == p })
+	r.now.Store(&next)
+	r.store.SetLater(store.KeyRestrictions, storedRestrictions{
+		Unrestricted: next.mark == Unrestricted,
+		Outbound:     next.mark == Restricted,
+		Inbound:      next.mark == Restricted,
+		Closed:       next.closed,
 	})
 }

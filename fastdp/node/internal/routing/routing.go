@@ -10,7 +10,6 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
@@ -36,17 +35,18 @@ const (
 
 // Config configures a Manager. All fields are required.
 type Config struct {
-	Self        peer.Name
-	Bridge      string
-	Machine     *machine.Machine
-	Store       *store.Store
-	Registry    *network.Registry
-	Forwarder   *overlay.Forwarder
-	Pools       overlayip.Pools
-	HostAddrs   *hostaddr.Set
-	Attachments *attach.Manager
-	Changed     chan struct{} // gets an element when the routes of the cluster or of the host may have changed
-	Log         *slog.Logger
+	Self         peer.Name
+	Bridge       string
+	Machine      *machine.Machine
+	Store        *store.Store
+	Restrictions *Restrictions
+	Registry     *network.Registry
+	Forwarder    *overlay.Forwarder
+	Pools        overlayip.Pools
+	HostAddrs    *hostaddr.Set
+	Attachments  *attach.Manager
+	Changed      chan struct{} // gets an element when the routes of the cluster or of the host may have changed
+	Log          *slog.Logger
 }
 
 // record is a stored route of this gateway. The registry stores offers too, but an earlier release drops those.
@@ -62,9 +62,8 @@ type record struct {
 
 // A Manager maintains the routes of a node. It is safe for concurrent use.
 type Manager struct {
-	cfg          Config
-	restrictions atomic.Pointer[restrictions] // never nil; replaced while mu is held
-	recovered    chan struct{}                // wakes joinRecovered
+	cfg       Config
+	recovered chan struct{} // wakes joinRecovered
 
 	mu      sync.Mutex // held while the host is checked, but never while the disk is written
 	records []record
@@ -77,9 +76,6 @@ func Open(c Config) (*Manager, error) {
 	m := &Manager{cfg: c, recovered: make(chan struct{}, 1)}
 	if _, err := c.Store.Lookup(store.KeyRoutes, &m.records); err != nil {
 		return nil, fmt.Errorf("read the routes in the state file: %w", err)
-	}
-	if err := m.loadRestrictions(); err != nil {
-		return nil, fmt.Errorf("read the gateway's restrictions in the state file: %w", err)
 	}
 	m.checkAndLog()
 	return m, nil
@@ -208,7 +204,7 @@ func (m *Manager) without(o network.Offer) []record {
 
 // replace puts records into effect. The caller holds mu.
 func (m *Manager) replace(records []record) error {
-	m.restrict() // before a route is forgotten
+	m.closeSubnets() // before a route is forgotten
 	m.setRecords(records)
 	defer m.apply()
 	return m.check()
@@ -216,6 +212,12 @@ func (m *Manager) replace(records []record) error {
 
 // setRecords replaces the records, and has them stored. The caller holds mu.
 func (m *Manager) setRecords(records []record) {
+	// The end of a route opens nothing, whatever its cause. The host keeps the address that the route has given
+	// it, and a setting such as NoMasquerade would otherwise make it a router.
+	if len(records) < len(m.records) {
+		m.cfg.Restrictions.restrictUnlessMarked()
+	}
+
 	if !slices.Equal(records, m.records) {
 		m.records = records
 		m.cfg.Store.SetLater(store.KeyRoutes, records)

@@ -100,7 +100,8 @@ func (f *Feature) Init(s Daemon) error {
 	f.mux = weaveapi.NewMux(weaveapi.Config{
 		Report: s.Report, IPAM: s.IPAM(), IPv6: s.IPAM6(), Names: s.Names(), AddName: s.Ext().WeaveNet.AddName,
 		Host: apiHost{s.Ext().WeaveNet, s}, ProxyAddresses: f.proxyAddresses, Log: s.Log(),
-		Anonymous: func(addr netip.Addr) error { return s.Owners().SetExternal(addr, true) },
+		Unrestrict: s.Ext().WeaveNet.Unrestrict,
+		Anonymous:  func(addr netip.Addr) error { return s.Owners().SetExternal(addr, true) },
 	})
 	s.Hooks().Control = append(s.Hooks().Control, f.withAPI)
 

@@ -1,0 +1,57 @@
+package engine
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/firewall"
+	"github.com/overweave/overweave/internal/host/gate"
+)
+
+// This file tells the firewall which packets come from this host's workloads, which may use it as their gateway.
+
+// portlessWorkloads is the firewall's name for Exposure.Workloads. No port has that name.
+const portlessWorkloads = ""
+
+// knownByMAC reports whether the record of a port does not show the addresses from which the workload sends.
+func knownByMAC(p gate.Port) bool {
+	return p.Attached && (p.Router || len(p.Addresses) == 0)
+}
+
+// adoptWorkloads passes on the ports of previous runs. It must precede the first check of the firewall, which would
+// otherwise end their connections.
+func (h *Host) adoptWorkloads(records []record) {
+	for _, r := range records {
+		if r.MAC == nil && knownByMAC(r.Port) {
+			r.MAC, _ = device.PeerMAC(r.Name) // the container may have exited
+		}
+		h.firewall.SetWorkload(r.Name, workloadOf(r.Port))
+	}
+}
+
+// workloadOf returns the sources of a port's packets. The result is zero if the port is not attached.
+func workloadOf(p gate.Port) firewall.Workload {
+	if _, isHost := p.HostInterface(); isHost {
+		return firewall.Workload{}
+	}
+
+	w := firewall.Workload{Sources: slices.Clone(p.AllowAddresses)}
+	for _, addr := range p.Addresses {
+		w.Sources = append(w.Sources, singleAddress(addr.Addr()))
+	}
+	if knownByMAC(p) {
+		w.MAC = p.MAC
+	}
+	return w
+}
+
+// workloadWith returns a workload that sends from a list of addresses.
+func workloadWith(addrs []netip.Addr) (w firewall.Workload) {
+	for _, addr := range addrs {
+		w.Sources = append(w.Sources, singleAddress(addr))
+	}
+	return w
+}
+
+func singleAddress(addr netip.Addr) netip.Prefix { return netip.PrefixFrom(addr, addr.BitLen()) }
