@@ -12,6 +12,8 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/internal/host/engine"
+	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/host/nft/nfttest"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
@@ -207,6 +209,8 @@ func TestFlowsFollowTheRoute(t *testing.T) {
 		replies := func() bool { return strings.HasPrefix(deliver(t, s.machine, s.container.conn, "198.51.100.1"), "198.") }
 		require.True(t, replies())
 
+		// A gateway forwards for its own containers in any case, so this container must pass for another host's.
+		(*engine.Host)(s.Host).Firewall().SetWorkload("web", firewall.Workload{})
 		s.setRoute(t, func(r *hostnet.Route) { r.Prefix = netip.MustParsePrefix("192.0.2.0/24") })
 		require.Empty(t, s.outbound(t))
 		eventually(t, "the replies stop with the route", func() bool { return !replies() })

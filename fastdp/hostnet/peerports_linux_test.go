@@ -79,7 +79,7 @@ func newPeerRig(t *testing.T, c hostnet.Config) *peerRig {
 func (r *peerRig) start() {
 	r.host, r.stop = start(r.T, r.config, func(h *hostnet.Host) {
 		addrs := prefixes("10.32.0.1/24", "10.32.1.1/24", "fd00:32::1/64", "fd00:32:0:1::1/64")
-		require.NoError(r, h.Expose(hostnet.Exposure{Addresses: addrs, Masquerade: true}))
+		require.NoError(r, h.Expose(hostnet.Exposure{Addresses: addrs, Masquerade: true, Restrictions: hostnet.Restrictions{Lifted: true}}))
 
 		_, _, err := h.ExposeNetwork(r.Context(), shop, prefixes("10.33.0.1/24", "fd00:33::1/64"))
 		require.NoError(r, err)

@@ -49,9 +49,15 @@ func dropForwarded(t *testing.T) {
 	})
 }
 
+// asRouter returns the rules of a host that routes for any machine, because these tests register no workloads.
+func asRouter(f firewall.Rules) firewall.Rules {
+	f.Restrictions.Lifted = true
+	return f
+}
+
 func ensure(t *testing.T, f firewall.Rules) firewall.Result {
 	t.Helper()
-	done, err := firewall.Ensure(f)
+	done, err := firewall.Ensure(asRouter(f))
 	require.NoError(t, err)
 	return done
 }
@@ -252,7 +258,7 @@ func TestNothingIsMissingMeanwhile(t *testing.T) {
 		changed <- h.Do(func() error {
 			for range 100 {
 				for _, f := range []firewall.Rules{many, few} {
-					if done, err := firewall.Ensure(f); err != nil || len(done.Added)+done.Removed == 0 {
+					if done, err := firewall.Ensure(asRouter(f)); err != nil || len(done.Added)+done.Removed == 0 {
 						return fmt.Errorf("%+v, %w", done, err)
 					}
 				}

@@ -49,7 +49,7 @@ func (h legacyHost) ensure(f firewall.Rules) (done firewall.Result) {
 	return done
 }
 
-var exposedRules = firewall.Rules{Bridge: "weave", Exposed: []netip.Prefix{prefix(9)}}
+var exposedRules = asRouter(firewall.Rules{Bridge: "weave", Exposed: []netip.Prefix{prefix(9)}})
 
 // TestLegacyDefaultsAreOverridden is [TestExplicitDenialsHold] for iptables-legacy.
 func TestLegacyDefaultsAreOverridden(t *testing.T) {

@@ -50,7 +50,7 @@ func (s controlAPI) networkRoutes(mux *http.ServeMux) {
 	}, routeWaitsFor))
 	mux.HandleFunc("POST /routes/restrict", Handle(func(ctx context.Context, _ struct{}) (struct{}, error) {
 		return struct{}{}, s.Node.Restrict(ctx)
-	}, nil))
+	}, func(struct{}) string { return "" }))
 	mux.HandleFunc("POST /routes/unrestrict", Handle(func(ctx context.Context, r api.RouteRequest) (struct{}, error) {
 		return struct{}{}, s.Node.Unrestrict(ctx, node.Route(r))
 	}, routeWaitsFor))

@@ -149,7 +149,8 @@ func TestOutside(t *testing.T) {
 	g.forward()
 	requireCaller(t, outsideHost, g.container, g.server.Namespace, outsideServer)
 	full := g.firewallRules()
-	require.Equal(t, map[string]int{"filter FORWARD": 4, "overweave-weave postrouting": 4}, full)
+	require.Subset(t, full, map[string]int{"filter FORWARD": 4, "overweave-weave postrouting": 4})
+	require.Positive(t, full["overweave-weave subnet-routes"], "the host is restricted")
 
 	g.nft(func(c *nftables.Conn) { c.FlushChain(forwardChain()) })
 	waitFor(t, func() bool { return g.report().Bridge.Firewall.Repairs == 1 })
@@ -173,7 +174,7 @@ func TestOutside(t *testing.T) {
 
 	require.NoError(t, g.client().Detach(t.Context(), api.DetachRequest{ID: "c1"}))
 	end(t, cmd, syscall.SIGTERM)
-	require.Contains(t, log.String(), `msg="firewall rules updated" added="" removed=4`)
+	require.Contains(t, log.String(), `msg="firewall rules updated" added="" removed=`)
 	g.reset()
 	require.Equal(t, before, g.rules())
 }
@@ -293,6 +294,7 @@ func TestKernelOutside(t *testing.T) {
 				require.NoError(t, err)
 				return netlink.RouteAdd(&netlink.Route{Dst: dst, Gw: outsideHost.AsSlice()})
 			}))
+			g.says("route", "unrestrict")
 			requireCaller(t, own, g.server.Namespace, g.container, in)
 			g.requireFinding("IPv4 packets to a container on this host arrive")
 			require.NoError(t, g.client().Detach(t.Context(), api.DetachRequest{ID: "c1"}))

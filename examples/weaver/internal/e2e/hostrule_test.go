@@ -76,6 +76,7 @@ func TestHostRuleFollowsGuest(t *testing.T) {
 	g.requireCalls(a, false)
 
 	// Host a masquerades this machine, so a workload cannot tell the machine from the host.
+	a.says("route", "unrestrict")
 	site := g.addSite(a, "branch", "192.168.7.1/24", printer)
 	web := a.backend("web", api.AttachRequest{})
 	routeVia(t, site.machine, web.att.Addresses[0].Masked().String(), "192.168.7.1")

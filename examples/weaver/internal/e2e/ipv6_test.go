@@ -306,6 +306,7 @@ func TestIPv6Gateway(t *testing.T) {
 	requireTransfer(t, pod, server.Namespace, far.Addr())
 	requireCaller(t, uplink.Addr(), pod, server.Namespace, far.Addr())
 	require.NoError(t, server.Do(func() error { return netlink.RouteAdd(&netlink.Route{Gw: uplink.Addr().AsSlice()}) }))
+	h.says("route", "unrestrict")
 	requireCaller(t, far.Addr(), server.Namespace, pod, addr)
 
 	runtime.del(conf)

@@ -116,9 +116,16 @@ func TestMigration(t *testing.T) {
 	labtest.Heavy(t)
 	t.Parallel()
 	m := newMigration(t, 3, (*weaveHost).runWeaveNet)
+	addAddress(t, m.hosts[0].Namespace, "weave", m.hosts[0].addr.Addr().Next(), m.hosts[0].addr.Bits()) // as "weave expose" does
 	for _, h := range m.hosts[:2] {
 		m.step("to Overweave", h, h.replaceWeaveNet)
 	}
+
+	// Only the host that Weave Net has exposed is a router.
+	m.hosts[1].says("expose")
+	require.Contains(t, m.hosts[0].says("status"), "Forwarding: for any machine")
+	require.Contains(t, m.hosts[1].says("status"), "Forwarding: only for")
+
 	last := m.hosts[2]
 	m.step("to Overweave after a stop", last, func() {
 		last.stop()
