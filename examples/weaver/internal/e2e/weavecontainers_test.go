@@ -104,7 +104,7 @@ func TestWeaveSubnets(t *testing.T) {
 	check()
 	h.output("expose", "10.2.1.100/24")
 	check("10.2.1.1")
-	require.Contains(t, h.says("status"), "Forwarding: for any machine")
+	require.NotContains(t, h.rules(), "overweave-weave subnet-routes", "the host routes for any machine")
 	h.output("expose")
 	check("10.2.1.1", "10.32.1.1")
 	h.output("hide", "10.2.1.100/24")
