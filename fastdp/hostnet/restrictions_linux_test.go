@@ -98,6 +98,17 @@ func TestExposedHostIsNoRouter(t *testing.T) {
 	eventually(t, "the clients are reported", func() bool { return len(x.Status().Firewall.Refused) == 4 })
 	require.Contains(t, x.Status().Firewall.Refused, netip.MustParseAddr("198.51.100.5"))
 
+	// A container takes a detour via the host, with an address outside the overlay.
+	server, err := x.plugIn(t, hostnet.Attachment{Port: "web", Addresses: prefixes("10.32.0.2/24")}).ListenPacket("udp4", ":7000")
+	require.NoError(t, err)
+	defer server.Close()
+	ip(t, nil, "route add 203.0.113.9 via 10.32.0.9") // for the reverse path filter
+	ip(t, x.remote, "addr add 203.0.113.9/32 dev eth0", "route add 10.32.0.2 via 10.32.0.1")
+	client, err := x.remote.ListenPacket("udp4", "203.0.113.9:7000")
+	require.NoError(t, err)
+	defer client.Close()
+	eventually(t, "it does not pass for the host", func() bool { return deliver(t, client, server, "10.32.0.2") == "203.0.113.9" })
+
 	nfttest.Run(t, nil, "table ip publish { chain c { type nat hook prerouting priority -100; tcp dport 8080 dnat to 10.32.0.9:80; }; }")
 	defer nfttest.Run(t, nil, "delete table ip publish")
 	eventually(t, "a published port works", func() bool { return connects(x.lan, "198.51.100.1:8080") })

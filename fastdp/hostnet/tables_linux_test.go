@@ -32,7 +32,7 @@ func startBusyHost(t *testing.T) *hostnet.Host {
 	h, _ := start(t, hostnet.Config{Networks: allNetworks, SpoofGuard: true, IPv6: true})
 	for _, a := range []hostnet.Attachment{
 		{Port: "plain", MAC: net.HardwareAddr{2, 0, 0, 0, 1, 1}, Addresses: prefixes("10.32.0.2/12", "fd32::2/64")},
-		{Port: "router", Router: true, Addresses: prefixes("10.32.0.3/12")},
+		{Port: "router", Router: true, MAC: net.HardwareAddr{2, 0, 0, 0, 1, 2}, Addresses: prefixes("10.32.0.3/12")},
 		{Port: "shop", Network: shop, Addresses: prefixes("10.33.0.2/24", "fd32:0:0:33::2/64")},
 		{Port: "bank", Network: bank, Addresses: prefixes("10.34.0.2/24")},
 	} {

@@ -244,6 +244,8 @@ func (f Rules) translation(local *addrSet) (rules []rule) {
 	if !f.Masquerade {
 		return nil
 	}
+
+	var inbound []rule
 	for _, p := range f.subnets() {
 		if slices.ContainsFunc(f.Routed, func(r netip.Prefix) bool { return r.Masked() == p }) {
 			continue
@@ -256,9 +258,16 @@ func (f Rules) translation(local *addrSet) (rules []rule) {
 		if r := (rule{toSet: local, verdict: goBack}); len(f.Local) > 0 && !slices.Contains(rules, r) {
 			rules = append(rules, r)
 		}
-		rules = append(rules, rule{from: outside(p), to: inside(p), verdict: masquerade}, rule{from: inside(p), to: outside(p), verdict: masquerade})
+		rules = append(rules, rule{from: inside(p), to: outside(p), verdict: masquerade})
+		inbound = append(inbound, rule{from: outside(p), to: inside(p), verdict: masquerade})
 	}
-	return rules
+
+	// The filter cannot tell a packet that is routed back into the bridge from a bridged frame. A workload could pass
+	// for the host by sending such a packet from an address outside the overlay.
+	if len(inbound) > 0 && f.restricted() && !f.SharedBridge {
+		rules = append(rules, rule{in: named(f.Bridge), out: named(f.Bridge), state: unpublished, verdict: goBack})
+	}
+	return append(rules, inbound...)
 }
 
 // Status describes the state of the rules.

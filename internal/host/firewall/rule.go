@@ -93,6 +93,8 @@ const (
 	related
 	// published matches the connections to a published port, and those that a conntrack helper has announced.
 	published
+	// unpublished matches all other connections.
+	unpublished
 	// resumedByServer matches a TCP segment that looks as if it came from the server of a connection that
 	// conntrack does not know. Conntrack would take that server for the client.
 	resumedByServer
@@ -110,8 +112,9 @@ const (
 var stateOptions = [...]string{
 	established: "-m conntrack --ctstate RELATED,ESTABLISHED", reply: "-m conntrack --ctdir REPLY", related: "-m conntrack --ctstate RELATED",
 	published: "-m conntrack --ctstate DNAT", resumedByServer: "! --syn -m conntrack --ctstate NEW",
-	bridged: "-m physdev --physdev-is-bridged -m conntrack ! --ctstate DNAT",
-	opening: "--tcp-flags ACK NONE", fromClientPort: "--sport 32768:65535", toGroup: "-m pkttype --pkt-type multicast",
+	unpublished: "-m conntrack ! --ctstate DNAT",
+	bridged:     "-m physdev --physdev-is-bridged -m conntrack ! --ctstate DNAT",
+	opening:     "--tcp-flags ACK NONE", fromClientPort: "--sport 32768:65535", toGroup: "-m pkttype --pkt-type multicast",
 }
 
 type verdict uint8

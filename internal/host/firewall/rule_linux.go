@@ -87,6 +87,8 @@ func (s state) compile() nft.Expr {
 		return nft.InState(expr.CtStateBitRELATED)
 	case published:
 		return nft.HasStatus(conntrack.StatusDestinationNAT | conntrack.StatusExpected)
+	case unpublished:
+		return nft.LacksStatus(conntrack.StatusDestinationNAT | conntrack.StatusExpected)
 	case resumedByServer:
 		// Only the ports tell the ends apart.
 		return slices.Concat(tcpFlags.Masked(syn).Is(0), nft.SourcePort.Compare(expr.CmpOpLt, firstEphemeral...),

@@ -48,7 +48,17 @@ func (r rule) matches(f flow) bool {
 	return r.in.matches(f.in) && r.out.matches(f.out) &&
 		r.from.matches(f.from) && r.to.matches(f.to.Addr()) && r.fromWorkload.matches(f.from) && r.toSet.matches(f.to.Addr()) &&
 		(r.protocol == 0 || r.protocol == f.protocol) && (r.port == 0 || r.port == f.to.Port()) &&
-		(r.state == anyState || r.state == published && f.published)
+		r.state.matches(f)
+}
+
+func (s state) matches(f flow) bool {
+	switch s {
+	case published:
+		return f.published
+	case unpublished:
+		return !f.published
+	}
+	return s == anyState
 }
 
 // judge returns what the table's chains at a hook do with a flow: accept, drop, reject or masquerade.

@@ -149,7 +149,7 @@ func TestOutside(t *testing.T) {
 	g.forward()
 	requireCaller(t, outsideHost, g.container, g.server.Namespace, outsideServer)
 	full := g.firewallRules()
-	require.Subset(t, full, map[string]int{"filter FORWARD": 4, "overweave-weave postrouting": 4})
+	require.Subset(t, full, map[string]int{"filter FORWARD": 4, "overweave-weave postrouting": 5})
 	require.Positive(t, full["overweave-weave subnet-routes"], "the host is restricted")
 
 	g.nft(func(c *nftables.Conn) { c.FlushChain(forwardChain()) })
@@ -241,7 +241,7 @@ func TestFirewallOfKilledDaemon(t *testing.T) {
 	d = g.start("--mode", "bridge")
 	waitFor(t, func() bool {
 		rules := g.rules()
-		return rules["overweave-weave postrouting"] == 4 && rules["filter FORWARD"] == 4 // none for the other bridge
+		return rules["overweave-weave postrouting"] == 5 && rules["filter FORWARD"] == 4 // none for the other bridge
 	})
 	end(t, d, syscall.SIGKILL)
 	g.reset()
