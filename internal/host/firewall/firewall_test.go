@@ -16,7 +16,7 @@ func texts(rules []rule) (list []string) {
 
 // TestWantedRules compares the rules with section 9.6 of docs/protocol/weavenet-overlay.md, without a policy controller.
 func TestWantedRules(t *testing.T) {
-	f := Rules{Bridge: "weave"}
+	f := Rules{Bridge: "weave", Restrictions: Restrictions{Lifted: true}}
 	require.Equal(t, []string{
 		"-i weave -o weave -j ACCEPT",
 		"-i weave ! -o weave -j ACCEPT",
@@ -38,11 +38,11 @@ func TestWantedRules(t *testing.T) {
 	require.Equal(t, []string{
 		"-m physdev --physdev-is-bridged -m conntrack ! --ctstate DNAT -j RETURN",
 		"-s 10.32.0.0/12 -d 224.0.0.0/4 -j RETURN",
-		"! -s 10.32.0.0/12 -d 10.32.0.0/12 -j MASQUERADE",
 		"-s 10.32.0.0/12 ! -d 10.32.0.0/12 -j MASQUERADE",
 		"-s 10.40.0.0/16 -d 224.0.0.0/4 -j RETURN",
-		"! -s 10.40.0.0/16 -d 10.40.0.0/16 -j MASQUERADE",
 		"-s 10.40.0.0/16 ! -d 10.40.0.0/16 -j MASQUERADE",
+		"! -s 10.32.0.0/12 -d 10.32.0.0/12 -j MASQUERADE",
+		"! -s 10.40.0.0/16 -d 10.40.0.0/16 -j MASQUERADE",
 	}, texts(f.natTable(false).chains[0].rules))
 	f.Local = []netip.Addr{netip.MustParseAddr("10.32.0.9")}
 	require.Len(t, f.natTable(false).chains[0].rules, 8, "once for all subnets")

@@ -96,8 +96,8 @@ func TestRulesOfOthersStay(t *testing.T) {
 		second := firewall.Rules{Bridge: "weave2", Exposed: []netip.Prefix{netip.MustParsePrefix("10.50.0.1/16")}, Masquerade: true}
 		require.Equal(t, []string{
 			"-m physdev --physdev-is-bridged -m conntrack ! --ctstate DNAT -j RETURN",
-			"-s 10.32.0.0/12 -d 224.0.0.0/4 -j RETURN", "! -s 10.32.0.0/12 -d 10.32.0.0/12 -j MASQUERADE",
-			"-s 10.32.0.0/12 ! -d 10.32.0.0/12 -j MASQUERADE",
+			"-s 10.32.0.0/12 -d 224.0.0.0/4 -j RETURN", "-s 10.32.0.0/12 ! -d 10.32.0.0/12 -j MASQUERADE",
+			"! -s 10.32.0.0/12 -d 10.32.0.0/12 -j MASQUERADE",
 			"-i weave -o weave -j ACCEPT", "-o weave -d 10.32.0.0/12 -j ACCEPT", "-i weave ! -o weave -j ACCEPT",
 			"-o weave -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT",
 		}, ensure(t, first).Added)
