@@ -48,6 +48,8 @@ func Containers(bridge string) ([]Container, error) { return nil, errors.ErrUnsu
 
 func ContainersBehind([]Link) []Container { return nil }
 
+func HiddenContainers([]Link, []Container) []Container { return nil }
+
 func SetContainerMTU(netns, port string, mtu int) error { return errors.ErrUnsupported }
 
 func Prepare(Attachment) (net.HardwareAddr, error) { return nil, errors.ErrUnsupported }

@@ -313,24 +313,29 @@ func TestKilledWhileDetaching(t *testing.T) {
 	require.Equal(t, again.Addresses, addresses(t, x, "ethwe"))
 }
 
-// TestUnknownOwner frees addresses of owners that are known only to the allocator.
+// TestUnknownOwner loses the records of two containers to whose namespaces the daemon has no path. It frees the
+// address of the container that only the allocator knows, and adopts the container that still has its interface.
 func TestUnknownOwner(t *testing.T) {
 	t.Parallel()
 	h := newServer(t)
 	daemon := h.start()
 	c := h.container("c1")
-	att := h.attach(api.AttachRequest{NetNS: c.Path(), ID: "ghost"})
+	hidden := h.attach(api.AttachRequest{NetNS: c.Path(), ID: "hidden"})
+	ghost := h.attach(api.AttachRequest{NetNS: h.container("c2").Path(), ID: "ghost"})
 	end(t, daemon, syscall.SIGKILL)
 	require.NoError(t, os.Remove(filepath.Join(h.dir, "db-weaver.db")))
+	require.NoError(t, h.Do(func() error { return device.RemovePair(ghost.Port) }))
+
 	h.start()
-	require.Empty(t, h.report().Attachments)
-	require.EqualValues(t, 1, h.report().IPAM.ActiveIPs)
+	require.Len(t, h.report().Attachments, 1)
+	require.EqualValues(t, 2, h.report().IPAM.ActiveIPs)
 	require.NoError(t, h.client().Detach(t.Context(), api.DetachRequest{ID: "ghost"}))
-	require.Zero(t, h.report().IPAM.ActiveIPs)
+	require.EqualValues(t, 1, h.report().IPAM.ActiveIPs)
 	require.ErrorContains(t, h.client().Detach(t.Context(), api.DetachRequest{ID: "ghost"}), "not attached")
-	require.Equal(t, att.Addresses, addresses(t, c, "ethwe"), "which interface it was is not known either")
-	again := h.attach(api.AttachRequest{NetNS: c.Path(), ID: "again"})
-	require.Equal(t, att.Port, again.Port, "but a namespace that is attached again keeps it")
+
+	again := h.attach(api.AttachRequest{NetNS: c.Path(), ID: "hidden"})
+	require.Equal(t, hidden.Port, again.Port)
+	require.Equal(t, hidden.Addresses, addresses(t, c, "ethwe"))
 }
 
 // TestHostAddress checks that a daemon continues to run and reports the reason if the host's address cannot be set, because

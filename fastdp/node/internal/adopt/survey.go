@@ -192,7 +192,7 @@ func adoptedID(c device.Container, runtime string, held []ipam.Holding, known []
 			candidates = append([]string{h.Owner}, candidates...)
 		}
 	}
-	if !strings.HasPrefix(c.NetNS, "/proc/") {
+	if c.NetNS != "" && !strings.HasPrefix(c.NetNS, "/proc/") {
 		candidates = append(candidates, filepath.Base(c.NetNS))
 	}
 	for _, id := range append(candidates, c.Port) {

@@ -174,7 +174,8 @@ type Namespaces interface {
 	Identify(ref string) (namespace.Ref, error)
 	Inode(path string) uint64
 	Search(namespace.Identity) (path string)
-	// Containers omits the ports for which skip reports true.
+	// Containers omits the ports for which skip reports true. A container has no NetNS if this process
+	// has no path to its namespace.
 	Containers(bridge string, skip func(port string) bool) ([]device.Container, error)
 	Ports(namespace.Ref) ([]string, error)
 	Exits(netns string, ports []string) ([]string, error)

@@ -130,7 +130,8 @@ func (linux) RaiseNeighbourLimits(r netip.Prefix, log *slog.Logger) {
 func (k linux) Containers(bridge string, skip func(string) bool) ([]device.Container, error) {
 	links, err := k.ReadLinks()
 	ports := slices.DeleteFunc(links.Ports(bridge), func(port device.Link) bool { return skip(port.Name) })
-	return device.ContainersBehind(ports), err
+	found := device.ContainersBehind(ports)
+	return append(found, device.HiddenContainers(ports, found)...), err
 }
 
 func (linux) Inode(path string) uint64            { return namespace.Inode(path) }

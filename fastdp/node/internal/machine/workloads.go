@@ -88,6 +88,9 @@ func (m *Machine) Connected(list []workload.Record) ([]workload.Record, error) {
 // Running is like Connected, but first waits for the kernel to remove the interfaces of containers that have exited.
 func (m *Machine) Running(list []workload.Record) ([]workload.Record, error) {
 	exited := func(att workload.Record) bool {
+		if att.NetNS == "" && att.Namespace.IsZero() { // a missing path says nothing, because there never was a path
+			return false
+		}
 		return !att.TAP && !att.IsHost() && !m.PathIntact(att) && m.Gone(att.Ref())
 	}
 	for end := time.Now().Add(TeardownTime); ; time.Sleep(TeardownPoll) {
