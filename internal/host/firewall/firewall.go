@@ -287,6 +287,8 @@ type Status struct {
 	// IPv4, or is empty. Other trouble may be intended, or may affect nobody. In the run that replaces Weave Net's
 	// rules, Blocked also covers connections to other networks, because those rules have let them through.
 	Blocked string
+	// WeaveNetPolicy says that the chains of Weave Net's policy controller were found.
+	WeaveNetPolicy bool
 	// Inspected is false until the rules of other programs have been read for the first time.
 	Inspected bool
 }

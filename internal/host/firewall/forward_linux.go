@@ -67,7 +67,7 @@ func readRules(conn *nftables.Conn, bridge string, family nftables.TableFamily) 
 	return r, err
 }
 
-// beginsDefault is [action.beginsDefault] for iptables-nft. Weave Net's policy controller counts as
+// beginsDefault is [action.beginsDefault] for iptables-nft. If our rules hide Weave Net's policy controller, it counts as
 // the default too, because it drops the traffic of all pods that it does not know.
 func (r *forwardChain) beginsDefault(conn *nftables.Conn, a action) bool {
 	return strings.HasPrefix(a.chain, policyChain) || a.beginsDefault(func(chain string) (list []action) {
@@ -77,6 +77,21 @@ func (r *forwardChain) beginsDefault(conn *nftables.Conn, a action) bool {
 		}
 		return list
 	})
+}
+
+// policyControllerEnd returns the position below the rules of Weave Net's policy controller, or 0. They isolate the pods
+// until other rules enforce the policies, so our rules must not hide them. Rules below ours are hidden already, and
+// know none of the pods that have started since.
+func (r *forwardChain) policyControllerEnd() (end int) {
+	for i, rule := range r.rules {
+		switch {
+		case marked(rule, r.bridge):
+			return end
+		case strings.HasPrefix(actionOf(rule).chain, policyChain), end > 0 && denies(rule, r.bridge):
+			end = i + 1
+		}
+	}
+	return end
 }
 
 // change adds the changes of the FORWARD chain to the transaction. The first wanted rule is for traffic
@@ -95,15 +110,19 @@ func (r *forwardChain) change(conn *nftables.Conn, wanted []rule) (done Result) 
 		ids[i] = identity(compiled[i])
 	}
 
+	controller := r.policyControllerEnd()
 	rules := make([]forwardRule, len(r.rules))
 	for i, rule := range r.rules {
 		rules[i] = forwardRule{action: actionOf(rule), ours: marked(rule, r.bridge)}
 		if rules[i].ours {
 			rules[i].wanted = slices.Index(ids, identity(rule.Exprs))
 		}
-		if markedForAny(rule) {
+		switch {
+		case markedForAny(rule):
 			rules[i].role = roleMarked
-		} else if r.beginsDefault(conn, rules[i].action) {
+		case i < controller:
+			rules[i].role = roleBarrier
+		case r.beginsDefault(conn, rules[i].action):
 			rules[i].role = roleDefault
 		}
 	}

@@ -324,6 +324,7 @@ func (k *Keeper) report(done Result, err error) {
 	if k.migrated {
 		k.status.Blocked = cmp.Or(done.Blocked, done.stranded)
 	}
+	k.status.WeaveNetPolicy = slices.Contains(trouble, Trouble{Subject: SubjectOther, Text: leftoverPolicy})
 	k.status.Inspected = true
 	k.status.PeersUnguarded = k.cannotGuardPeers
 	if err != nil {
@@ -343,6 +344,8 @@ func (k *Keeper) report(done Result, err error) {
 	}
 }
 
+const leftoverPolicy = "leftover rules of Weave Net's policy controller (chains WEAVE-NPC*) drop connections to new pods"
+
 // replaceWeaveNet removes the rules of Weave Net, which ours replace. It describes problems with rules that stay.
 func (k *Keeper) replaceWeaveNet(subnets []netip.Prefix) (trouble []Trouble) {
 	found, err := replaceWeaveNetRules(weaveNetBridge, subnets)
@@ -355,8 +358,7 @@ func (k *Keeper) replaceWeaveNet(subnets []netip.Prefix) (trouble []Trouble) {
 		k.log.Info("firewall rules of Weave Net removed", "chains", found.Removed)
 	}
 	if found.Policy {
-		const text = "leftover rules of Weave Net's policy controller (chains WEAVE-NPC*) drop connections to new pods"
-		trouble = append(trouble, Trouble{Subject: SubjectOther, Text: text})
+		trouble = append(trouble, Trouble{Subject: SubjectOther, Text: leftoverPolicy})
 	}
 	return trouble
 }

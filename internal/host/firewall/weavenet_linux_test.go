@@ -1,6 +1,7 @@
 package firewall_test
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/google/nftables"
@@ -73,6 +74,17 @@ func TestRemoveWeaveNetPolicy(t *testing.T) {
 			c.AddRule(leaves("weave", count, drop))
 			c.AddRule(leaves("eth7", count, drop))
 		})
+
+		// Our rules accept all traffic within the bridge, so they must stay below the controller's rules.
+		_, err = firewall.Ensure(firewall.Rules{Bridge: "weave"})
+		require.NoError(t, err)
+		nft(t, func(c *nftables.Conn) {
+			rules, err := c.GetRules(filterTable, forwardChain)
+			require.NoError(t, err)
+			require.Equal(t, 3, slices.IndexFunc(rules, func(r *nftables.Rule) bool { return r.UserData != nil }))
+		})
+		require.NoError(t, firewall.Remove("weave"))
+
 		require.NoError(t, firewall.AddLegacyPolicy("weave", "eth7"))
 		for _, set := range []string{"weave-b", "weave-c", "weaver-no-masq-local"} {
 			require.NoError(t, netlink.IpsetCreate(set, "hash:ip", netlink.IpsetCreateOptions{}))
