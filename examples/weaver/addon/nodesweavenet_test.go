@@ -157,6 +157,20 @@ func TestNodesMigrateAtWeaveNetLevel(t *testing.T) {
 	}
 }
 
+// TestNodesMigrateWithNewlineInSecret mounts a Secret that was created from a file. Weave Net takes the
+// final newline for a part of the password.
+func TestNodesMigrateWithNewlineInSecret(t *testing.T) {
+	const secret = password + "\n"
+	r := newRig(t)
+	c := r.cluster()
+	first, last := c.node("first", 1), c.node("last", 2)
+	c.startWeaveNet(secret, first, last)[first]()
+
+	first.write("run/password", secret)
+	r.await(first.start("WEAVE_PASSWORD="+secret, "WEAVER_SECRET_FILE=/run/password", "EXTRA_ARGS=--min-security=legacy"))
+	first.awaitConnection(last.weaveNetName())
+}
+
 // TestNodesStopRolloutThatRefusesWeaveNet requires the PAKE on the first migrated node. Both manifests' readiness probes must fail.
 func TestNodesStopRolloutThatRefusesWeaveNet(t *testing.T) {
 	r := newRig(t)

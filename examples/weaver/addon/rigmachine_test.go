@@ -36,6 +36,8 @@ type machine struct {
 
 	// weaveNetManifest makes start use the command of Weave Net's manifest.
 	weaveNetManifest bool
+	// hidePods makes start hide the pods' namespaces and processes from the add-on, as Weave Net's manifest does.
+	hidePods bool
 
 	rig     *rig
 	site    *site
@@ -150,6 +152,10 @@ func (m *machine) start(env ...string) *machine {
 		launcher := filepath.Join(t.TempDir(), "launch.sh")
 		require.NoError(t, os.Symlink(m.weaver, launcher))
 		cmd = m.command(context.Background(), launcher)
+		if m.hidePods {
+			const hide = `mount -n -t tmpfs tmpfs /run/netns; exec "$0"`
+			cmd = m.command(context.Background(), "unshare", "--pid", "--kill-child", "--mount-proc", "sh", "-ec", hide, launcher)
+		}
 	}
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.Env = slices.Concat(cmd.Env, []string{

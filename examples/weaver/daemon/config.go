@@ -201,8 +201,10 @@ type Config struct {
 
 	// Cluster follows a Kubernetes cluster until its context is canceled, and reports changes to
 	// the enforcer. The daemon then enforces the cluster's network policies on the attachments that
-	// are pods. If Cluster is nil, no policies are enforced.
+	// are pods. If Cluster is nil, the last policies of the previous run stay in effect, if it had any.
 	Cluster func(context.Context, *enforce.Enforcer) error
+	// NoPolicies removes the network policies of the previous run. It has no effect if Cluster is set.
+	NoPolicies bool
 	// PolicyMetricsAddr is an optional address, host:port, that serves the metrics of network policies.
 	PolicyMetricsAddr string
 
@@ -321,7 +323,7 @@ func (c Config) split() launch.Config {
 			HTTPAddr:          c.HTTPAddr, DBPrefix: c.DBPrefix, Log: c.Log,
 		},
 		Docker:      docker.Config(c.Docker),
-		Kubernetes:  kubernetes.Config{Cluster: c.Cluster, PolicyMetricsAddr: c.PolicyMetricsAddr},
+		Kubernetes:  kubernetes.Config{Cluster: c.Cluster, Off: c.NoPolicies, PolicyMetricsAddr: c.PolicyMetricsAddr},
 		Security:    security.Config{File: passwordfile.File{Path: c.PasswordFile}, Operator: c.OperatorKey},
 		Flows:       flowrecords.Config{Records: c.FlowRecords, Collector: c.IPFIXCollector},
 		HostDNS:     hostdns.Config{Enabled: c.HostDNS},

@@ -126,8 +126,11 @@ func (r *clusterRun) addonConfig() addon.Config {
 
 	// Nodes recognize each other by their nicknames.
 	config.DialExternalIPs = len(r.config.Password) > 0 && r.config.Nickname == r.env.Node
-	if r.env.Init {
-		config.Host = "" // a container that has run before has installed the files
+
+	// Weave Net's init container has installed the files. With our manifest, the variable can only be left over from
+	// a merge with that manifest, whose init container then installs Weave Net's own plugin.
+	if r.env.Init && r.config.Kubernetes.ProbesStatus {
+		config.Host = ""
 	}
 	return config
 }
@@ -188,7 +191,8 @@ func (r *clusterRun) configureFeatures() {
 		c.Kubernetes.Refusal = errForeignPods
 		r.addon.Foreign = true
 	}
-	if !r.env.Policies {
+	if !r.env.Policies || c.Kubernetes.Off {
+		c.Kubernetes.Off = true
 		return
 	}
 

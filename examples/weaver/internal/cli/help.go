@@ -21,7 +21,7 @@ var launchFlagGroups = []struct{ title, patterns string }{
 	{"Peer", "host port advertise no-discovery port-mapping conn-limit full-mesh resume min-protocol-version"},
 	{"Distance", "leaf uplink-rate prefer-near"},
 	{"Encryption", "password* min-security allow-weak-password allow-workload-peers operator-key trusted-subnets"},
-	{"Network", "mode shortcut overlays mtu no-tap weave-bridge expose no-masq* routes *-snooping max-port-macs *-guard no-backstop network-policies exempt-secondary-interfaces"},
+	{"Network", "mode shortcut overlays mtu no-tap weave-bridge expose no-masq* routes *-snooping max-port-macs *-guard no-backstop *network-policies exempt-secondary-interfaces"},
 	{"Address allocation", "ipalloc-* ipv6 ephemeral"},
 	{"DNS", "no-dns host-dns dns-* resolv-conf min-answer-lifetime"},
 	{"API and monitoring", "*-addr allow-tcp-control flow-records ipfix-collector"},

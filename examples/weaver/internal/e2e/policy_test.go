@@ -28,7 +28,7 @@ const policyState = `
 `
 
 // TestNetworkPolicies attaches pods like a container runtime of Kubernetes, and checks that they are isolated from their beginning,
-// while the daemon is restarted, and no longer when it runs without policies.
+// while the daemon is restarted, and no longer when policies are turned off.
 func TestNetworkPolicies(t *testing.T) {
 	t.Parallel()
 	state := filepath.Join(t.TempDir(), "state.yaml")
@@ -85,8 +85,19 @@ func TestNetworkPolicies(t *testing.T) {
 	waitFor(t, func() bool { return !reaches("late", "db") })
 	require.NoError(t, weaver.Process.Signal(os.Interrupt))
 	_ = weaver.Wait()
-	h.start("--expose", "--mode", "bridge")
-	waitFor(t, func() bool { return reaches("late", "db") }) // the rules are gone with the policies
+
+	// An omitted flag does not turn the policies off, neither in the next runs nor without the state files.
+	for _, flags := range [][]string{nil, nil, {"--db-prefix", filepath.Join(h.dir, "other-")}} {
+		weaver = h.start(append(flags, "--expose", "--mode", "bridge")...)
+		waitFor(t, func() bool { return strings.Contains(get(t, h.socket(), "/status"), "pass --no-network-policies") })
+		require.False(t, reaches("late", "db"))
+		waitFor(t, func() bool { return reaches("web", "db") })
+		require.NoError(t, weaver.Process.Signal(os.Interrupt))
+		_ = weaver.Wait()
+	}
+
+	h.start("--expose", "--mode", "bridge", "--no-network-policies")
+	waitFor(t, func() bool { return reaches("late", "db") })
 }
 
 // TestPoliciesWithoutFilter checks that a node that cannot enforce policies refuses the pods that they

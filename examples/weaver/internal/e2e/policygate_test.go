@@ -205,7 +205,7 @@ func TestPoliciesOffUnsealsFirst(t *testing.T) {
 	require.Greater(t, h.seals(), pods)
 
 	end(t, h.process, syscall.SIGTERM)
-	h.start("--expose", "--mode", "bridge")
+	h.start("--expose", "--mode", "bridge", "--no-network-policies")
 	waitFor(t, func() bool { return !strings.Contains(nfttest.Run(t, h.Namespace, "list tables"), "overweave-policy") })
 	require.Equal(t, 1, h.seals(), "only the access rule needs a seal")
 	requireReach(t, plain.Namespace, last.Namespace, last.addr)
@@ -217,7 +217,7 @@ func TestPoliciesOnIsNoRepair(t *testing.T) {
 	h := newPodHost(t)
 	db, web, plain := h.addPod("db"), h.addPod("web"), h.add("plain")
 	end(t, h.process, syscall.SIGTERM)
-	end(t, h.start("--expose", "--mode", "bridge"), syscall.SIGTERM)
+	end(t, h.start("--expose", "--mode", "bridge", "--no-network-policies"), syscall.SIGTERM)
 
 	h.launch()
 	waitFor(t, func() bool { return h.report().Policies.Isolated == 2 })

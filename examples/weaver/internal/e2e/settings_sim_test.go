@@ -49,7 +49,7 @@ func (d *simulatedDaemon) start(args []string) error {
 	}
 	config, err := c.Config.WithDefaults()
 	require.NoError(d.t, err)
-	keys := security.New(c.Security, c.Kubernetes.Cluster != nil)
+	keys := security.New(c.Security, func() bool { return c.Kubernetes.Cluster != nil })
 	d.core, err = core.Open(d.t.Context(), config, d.Join, core.Bind(keys, func(daemon core.Daemon) error { return keys.Init(daemon) }))
 	return err
 }

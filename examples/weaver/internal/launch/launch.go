@@ -104,7 +104,7 @@ func dryRun(ctx context.Context, c Config, history *events.Log) (core.Plan, erro
 
 // features returns the features for one run of the core.
 func features(c Config, history *events.Log) []core.Binding {
-	cluster, containers := kubernetes.New(c.Kubernetes), docker.New(c.Docker)
+	cluster, containers := kubernetes.New(c.Kubernetes, security.HadPolicies), docker.New(c.Docker)
 	var proxyAddresses func() []string
 	if c.Docker.Proxy {
 		proxyAddresses = containers.ProxyAddresses
@@ -114,7 +114,7 @@ func features(c Config, history *events.Log) []core.Binding {
 	readOnly := c.Kubernetes.Addon != nil // pods on the host's network usually run as root
 	weaveNet := weavenet.New(c.WeaveNet, proxyAddresses, readOnly)
 	podman := podmandns.New()
-	keys := security.New(c.Security, c.Kubernetes.Cluster != nil)
+	keys := security.New(c.Security, cluster.HasPolicies)
 	hostDNS := hostdns.New(c.HostDNS)
 	notifier := systemd.New(c.Systemd)
 

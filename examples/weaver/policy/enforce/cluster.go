@@ -17,6 +17,11 @@ func (e *Enforcer) Sync(o policy.Objects, problems map[policy.NamespacedName][]s
 			e.noteArrival(&o.Pods[i])
 		}
 		c.Replace(o)
+		for i := range o.Pods {
+			e.identify(o.Pods[i].Addrs)
+		}
+		e.current = true
+		e.urgent = true
 		clear(e.problems)
 		for name, list := range problems {
 			e.setProblems(name, list)
@@ -59,6 +64,7 @@ func (e *Enforcer) SetPod(p policy.Pod) {
 	e.change(func(c *policy.Compiler) {
 		e.noteArrival(&p)
 		c.SetPod(p)
+		e.identify(p.Addrs)
 	})
 }
 
@@ -71,6 +77,7 @@ func (e *Enforcer) DeletePod(name policy.NamespacedName) {
 func (e *Enforcer) SetPolicy(p policy.Policy, problems ...string) {
 	e.change(func(c *policy.Compiler) {
 		c.SetPolicy(p)
+		e.urgent = true
 		e.setProblems(p.NamespacedName, problems)
 	})
 }
@@ -79,6 +86,7 @@ func (e *Enforcer) SetPolicy(p policy.Policy, problems ...string) {
 func (e *Enforcer) DeletePolicy(name policy.NamespacedName) {
 	e.change(func(c *policy.Compiler) {
 		c.DeletePolicy(name)
+		e.urgent = true
 		e.setProblems(name, nil)
 	})
 }
@@ -91,6 +99,7 @@ func (e *Enforcer) SetClusterPolicies(list []policy.ClusterPolicy, problems map[
 			e.setProblems(p.ID(), problems[p.ID()])
 		}
 		c.SetClusterPolicies(list)
+		e.urgent = true
 	})
 }
 
@@ -152,8 +161,10 @@ func (e *Enforcer) attach(endpoint policy.Endpoint) error {
 	e.compiler.Attach(endpoint)
 	endpoint.DropBroadcast = e.dropsBroadcast(endpoint)
 	e.endpoints[endpoint.ID] = endpoint
-	if !running && e.cfg.Bypassed != "" && slices.ContainsFunc(endpoint.Addrs, e.compiler.State().Selected) {
-		return fmt.Errorf("a network policy selects the pod, but this host cannot enforce it: %s", e.cfg.Bypassed)
+	if !running && slices.ContainsFunc(endpoint.Addrs, e.compiler.State().Selected) {
+		if cause := e.bypass(); cause != "" {
+			return fmt.Errorf("a network policy selects the pod, but this host cannot enforce it: %s", cause)
+		}
 	}
 	if e.guarding() {
 		if err := e.cfg.Guard.Set(endpoint); err != nil {
@@ -164,11 +175,20 @@ func (e *Enforcer) attach(endpoint policy.Endpoint) error {
 	return e.apply()
 }
 
+// bypass explains why packets between pods bypass the filter, or returns "".
+func (e *Enforcer) bypass() string {
+	if e.cfg.Bypassed != "" || e.cfg.Leak == nil {
+		return e.cfg.Bypassed
+	}
+	return e.cfg.Leak()
+}
+
 // Detach removes an endpoint. It cannot fail: any rules left in the kernel refer to an interface
 // that no longer exists, and are removed later.
 func (e *Enforcer) Detach(id string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	e.forgetAdopted(id)
 	e.detach(id)
 }
 

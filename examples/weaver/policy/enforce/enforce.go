@@ -55,16 +55,22 @@ type Config struct {
 	Guard Guard
 	// Endpoints lists the pods that were attached before this process started. They stay isolated.
 	Endpoints []policy.Endpoint
+	// Adopted lists the running containers that another program has attached, without a Pod. Such a
+	// container becomes an endpoint in the same update in which a pod is reported at its address.
+	Adopted []policy.Endpoint
 	// OpenLog opens the log of denied packets. If it is nil, denials are not reported.
 	OpenLog func() (Log, error)
 	// Prepare, if not nil, is called periodically to apply the host settings that the filter needs.
 	Prepare func() error
-	// Active, if not nil, is called once the rules are in effect, and is retried until it succeeds.
-	// It can remove the rules of another policy controller. Attach does not wait for it.
+	// Active, if not nil, is called once the rules for the objects of [Enforcer.Sync] are in effect, and is
+	// retried until it succeeds. It can remove the rules of another policy controller. Attach does not wait for it.
 	Active func() error
 	// Bypassed, if not empty, explains why packets between pods bypass the filter. Attach then
 	// fails for a pod that a policy selects, and [Status.Faults] reports such pods that already run.
 	Bypassed string
+	// Leak, if not nil, explains why some packets between pods bypass the filter at present, or returns "".
+	// The rules are installed all the same, but Attach fails for a new pod that a policy selects.
+	Leak func() string
 	// Unprotected, if not nil, is called by [Enforcer.Status]. It describes the pods or the traffic
 	// on this host that the policies do not cover, such as pods that are not attached, or returns "".
 	Unprotected func() string
@@ -116,11 +122,14 @@ type Enforcer struct {
 	mu        sync.Mutex // guards the fields below, the filter and the guard
 	compiler  *policy.Compiler
 	ready     bool  // synced is closed
+	current   bool  // Sync has been called, so the objects are not those of a previous run
 	changed   bool  // since the last save
+	urgent    bool  // a policy has changed since the last save
 	stale     bool  // the rules in the kernel are unknown: the next update must have all
 	unguarded bool  // the same for the guard
 	lapsed    bool  // the rules were missing or wrong, and denied connections may have been opened
 	noGuard   error // why the kernel does not support the guard, or nil
+	inEffect  bool  // the kernel has the rules for the objects of Sync
 	active    bool  // Config.Active has succeeded
 	endpoints map[string]policy.Endpoint
 	isolated  map[policy.Subject]bool // in the kernel
@@ -129,6 +138,8 @@ type Enforcer struct {
 	repairs   int
 	errors    int
 	denials   denials
+
+	adopted map[netip.Addr]policy.Endpoint // the containers whose pods are not known yet
 
 	arrived    map[netip.Addr]bool // see noteArrival
 	nextReview time.Time           // see reviewArrivals
@@ -151,6 +162,7 @@ func New(c Config) (*Enforcer, error) {
 		e.endpoints[endpoint.ID] = endpoint
 		e.compiler.Attach(endpoint)
 	}
+	e.adopted = byAddress(c.Adopted)
 	if r, ok := c.Filter.(repairer); ok {
 		r.JudgeWith(e.denies)
 	}
@@ -198,6 +210,7 @@ func (e *Enforcer) Run(ctx context.Context) error {
 		case <-check.C:
 			e.check()
 			e.reviewArrivals()
+			e.savePolicies()
 		case <-save.C:
 			e.save()
 		}
@@ -210,6 +223,7 @@ func (e *Enforcer) update() (pause time.Duration, err error) {
 	defer e.mu.Unlock()
 	begin := time.Now()
 	err = e.apply()
+	e.inEffect = e.current && err == nil
 	return min(max(idleFactor*time.Since(begin), minPause), maxPause), err
 }
 
@@ -267,7 +281,7 @@ func (e *Enforcer) apply() error {
 // attached.
 func (e *Enforcer) activate() {
 	e.mu.Lock()
-	due := e.ready && !e.stale && !e.active
+	due := e.inEffect && !e.active
 	e.mu.Unlock()
 	if !due || e.cfg.Active == nil || e.cfg.Bypassed != "" {
 		return

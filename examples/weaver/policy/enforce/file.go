@@ -35,6 +35,19 @@ func (e *Enforcer) restore() {
 	}
 }
 
+// savePolicies saves the objects if a policy has changed. After a crash, the next run would otherwise replace the
+// kernel's rules with rules that lack that policy. Pods change far more often, and a pod that is missing from the
+// file is isolated by every policy that might select it.
+func (e *Enforcer) savePolicies() {
+	e.mu.Lock()
+	due := e.urgent
+	e.mu.Unlock()
+
+	if due {
+		e.save()
+	}
+}
+
 // save writes the objects for the next run, if they have changed.
 func (e *Enforcer) save() {
 	e.mu.Lock()
@@ -44,6 +57,7 @@ func (e *Enforcer) save() {
 	}
 	o := e.compiler.State().Objects()
 	e.changed = false
+	e.urgent = false
 	e.mu.Unlock()
 
 	data, err := json.Marshal(o) // objects are not changed after they were given

@@ -46,6 +46,12 @@ func (f *Filter) Apply(u policy.Update) error {
 	return prereq.Explain(err, prereq.Policies)
 }
 
+// Installed reports whether the kernel has the filter's table, which may be from an earlier process.
+func (f *Filter) Installed() bool {
+	chains, _ := f.table.Chains() // a kernel without nftables has no table
+	return len(chains) > 0
+}
+
 // Remove removes all rules, so that no policy is enforced. It succeeds if there are no rules.
 func (f *Filter) Remove() error {
 	_, err := f.table.Remove()

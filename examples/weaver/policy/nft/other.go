@@ -18,6 +18,7 @@ func (*Filter) Check() error                                         { return er
 func (*Filter) Watch(context.Context, func()) error                  { return errors.ErrUnsupported }
 func (*Filter) Disconnect(func(policy.Connection) bool) (int, error) { return 0, errors.ErrUnsupported }
 func (*Filter) Unlogged() uint64                                     { return 0 }
+func (*Filter) Installed() bool                                      { return false }
 func (*Filter) Remove() error                                        { return errors.ErrUnsupported }
 
 // Log receives denied packets. It exists only on Linux.

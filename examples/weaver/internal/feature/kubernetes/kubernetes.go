@@ -25,8 +25,10 @@ import (
 // Config configures the feature.
 type Config struct {
 	// Cluster follows a Kubernetes cluster until its context is canceled, and reports changes to
-	// the enforcer. If Cluster is nil, no network policies are enforced.
+	// the enforcer. If Cluster is nil, the last policies of the previous run stay in effect, if it had any.
 	Cluster func(context.Context, *enforce.Enforcer) error
+	// Off removes the policies of the previous run, or of Weave Net. It has no effect if Cluster is set.
+	Off bool
 	// Addon returns the state of the add-on. It is nil unless the daemon runs as the add-on.
 	Addon func() api.ClusterStatus
 	// ProbesStatus is set if the add-on runs with Weave Net's manifest, whose readiness probe requests
@@ -58,6 +60,13 @@ const StateCommand = "kubectl get namespaces,pods,networkpolicies -A -o json"
 // AddFlags defines the feature's flags of the launch command, which set c.
 func (c *Config) AddFlags(s *userinput.FlagSet) {
 	userinput.Var(s, &c.Cluster, "network-policies", "", "enforce the network policies in this file, which holds the output of '"+StateCommand+"' and is reloaded when it changes", c.followFile)
+	s.BoolVar(&c.Off, "no-network-policies", false, "remove the network policies of the previous run, which stay in effect if --network-policies is merely omitted")
+	s.OnRead(func() error {
+		if c.Off && c.Cluster != nil {
+			return errors.New("--network-policies and --no-network-policies cannot be combined")
+		}
+		return nil
+	})
 	s.BoolVar(&c.ExemptSecondary, "exempt-secondary-interfaces", false, "do not apply network policies to the interfaces that Multus adds to the pods of another network plugin")
 }
 
@@ -77,14 +86,33 @@ func (c *Config) followFile(text string) (func(context.Context, *enforce.Enforce
 // Feature implements [core.Feature].
 type Feature struct {
 	cfg        Config
+	wereOn     func(core.State) bool
 	core       Daemon
 	enforcer   *enforce.Enforcer     // nil if no policies are enforced
 	bridgeErr  atomic.Pointer[error] // result of the last check of br_netfilter
 	metricsErr atomic.Pointer[error] // why PolicyMetricsAddr is not served
+	takeover   takeover
 }
 
-// New returns the feature.
-func New(c Config) *Feature { return &Feature{cfg: c} }
+// New returns the feature. wereOn reports whether the previous run enforced network policies.
+func New(c Config, wereOn func(core.State) bool) *Feature { return &Feature{cfg: c, wereOn: wereOn} }
+
+// HasPolicies reports whether this run enforces network policies. The result is final once Init has returned.
+func (f *Feature) HasPolicies() bool { return f.cfg.Cluster != nil }
+
+// sourceOmitted reports whether the configuration neither has policies nor turns them off.
+func (f *Feature) sourceOmitted() bool { return f.cfg.Cluster == nil && !f.cfg.Off }
+
+// errSourceLost is the fault of a run that enforces the saved policies, because it has no source of policies.
+var errSourceLost = errors.New("a previous run had network policies, and this run has no --network-policies; " +
+	"restore that flag, or pass --no-network-policies to turn policies off")
+
+// keepSaved is the Config.Cluster of such a run.
+func keepSaved(ctx context.Context, e *enforce.Enforcer) error {
+	e.SetSourceError(errSourceLost)
+	<-ctx.Done()
+	return nil
+}
 
 // Name implements [core.Feature].
 func (*Feature) Name() string { return "Kubernetes" }
@@ -95,6 +123,11 @@ func (f *Feature) Enforcer() *enforce.Enforcer { return f.enforcer }
 // Prepare implements [core.Preparer]. Only a dry run insists on a valid file of policies. A daemon that
 // starts waits for the file to be corrected, because its host must come back after a reboot.
 func (f *Feature) Prepare(s *core.Startup) error {
+	// A lost line in a file of settings must not open the isolated pods.
+	if f.sourceOmitted() && f.wereOn(s.State) {
+		f.cfg.Cluster = keepSaved
+	}
+
 	if s.DryRun == nil || f.cfg.File == "" {
 		return nil
 	}
@@ -122,7 +155,7 @@ func (f *Feature) addHooks() {
 		return
 	}
 	f.core.Hook(node.Hooks{
-		Admit: f.isolate, Gone: f.enforcer.Detach, Check: f.isolateAdopted, Problems: f.policyProblems, NeedsNetfilter: "network policies are on",
+		Admit: f.isolate, Gone: f.enforcer.Detach, Check: f.labelAdopted, Problems: f.policyProblems, NeedsNetfilter: "network policies are on",
 	})
 	daemon := f.core.Hooks()
 	daemon.Report = append(daemon.Report, func(r *api.Report) {
@@ -146,6 +179,9 @@ func (f *Feature) Run(ctx context.Context) error {
 		})
 	}
 	if f.enforcer == nil {
+		if f.cfg.Off && f.core.Host() != nil {
+			g.Task("rules of Weave Net's policy controller", f.dismissPolicyController)
+		}
 		return g.Wait()
 	}
 

@@ -69,8 +69,8 @@ func (f *Feature) bridgeNetfilter() error {
 	return err
 }
 
-// stopsRollout returns an error if the node's pods are cut off. A rolling update then stops at this
-// node, instead of doing the same to the whole cluster.
+// stopsRollout returns an error if the node's pods are cut off, or still depend on Weave Net's policy rules.
+// A rolling update then stops at this node, instead of doing the same to the whole cluster.
 func (f *Feature) stopsRollout() error {
 	if err := f.firewallBlocks(); err != nil {
 		return err
@@ -78,20 +78,21 @@ func (f *Feature) stopsRollout() error {
 	return cutOff(f.core.Router().Status())
 }
 
-// firewallBlocks returns an error if the host's firewall is certain to cut the pods off.
+// firewallBlocks returns an error if the host's firewall is certain to cut the pods off, or the new pods.
 func (f *Feature) firewallBlocks() error {
 	host := f.core.Host()
 	if host == nil {
 		return nil
 	}
 
-	switch st := (*engine.Host)(host).Firewall().Status(); {
+	st := (*engine.Host)(host).Firewall().Status()
+	switch {
 	case !st.Inspected:
 		return errors.New("the host's firewall has not been checked yet")
 	case st.Blocked != "":
 		return errors.New("the host's firewall blocks the pods: " + st.Blocked)
 	}
-	return nil
+	return f.awaitsTakeover(st)
 }
 
 // cutOff returns an error if at least as many nodes lack our password or our handshake as are in our mesh.

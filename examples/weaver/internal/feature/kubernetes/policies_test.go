@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/daemontest"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
+	"github.com/overweave/overweave/internal/host/firewall"
 )
 
 // isolatedAddrs is a packet filter that records the isolated addresses.
@@ -31,7 +32,7 @@ func (f isolatedAddrs) Check() error { return nil }
 
 // start returns a feature with the given enforcer, which may be nil, in a daemon on a simulated host.
 func start(t *testing.T, host daemontest.Host, prefix string, enforcer *enforce.Enforcer) *Feature {
-	f := &Feature{enforcer: enforcer}
+	f := &Feature{cfg: Config{Off: true}, enforcer: enforcer}
 	host.Open(core.Config{Range: daemontest.Range, DBPrefix: prefix}, core.Bind(f, func(d core.Daemon) error {
 		f.core = d // Init would build an enforcer for the real kernel
 		f.addHooks()
@@ -54,9 +55,6 @@ func podAt(name string, addr netip.Prefix) policy.Pod {
 // TestPoliciesOfAdoptedPods checks that network policies apply to an adopted container whose address is that of a pod, and that the status
 // names a pod that Weave Net has attached and the daemon does not see.
 func TestPoliciesOfAdoptedPods(t *testing.T) {
-	filter := isolatedAddrs{}
-	policies, err := enforce.New(enforce.Config{Filter: filter})
-	require.NoError(t, err)
 	host := daemontest.NewHost(t)
 	f := start(t, host, "", nil)
 	o := policy.Objects{Pods: []policy.Pod{podAt("web", attach(t, host, f, api.AttachRequest{NetNS: "web"}).Addresses[0])}}
@@ -64,27 +62,40 @@ func TestPoliciesOfAdoptedPods(t *testing.T) {
 	host.Crash()
 
 	f = start(t, host, "", nil) // it has no files, so it adopts both containers
-	f.enforcer = policies       // without the hooks, so that only this test isolates pods
+	_, adopted := f.runningEndpoints()
+	policies, err := enforce.New(enforce.Config{Filter: isolatedAddrs{}, Adopted: adopted})
+	require.NoError(t, err)
+	f.enforcer = policies // without the hooks, so that only this test labels pods
+
 	addr, err := f.core.Pools().V4.Allocate(t.Context(), "db", netip.Prefix{})
 	require.NoError(t, err)
 	o.Pods = append(o.Pods, podAt("db", addr))
-	isolateAll := func() {
-		for _, w := range f.core.Workloads() {
-			require.NoError(t, f.isolateAdopted(t.Context(), w))
-		}
-	}
-	isolateAll()
-	require.Empty(t, f.withoutPolicies(), "the cluster is not known yet")
-	o.Policies = []policy.Policy{{NamespacedName: policy.NamespacedName{Namespace: "shop", Name: "deny"}, Isolate: [2]bool{policy.Ingress: true}}}
+	require.Empty(t, f.unprotected(), "the cluster is not known yet")
+
 	policies.Sync(o, nil)
-	require.Contains(t, f.withoutPolicies(), ": shop/db, shop/web")
-	isolateAll()
-	require.Equal(t, isolatedAddrs{o.Pods[0].Addrs[0]: true}, filter)
+	require.Regexp(t, ": shop/db$", f.unprotected())
+	for _, w := range f.core.Workloads() {
+		require.NoError(t, f.labelAdopted(t.Context(), w))
+	}
 	web, _ := f.core.Attachments().Get("web")
 	none, _ := f.core.Attachments().Get("none")
 	require.Equal(t, &api.Pod{Namespace: "shop", Name: "web"}, web.Pod)
 	require.Nil(t, none.Pod)
-	require.Regexp(t, ": shop/db$", f.withoutPolicies())
+
+	// The uncovered pod holds up the takeover only while a policy selects it, and Weave Net's rules exist.
+	withRules := firewall.Status{Inspected: true, WeaveNetPolicy: true}
+	require.NoError(t, f.requireCovered(withRules))
+	deny := policy.Policy{NamespacedName: policy.NamespacedName{Namespace: "shop", Name: "deny"}, Isolate: [2]bool{policy.Ingress: true}}
+	policies.SetPolicy(deny)
+	require.NoError(t, f.requireCovered(firewall.Status{Inspected: true}))
+	require.Error(t, f.takeover.check(f.requireCovered(withRules)))
+	require.ErrorContains(t, f.awaitsTakeover(withRules), "isolated pods: shop/db; delete those pods")
+
+	policies.DeletePolicy(deny.NamespacedName)
+	require.NoError(t, f.takeover.check(f.requireCovered(withRules)))
+	policies.SetPolicy(deny)
+	require.NoError(t, f.takeover.check(f.requireCovered(withRules)))
+	require.NoError(t, f.awaitsTakeover(withRules), "a policy after the takeover")
 }
 
 // TestPoliciesSwitchedOn checks that policies apply to a pod that an earlier run without policies has attached, and that the state of the

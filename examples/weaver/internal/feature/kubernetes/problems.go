@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
-	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/problem"
 )
@@ -30,10 +29,9 @@ func (f *Feature) policyProblems() []problem.Problem {
 
 // whyUnused explains why the policies isolate no container. It returns "" if the host has no containers yet.
 func (f *Feature) whyUnused() string {
-	policies, workloads := 0, f.core.Workloads()
-	f.enforcer.View(func(s *policy.State) { policies = len(s.Policies()) + len(s.ClusterPolicies()) })
+	workloads := f.core.Workloads()
 	switch {
-	case policies == 0:
+	case f.policyCount() == 0:
 		return "the file has no policies"
 	case len(workloads) == 0:
 		return ""

@@ -32,6 +32,13 @@ func (f *Feature) Prepare(s *core.Startup) error {
 	return checkPassword(s.Config, s.State)
 }
 
+// HadPolicies reports whether the previous run enforced network policies.
+func HadPolicies(state core.State) bool {
+	var previous protections
+	state.Get(protectionKey, &previous)
+	return previous.Policies
+}
+
 // checkPassword returns errPasswordLost if workloads would lose their encryption. The stored workloads count even
 // if they have exited, because they usually return after a reboot. A host without workloads starts, and the node
 // reports the change.
@@ -74,7 +81,7 @@ func ForgetPassword(c core.Config) error {
 func (f *Feature) recordProtection(s Daemon) error {
 	now := protections{
 		PasswordRequired: len(s.Config().Password) > 0 && s.Config().MinSecurity != mesh.SecurityNone,
-		Operator:         f.cfg.Operator, Policies: f.policies,
+		Operator:         f.cfg.Operator, Policies: f.policies(),
 	}
 	if now == f.previous {
 		return nil

@@ -68,7 +68,7 @@ func parseKey(text string) (k peer.Key, err error) {
 // Feature implements [core.Feature].
 type Feature struct {
 	cfg       Config
-	policies  bool
+	policies  func() bool
 	previous  protections // set by Prepare
 	passwords *passwords
 	manager   *keyring.Manager
@@ -77,8 +77,8 @@ type Feature struct {
 	absent    *absentFinder
 }
 
-// New returns the feature. policies reports whether the daemon enforces network policies.
-func New(c Config, policies bool) *Feature { return &Feature{cfg: c, policies: policies} }
+// New returns the feature. policies reports whether the daemon enforces network policies, and is called in Init.
+func New(c Config, policies func() bool) *Feature { return &Feature{cfg: c, policies: policies} }
 
 // Name implements [core.Feature].
 func (*Feature) Name() string { return "security" }
