@@ -258,11 +258,17 @@ const (
 type Docker struct {
 	// API is the address of Docker's API. The default is $DOCKER_HOST, or Docker's standard socket.
 	API string
+	// OptionalAPI lets containers start in the driver's networks although the API is unreachable, unless a
+	// container is known to have access rules. The labels of such a container have no effect until the API responds.
+	OptionalAPI bool
 	// Plugin enables the network driver and IPAM driver "weavemesh". It requires HTTPAddr.
 	Plugin bool
 	// PluginSocket is the socket on which Docker calls the drivers. The default is
 	// [DefaultPluginSocket].
 	PluginSocket string
+	// ImplicitDefault puts a new Docker network that selects no network into the default network, as
+	// Weave Net does. By default, the driver refuses such a Docker network, because it would not be isolated.
+	ImplicitDefault bool
 
 	// Proxy enables the proxy for Docker's API, with the settings below. It requires DBPrefix.
 	Proxy bool

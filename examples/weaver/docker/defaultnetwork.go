@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/overweave/overweave/examples/weaver/docker/plugin"
+	"github.com/overweave/overweave/examples/weaver/internal/driveropt"
 )
 
 // keepNetwork creates the default network, and creates it again whenever it is removed, until ctx is
@@ -61,7 +62,9 @@ func (w *Watcher) ensureNetwork(ctx context.Context) error {
 // networkOptions describes the default network. It blocks until the IPv6 subnet is known.
 func (w *Watcher) networkOptions(ctx context.Context) (client.NetworkCreateOptions, error) {
 	options := client.NetworkCreateOptions{
-		Driver: plugin.Name, Options: map[string]string{plugin.MulticastOption: "true"}, IPAM: &network.IPAM{Driver: plugin.Name},
+		Driver:  plugin.Name,
+		Options: map[string]string{driveropt.DefaultKey: "true", plugin.MulticastOption: "true"},
+		IPAM:    &network.IPAM{Driver: plugin.Name},
 	}
 	if w.Subnet.IsValid() {
 		options.IPAM.Config = []network.IPAMConfig{{Subnet: w.Subnet}}

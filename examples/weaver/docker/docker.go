@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/netip"
 	"os"
 	"sync"
@@ -160,6 +161,21 @@ func (w *Watcher) negotiate(ctx context.Context) error {
 	}
 	w.version = engine.APIVersion
 	return w.api.Swap(api).Close() // closes only idle connections
+}
+
+// Probe returns an error if nothing listens at the engine's address. It sends no request, so it
+// does not wait for an engine that is starting.
+func (w *Watcher) Probe(ctx context.Context) error {
+	address, err := client.ParseHostURL(w.API().DaemonHost())
+	if err != nil {
+		return err
+	}
+
+	conn, err := new(net.Dialer).DialContext(ctx, address.Scheme, address.Host)
+	if err != nil {
+		return err
+	}
+	return conn.Close()
 }
 
 // Address returns the Docker engine's address from the environment. After "weave env", DOCKER_HOST

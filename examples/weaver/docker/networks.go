@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 
@@ -22,6 +23,13 @@ import (
 // ListNetworks asks Docker for the networks of our driver.
 func (w *Watcher) ListNetworks(ctx context.Context) ([]network.Summary, error) {
 	return listNetworks(ctx, w.API(), "driver", plugin.Name)
+}
+
+// HasNetwork reports whether the last list of our driver's networks has a network with an ID.
+func (w *Watcher) HasNetwork(id string) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.ContainsFunc(w.networks, func(n network.Summary) bool { return n.ID == id })
 }
 
 // refreshNetworks reads the networks again. If Docker does not answer, the previous list stays.

@@ -2,9 +2,7 @@ package docker
 
 import (
 	"fmt"
-	"maps"
 	"slices"
-	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/docker/plugin"
 )
@@ -24,15 +22,14 @@ func (w *Watcher) Warnings() (list []string) {
 		}
 	}
 	for _, n := range w.networks {
-		named := slices.ContainsFunc(slices.Collect(maps.Keys(n.IPAM.Options)), func(key string) bool { return strings.EqualFold(key, plugin.NetworkOption) })
 		remedy := fmt.Sprintf("create it again with --ipam-driver %s --ipam-opt %s=NAME", plugin.Name, plugin.NetworkOption)
 		switch {
-		case n.Driver != plugin.Name || named:
+		case n.Driver != plugin.Name || IsolatedNetwork(n) != "":
 		case n.IPAM.Driver != plugin.Name:
 			list = append(list, fmt.Sprintf("Docker network %s does not use our IPAM driver, so hosts may allocate the same addresses; %s", n.Name, remedy))
 		case n.Name != DefaultNetwork:
-			list = append(list, fmt.Sprintf("Docker network %s is not isolated, and shares its DNS names with other networks; %s "+
-				"(many versions of Compose drop that option)", n.Name, remedy))
+			list = append(list, fmt.Sprintf("Docker network %s is not isolated, and shares its DNS names with other networks; %s, "+
+				"or with the driver option %s=NAME in Compose", n.Name, remedy, plugin.NetworkOption))
 		}
 	}
 	slices.Sort(list)

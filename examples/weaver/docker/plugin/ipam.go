@@ -11,6 +11,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/examples/weaver/internal/accesslabel"
+	"github.com/overweave/overweave/examples/weaver/internal/driveropt"
 	"github.com/overweave/overweave/ipam"
 )
 
@@ -38,8 +39,8 @@ func (p pool) String() string {
 }
 
 // NetworkOption is the IPAM option that names the isolated network to which a Docker network belongs.
-// It is not an option of the network driver, because Docker asks for the subnet before it calls that driver.
-const NetworkOption = "network"
+// The network driver has an option of the same name; see [Binder].
+const NetworkOption = driveropt.NetworkKey
 
 // rulesOption is the IPAM option that keeps releases without access rules from starting the network's containers.
 const rulesOption = "require-access-rules"
@@ -135,6 +136,9 @@ func (d *driver) requestPool(ctx context.Context, r poolRequest) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if r.Pool == "" && r.SubPool == "" && p.network == "" && d.requiresSelection() {
+		return ticketPool(r.V6), nil
+	}
 	if r.Pool == "" && p.network == "" && d.offers.Add(1) > maxOffers {
 		d.offers.Store(0)
 		return nil, fmt.Errorf("the default subnet %s overlaps a route or a DNS server of this host; pass --subnet %[1]s to use it anyway", standard)
@@ -173,10 +177,16 @@ func (d *driver) requestPool(ctx context.Context, r poolRequest) (any, error) {
 		}
 	}
 	// The network's own address stands for a gateway. It is not used, and Docker reserves no other one for each host.
-	return struct {
-		PoolID, Pool string
-		Data         map[string]string
-	}{p.String(), shown.String(), map[string]string{"com.docker.network.gateway": p.subnet.String()}}, nil
+	return newPoolAnswer(p.String(), shown, p.subnet), nil
+}
+
+type poolAnswer struct {
+	PoolID, Pool string
+	Data         map[string]string
+}
+
+func newPoolAnswer(id string, shown, gateway netip.Prefix) poolAnswer {
+	return poolAnswer{id, shown.String(), map[string]string{"com.docker.network.gateway": gateway.String()}}
 }
 
 type addressRequest struct {
@@ -190,20 +200,20 @@ func (r addressRequest) forGateway() bool {
 }
 
 func (d *driver) requestAddress(ctx context.Context, r addressRequest) (any, error) {
-	p, err := d.parsePool(r.PoolID)
+	ctx, cancel := context.WithTimeout(ctx, addressTimeout)
+	defer cancel()
+	p, err := d.findPool(ctx, r.PoolID)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, addressTimeout)
-	defer cancel()
 	var addr netip.Addr
 	if r.Address != "" {
 		if addr, err = netip.ParseAddr(r.Address); err != nil {
 			return nil, err
 		}
 		p.within = netip.PrefixFrom(addr, addr.BitLen())
-		if p.network != "" && !p.subnet.Contains(addr) {
-			return nil, fmt.Errorf("address %s is not in the subnet %s of network %s", addr, p.subnet, p.network)
+		if !p.subnet.Contains(addr) { // Docker cannot check that against a placeholder
+			return nil, fmt.Errorf("address %s is not in the subnet %s of network %s", addr, p.subnet, cmp.Or(p.network, "default"))
 		}
 	}
 	if _, err := d.resolve(ctx, p, p.subnet.Addr().Is6()); err != nil { // the networks may have changed since requestPool
@@ -236,12 +246,17 @@ func (d *driver) allocate(ctx context.Context, p pool, container string) (netip.
 }
 
 func (d *driver) releaseAddress(ctx context.Context, r addressRequest) (any, error) {
-	p, err := d.parsePool(r.PoolID)
+	addr, err := netip.ParseAddr(r.Address)
 	if err != nil {
 		return nil, err
 	}
-	addr, err := netip.ParseAddr(r.Address)
-	if err != nil || addr == p.subnet.Addr() { // the gateway that requestPool has invented
+
+	// Docker also releases the gateway that requestPool has invented, when it removes the network.
+	if ticket, hasTicket := ticketOf(r.PoolID); hasTicket {
+		if binder, ok := d.net.(Binder); ok && addr == ticket {
+			return empty, binder.Unbind(ticket)
+		}
+	} else if p, err := d.parsePool(r.PoolID); err != nil || addr == p.subnet.Addr() {
 		return empty, err
 	}
 	return empty, d.net.Free(ctx, addr)

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/internal/accesslabel"
 	"github.com/overweave/overweave/examples/weaver/internal/driveropt"
@@ -28,7 +27,7 @@ type networkRequest struct {
 
 // remedy shows how to select the IPAM driver and a named network.
 const remedy = "add `--ipam-driver " + Name + " --ipam-opt " + NetworkOption + "=NAME`, " +
-	"or in a Compose file `ipam: {driver: " + Name + ", options: {" + NetworkOption + ": NAME}}`"
+	"or in a Compose file `ipam: {driver: " + Name + "}` and `driver_opts: {" + driveropt.NetworkKey + ": NAME}`"
 
 func (d *driver) createNetwork(ctx context.Context, r networkRequest) (any, error) {
 	d.offers.Store(0)
@@ -47,10 +46,7 @@ func (d *driver) createNetwork(ctx context.Context, r networkRequest) (any, erro
 		if exemption.DockerOptions.Resembles(key) {
 			return nil, fmt.Errorf("%s is not an option of a network; pass --network name=NETWORK,driver-opt=%[1]s=VALUE to docker run", key)
 		}
-		if strings.EqualFold(key, NetworkOption) {
-			return nil, fmt.Errorf("%s is an option of the IPAM driver, not of the network driver; %s", key, remedy)
-		}
-		if key != driveropt.MulticastKey && key != driveropt.PrefixKey {
+		if key != driveropt.MulticastKey && key != driveropt.PrefixKey && !driveropt.IsSelection(key) {
 			d.log.Warn("Docker network option ignored", "network", r.NetworkID, "option", key)
 		}
 	}
@@ -58,10 +54,14 @@ func (d *driver) createNetwork(ctx context.Context, r networkRequest) (any, erro
 	if err != nil {
 		return nil, err
 	}
+	selection, err := driveropt.Select(given)
+	if err != nil {
+		return nil, err
+	}
 	if err := driveropt.Save(d.options, r.NetworkID, options); err != nil {
 		return nil, err
 	}
-	if err := d.checkCreation(ctx, r); err != nil {
+	if err := d.selectNetwork(ctx, r, selection); err != nil {
 		return nil, errors.Join(err, d.options.Forget(r.NetworkID))
 	}
 	return empty, nil
@@ -76,22 +76,6 @@ func textOptions(options map[string]any) map[string]string {
 		}
 	}
 	return texts
-}
-
-// checkCreation asks a [CreationObserver] about a new network. Docker does not pass on the IPAM options, so
-// the subnet has to identify the named network. The pool may be a placeholder, but the gateway has the real prefix.
-func (d *driver) checkCreation(ctx context.Context, r networkRequest) error {
-	observer, ok := d.net.(CreationObserver)
-	if !ok {
-		return nil
-	}
-	for _, pool := range r.IPv4Data {
-		subnet, _ := netip.ParsePrefix(cmp.Or(pool.Gateway, pool.Pool)) // the zero prefix has no name
-		if name := observer.NameOf(subnet.Masked()); name != "" {
-			return observer.Creating(ctx, r.NetworkID, name)
-		}
-	}
-	return nil
 }
 
 // ParseMulticast parses the value of [MulticastOption]. An empty value enables the option.
@@ -155,7 +139,7 @@ func (d *driver) createEndpoint(ctx context.Context, r endpointRequest) (any, er
 	ctx, cancel := context.WithTimeout(ctx, addressTimeout)
 	defer cancel()
 	if restricter, ok := d.net.(accesslabel.Restricter); ok {
-		if err := restricter.Postpone(ctx); err != nil {
+		if err := restricter.Postpone(ctx, r.NetworkID); err != nil {
 			return nil, err
 		}
 	}

@@ -76,8 +76,8 @@ type Routing struct {
 
 // A Restricter applies the labels of a container before it gets an interface. An error keeps it from starting.
 type Restricter interface {
-	// Postpone is called before an endpoint is created, and fails if Restrict could not learn the labels now. Restrict
-	// would be too late for that: after a failed join, Docker 29 removes the network from the container's settings.
-	Postpone(context.Context) error
+	// Postpone is called before an endpoint is created in a network, and fails if Restrict could not learn the labels now.
+	// Restrict would be too late for that: after a failed join, Docker 29 removes the network from the container's settings.
+	Postpone(ctx context.Context, network string) error
 	Restrict(context.Context, Join) (Routing, error)
 }

@@ -29,6 +29,7 @@ func newLaunch() *cobra.Command {
 
 		// "weave launch", which sets the launch ID, learns of a wrong password from the daemon's exit.
 		c.Supervised = c.Systemd.Socket != "" && c.LaunchID == ""
+		c.Docker.ImplicitDefault = c.LaunchID != "" // scripts for Weave Net create networks without options
 		c.Handover = c.Systemd.Handover(c.Log)
 
 		// "weaver install" and "weaver set" compare these files to find out whether the daemon has to restart.

@@ -108,6 +108,9 @@ func (o Options) WithEndpoint(options map[string]string) (_ Options, err error) 
 
 // IgnoredOfNetwork describes the options of a network that have no effect. mtu is the overlay's MTU.
 func IgnoredOfNetwork(options, ipamOptions map[string]string, mtu int) []string {
+	options = maps.Clone(options)
+	maps.DeleteFunc(options, func(key, _ string) bool { return IsSelection(key) })
+
 	list := unknown(options, append(dockersNetworkKeys, MulticastKey, PrefixKey, MTUKey))
 	for _, key := range slices.Sorted(maps.Keys(ipamOptions)) {
 		if strings.Contains(key, ".") { // the IPAM driver knows or refuses all other options

@@ -48,3 +48,17 @@ func FuzzNames(f *testing.F) {
 		require.False(t, strings.ContainsAny(o.Prefix+o.Interface, "/:% \t\n\x00"))
 	})
 }
+
+// FuzzSelect checks that options never select two networks, and that a selection is not reported as ignored.
+func FuzzSelect(f *testing.F) {
+	f.Add(" Network", "shop", "false")
+	f.Add("network", "shop", "")
+	f.Fuzz(func(t *testing.T, key, name, shared string) {
+		options := map[string]string{key: name, DefaultKey: shared}
+		s, _ := Select(options)
+		require.False(t, s.Default && s.Isolated != "")
+		if s.Isolated != "" {
+			require.Empty(t, IgnoredOfNetwork(options, nil, 1376))
+		}
+	})
+}

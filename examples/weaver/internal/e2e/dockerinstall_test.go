@@ -213,7 +213,7 @@ func settingsByHand(m *machine) {
 func uninstallInSteps(m *machine) {
 	t := m.t
 	require.NoError(t, m.Import(m.context(), "busybox", "sleep 999"))
-	m.sh("docker run -d --name web --network weave busybox; docker network create --driver weavemesh --ipam-driver weavemesh shop")
+	m.sh("docker run -d --name web --network weave busybox; docker network create --driver weavemesh --ipam-driver weavemesh --opt default-network shop")
 
 	m.refuses("weaver set --unset plugin", `need: shop, weave \(containers: web\); remove them first`)
 	require.Contains(t, m.sh("weaver set --unset plugin --force"), "docker-plugin-off")

@@ -33,7 +33,7 @@ func TestDockerIPv6(t *testing.T) {
 		b.reaches("db", web.String())
 		waitFor(t, func() bool { return slices.Contains(a.addressesOf("db.weave.local."), db) })
 
-		b.run("docker", "network", "create", "--driver", "weavemesh", "--ipam-driver", "weavemesh", "--ipv6", "six")
+		b.run("docker", "network", "create", "--driver", "weavemesh", "--ipam-driver", "weavemesh", "--opt", "default-network", "--ipv6", "six")
 		b.run("docker", "run", "-d", "--name", "cache", "--hostname", "cache.weave.local", "--network", "six", "busybox", "sleep", "1000")
 		cache := address6(b, "cache")
 		a.reaches("web", cache.String())

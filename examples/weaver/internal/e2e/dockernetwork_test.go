@@ -76,7 +76,7 @@ func TestDockerNetwork(t *testing.T) {
 		h.run("docker", "network", "prune", "--force")
 		h.hasNetwork()
 		create := func(args ...string) string {
-			return h.run("docker", append([]string{"network", "create", "--driver", "weavemesh", "--ipam-driver", "weavemesh"}, args...)...)
+			return h.run("docker", append([]string{"network", "create", "--driver", "weavemesh", "--ipam-driver", "weavemesh", "--opt", "default-network"}, args...)...)
 		}
 		create("--subnet", "10.40.0.0/16", "--ip-range", "10.40.3.0/24", "--aux-address", "printer=10.40.3.1", "own")
 		create("--subnet", "10.41.0.0/16", "--opt", "works.weave.multicast", "many")

@@ -103,7 +103,7 @@ func (r *outageRig) setUp() {
 	go func() { _ = dns.ActivateAndServe(nil, upstream, dns.HandlerFunc(r.serveImpostor)) }()
 	for _, h := range []*host{a, b} {
 		h.run("docker", "network", "create", "-d", "weavemesh", "--ipam-driver", "weavemesh", "--ipam-opt", "network=shop", "--subnet", "10.40.0.0/24", "shop")
-		h.run("docker", "network", "create", "-d", "weavemesh", "--ipam-driver", "weavemesh", "--subnet", "10.33.0.0/24", "common") // not isolated
+		h.run("docker", "network", "create", "-d", "weavemesh", "--ipam-driver", "weavemesh", "--opt", "default-network", "--subnet", "10.33.0.0/24", "common")
 	}
 	b.run("docker", "run", "-d", "--name", "app", "--network", "shop", "busybox", "sh", "-c", "echo backend > /tmp/index.html; exec httpd -f -h /tmp")
 	dir := filepath.Join(a.dir, "nginx")

@@ -33,10 +33,15 @@ services:
 networks:
   default:
     driver: weavemesh
+    driver_opts:
+      network: ${COMPOSE_PROJECT_NAME}
     internal: ${INTERNAL}
     ipam:
       driver: weavemesh
-      options:
+`
+
+// ipamOptions completes projectFile. Compose 2.0 to 5.1 drops this part.
+const ipamOptions = `      options:
         network: ${COMPOSE_PROJECT_NAME}
 `
 
@@ -61,7 +66,8 @@ func (h *host) dockerTenant(container string) *tenant {
 }
 
 // TestDockerProjects runs two Compose projects with the same service names on two hosts. The project blog
-// has an internal network, and the host a is exposed, so that its route overlaps every subnet.
+// has an internal network, and the host a is exposed, so that its route overlaps every subnet. On each host, one
+// project lacks the IPAM option.
 //
 //	a: shop-web, blog-web === shop-db, blog-db :b
 func TestDockerProjects(t *testing.T) {
@@ -95,7 +101,11 @@ func testProjects(t *testing.T, a, b *host, mode, carrier string) {
 	waitFor(t, func() bool { return len(a.report().Bridge.Addresses) > 0 })
 	compose := func(h *host, project string, args ...string) {
 		file := filepath.Join(h.dir, "compose.yaml")
-		require.NoError(t, os.WriteFile(file, []byte(projectFile), 0o644))
+		text := projectFile
+		if (h == a) == (project == "shop") {
+			text += ipamOptions
+		}
+		require.NoError(t, os.WriteFile(file, []byte(text), 0o644))
 		internal := map[string]string{"shop": "INTERNAL=false", "blog": "INTERNAL=true"}[project]
 		h.run("env", append([]string{internal, docker.Compose, "-f", file, "-p", project}, args...)...)
 	}
@@ -121,6 +131,7 @@ func testProjects(t *testing.T, a, b *host, mode, carrier string) {
 	b.reaches("blog-db-1", "web")
 	require.NotContains(t, lookUp("blog-web-1", "db.shop.weave.local."), shopDB)
 	requireApart(t, pairs...)
+	require.Empty(t, slices.Concat(a.report().NetworkWarnings, b.report().NetworkWarnings))
 	testRollingUpdate(t, a, b)
 
 	// A container may join several networks, and still gets the names of Docker's own networks.
@@ -135,18 +146,27 @@ func testProjects(t *testing.T, a, b *host, mode, carrier string) {
 	a.run("docker", "run", "-d", "--name", "dual", "--network", "six", "busybox", "sleep", "1000")
 	waitFor(t, func() bool { return len(b.addressesOf("dual.six.weave.local.")) == 2 })
 
+	b.run("docker", "network", "create", "-d", "weavemesh", "--ipam-driver", "weavemesh", "--opt", "network=six", "--ipv6", "six")
+	b.run("docker", "run", "-d", "--name", "second", "--network", "six", "busybox", "sleep", "1000")
+	waitFor(t, func() bool { return len(a.addressesOf("second.six.weave.local.")) == 2 })
+	b.reaches("second", "dual")
+
 	a.stop(daemon, syscall.SIGKILL)
 	a.start(flags...)
+	a.run("docker", "restart", "-t0", "blog-web-1")
 	a.reaches("blog-web-1", "db")
 	a.reaches("shop-web-1", "cache")
 
 	for says, args := range map[string][]string{
-		"--ipam-driver weavemesh":          nil,
-		"is an option of the IPAM driver":  {"--ipam-driver", "weavemesh", "--subnet", "10.33.0.0/24", "--opt", "network=x"},
-		"unknown IPAM option":              {"--ipam-driver", "weavemesh", "--ipam-opt", "netwrok=x"},
-		"belongs to the isolated network":  {"--ipam-driver", "weavemesh", "--subnet", pairs[0][0].att.Addresses[0].Masked().String()},
-		"shop_default already uses":        {"--ipam-driver", "weavemesh", "--ipam-opt", "network=shop"},
-		"already exists with the subnets ": {"--ipam-driver", "weavemesh", "--ipam-opt", "network=shop", "--subnet", "10.33.0.0/24"},
+		"--ipam-driver weavemesh":           nil,
+		"names no isolated network":         {"--ipam-driver", "weavemesh"},
+		"would not be isolated":             {"--ipam-driver", "weavemesh", "--subnet", "10.33.0.0/24"},
+		"blog_default already uses":         {"--ipam-driver", "weavemesh", "--opt", "network=blog"},
+		"needs the IPAM option network too": {"--ipam-driver", "weavemesh", "--subnet", "10.33.0.0/24", "--opt", "network=x"},
+		"unknown IPAM option":               {"--ipam-driver", "weavemesh", "--ipam-opt", "netwrok=x"},
+		"belongs to the isolated network":   {"--ipam-driver", "weavemesh", "--subnet", pairs[0][0].att.Addresses[0].Masked().String()},
+		"shop_default already uses":         {"--ipam-driver", "weavemesh", "--ipam-opt", "network=shop"},
+		"already exists with the subnets ":  {"--ipam-driver", "weavemesh", "--ipam-opt", "network=shop", "--subnet", "10.33.0.0/24"},
 	} {
 		out, err := a.docker.Command(t.Context(), "docker", slices.Concat([]string{"network", "create", "-d", "weavemesh"}, args, []string{"bad"})...).CombinedOutput()
 		require.Error(t, err)

@@ -23,6 +23,7 @@ func TestDockerRollback(t *testing.T) {
 	host2 := c.hosts[1]
 	for _, m := range c.hosts {
 		require.NoError(t, os.WriteFile(m.Path("/root/Downloads/weaver-released"), released, 0o755))
+		m.sh("sed -i /driver_opts:/,+1d /srv/shop/compose.yaml") // the earlier release refuses the driver option
 	}
 	c.start("Downloads/weaver-released", "Downloads/weaver-released")
 

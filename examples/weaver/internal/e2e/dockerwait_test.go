@@ -21,7 +21,7 @@ func TestDockerWaitsForAddress(t *testing.T) {
 		resetAfterTest(t, h)
 		daemon := h.start()
 		h.hasNetwork()
-		h.sh("docker network create -d weavemesh --ipam-driver weavemesh --subnet 10.32.200.0/30 tiny")
+		h.sh("docker network create -d weavemesh --ipam-driver weavemesh --opt default-network --subnet 10.32.200.0/30 tiny")
 		h.sh("docker run -d --name one --network tiny" + sleeper)
 		h.sh("docker run -d --name two --network tiny" + sleeper)
 		h.sh("docker create --name app --network tiny --restart always" + sleeper)

@@ -34,12 +34,14 @@ type access struct {
 	began   time.Time
 	wake    chan struct{} // wakes the starter
 
+	optionalAPI bool // as in Config
+
 	ctx      context.Context // ends with close
 	cancel   context.CancelFunc
 	awaiting sync.WaitGroup // for namespaces that Docker has not created yet
 
 	mu       sync.Mutex
-	labelled bool               // the value of labelledKey
+	labels   labelUse
 	findings map[string]finding // by the ID of the container
 }
 
@@ -48,9 +50,7 @@ var _ accesslabel.Restricter = (*network)(nil)
 func newAccess(s Daemon) *access {
 	a := &access{core: s, began: time.Now(), wake: make(chan struct{}, 1), findings: map[string]finding{}}
 	a.ctx, a.cancel = context.WithCancel(context.Background())
-	if _, err := s.Load(labelledKey, &a.labelled); err != nil {
-		a.labelled = true // until Docker has listed its containers
-	}
+	a.labels = loadLabelUse(s)
 	return a
 }
 
@@ -73,7 +73,7 @@ func (a *access) Restrict(ctx context.Context, j accesslabel.Join) (routing acce
 	if err != nil {
 		return routing, err
 	}
-	if err := a.setLabelled(true); err != nil {
+	if err := a.setLabelUse(someLabels); err != nil {
 		return routing, err
 	}
 	id, known := a.core.Ext().Endpoints.OfPort(plugin.HostPort(j.Endpoint))

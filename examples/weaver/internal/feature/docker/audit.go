@@ -39,7 +39,7 @@ func (a *access) ContainerRunning(ctx context.Context, c container.InspectRespon
 	if c.Config == nil || c.HostConfig == nil || !accesslabel.Present(c.Config.Labels) {
 		return
 	}
-	_ = a.setLabelled(true) // the next event tries again
+	_ = a.setLabelUse(someLabels) // the next event tries again
 	ns, err := namespace.Identify(fmt.Sprintf("/proc/%d/ns/net", c.State.Pid))
 	if owner := namespace.ContainerID(c.State.Pid); err != nil || owner != "" && owner != c.ID { // it has exited, or runs on another host
 		return

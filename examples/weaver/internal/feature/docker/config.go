@@ -16,9 +16,11 @@ import (
 // Config configures the connection to a Docker engine. With the zero value the daemon does not use
 // Docker. The public type daemon.Docker has the same fields, and documents them.
 type Config struct {
-	API          string
-	Plugin       bool
-	PluginSocket string
+	API             string
+	OptionalAPI     bool
+	Plugin          bool
+	PluginSocket    string
+	ImplicitDefault bool
 
 	Proxy                              bool
 	Listen                             []string
@@ -87,7 +89,8 @@ func (c Config) Gaps() (gaps []api.ProtectionGap) {
 
 // AddFlags defines the flags of launch for Docker, which set c. Names and defaults are the same as in Weave Net.
 func (c *Config) AddFlags(s *userinput.FlagSet) {
-	userinput.Var(s, &c.API, "docker-api", "", "address of Docker's API (default: $DOCKER_HOST or Docker's socket)", input.Text)
+	userinput.Var(s, &c.API, "docker-api", "", "address of Docker's API (default: $DOCKER_HOST or Docker's socket); "+
+		"if empty, containers start without their access rules while that default is unreachable", input.Text)
 	s.BoolVar(&c.Plugin, "plugin", false, "provide the Docker network driver "+plugin.Name)
 	userinput.Var(s, &c.PluginSocket, "plugin-mesh-socket", "", "socket on which Docker calls the driver (default: in Docker's plugin directory)", input.Text)
 	userinput.Var(s, &c.Bridge, "docker-bridge", "docker0", "name of Docker's bridge", input.DeviceName)
@@ -109,6 +112,7 @@ func (c *Config) AddFlags(s *userinput.FlagSet) {
 	s.BoolVar(&c.WithoutDNS, "without-dns", false, "do not register containers in DNS or set their name server")
 	s.BoolVar(&c.NoMulticastRoute, "no-multicast-route", false, "do not add a multicast route to containers")
 	s.OnRead(func() (err error) {
+		c.OptionalAPI = s.Changed("docker-api") && c.API == ""
 		c.Listen, err = userinput.ParseList("listen", *listen, input.Text)
 		return err
 	})

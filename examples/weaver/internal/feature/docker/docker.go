@@ -91,6 +91,7 @@ func (f *Feature) Init(s Daemon) error {
 		return err
 	}
 	networks.known, f.endpoints = f.known, networks.endpoints
+	networks.implicitDefault, networks.optionalAPI = c.ImplicitDefault, c.OptionalAPI
 	if c.Plugin {
 		s.Mux().Handle(plugin.Path, http.StripPrefix(strings.TrimSuffix(plugin.Path, "/"), plugin.Handler(networks, options, s.Log())))
 		subnet = s.Config().DefaultSubnet
@@ -147,9 +148,20 @@ func (f *Feature) problems() []problem.Problem {
 	list := problems.OfDocker(f.warnings())
 	if f.watcher.Connected().IsZero() {
 		host := f.watcher.API().DaemonHost()
-		list = append(list, problems.DockerUnreachable.New(host, "not connected to Docker at %s, so its containers get no names", host))
+		list = append(list, problems.DockerUnreachable.New(host, "not connected to Docker at %s, so %s", host, f.withoutAPI()))
 	}
 	return list
+}
+
+// withoutAPI describes what happens to containers while the daemon cannot reach Docker's API.
+func (f *Feature) withoutAPI() string {
+	switch {
+	case !f.cfg.Plugin:
+		return "its containers get no names"
+	case f.access.ignoresLabels():
+		return "its containers get no names, and start without their access rules because --docker-api is empty"
+	}
+	return "its containers get no names, and may not start in the driver's networks"
 }
 
 // orphans reports the containers that a previous run has attached through the plugin.

@@ -16,8 +16,8 @@ import (
 	dockernetwork "github.com/moby/moby/api/types/network"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	engine "github.com/overweave/overweave/examples/weaver/docker"
 	"github.com/overweave/overweave/examples/weaver/docker/plugin"
-	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/examples/weaver/internal/accesslabel"
 	"github.com/overweave/overweave/examples/weaver/internal/driveropt"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -96,11 +96,7 @@ func (n dockerNetwork) ipRange() netip.Prefix {
 func parseNetworks(summaries []dockernetwork.Summary) (list []dockerNetwork) {
 	for _, s := range summaries {
 		n := dockerNetwork{id: s.ID, name: s.Name, internal: s.Internal, pools: s.IPAM.Config, options: s.Options, ipamOptions: s.IPAM.Options, labels: s.Labels}
-		for key, value := range s.IPAM.Options {
-			if strings.EqualFold(input.Trim(key), plugin.NetworkOption) {
-				n.isolated = strings.ToLower(input.Trim(value))
-			}
-		}
+		n.isolated = engine.IsolatedNetwork(s)
 		if s.Driver == plugin.Name {
 			list = append(list, n)
 		}
@@ -181,7 +177,7 @@ func (k *knownNetworks) ignoredOptions(mtu int) (list []string) {
 }
 
 // remedyShared says how to give each Docker network its own isolated network.
-const remedyShared = "give each Docker network its own value for the IPAM option " + plugin.NetworkOption
+const remedyShared = "give each Docker network its own value for the option " + plugin.NetworkOption
 
 // create accepts a new Docker network for an isolated network, unless that has a Docker network on this host already.
 func (k *knownNetworks) create(ctx context.Context, id, isolated string) error {

@@ -3,6 +3,7 @@ package docker
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/netip"
 
 	dockernetwork "github.com/moby/moby/api/types/network"
@@ -20,8 +21,10 @@ func (n *network) NamedSubnet(ctx context.Context, name string, want netip.Prefi
 	if n.core.Networks() == nil {
 		return want, core.ErrNoNetworks
 	}
-	if reason := n.core.Host().Status().Unisolated; reason != "" {
-		return want, fmt.Errorf("%w: this host cannot isolate networks: %s", node.ErrUnsupported, reason)
+	if host := n.core.Host(); host != nil { // a simulated host has none
+		if reason := host.Status().Unisolated; reason != "" {
+			return want, fmt.Errorf("%w: this host cannot isolate networks: %s", node.ErrUnsupported, reason)
+		}
 	}
 	request := named.Network{Name: name, Subnet: want}
 	if v6 {
@@ -59,7 +62,14 @@ func (n *network) Creating(ctx context.Context, id, name string) error {
 func (n *network) Deleted(id string) { n.known.deleted(id) }
 
 // SetDockerNetworks is the optional method of [engine.Networks].
-func (n *network) SetDockerNetworks(list []dockernetwork.Summary) { n.known.set(list) }
+func (n *network) SetDockerNetworks(list []dockernetwork.Summary) {
+	n.known.set(n.withDefaultSubnets(list))
+
+	// Tickets that are missing from the list stay, because their networks may be newer than the list.
+	if err := n.tickets.change(func(stored map[string]string) { maps.Copy(stored, ticketsIn(list)) }); err != nil {
+		n.core.Log().Warn("networks of Docker's address pools not stored", "err", err)
+	}
+}
 
 // Joined implements [plugin.JoinObserver]. It gives the container its DNS server and its rules for
 // services before the first process starts.

@@ -37,6 +37,9 @@ type network struct {
 	endpoints  *endpointTable
 	hostsFiles hostsFiles
 
+	tickets         *storedMap[string] // the record ticketsKey
+	implicitDefault bool               // as in Config
+
 	mu       sync.Mutex
 	reserved map[netip.Addr]time.Time // when an address without an endpoint was reserved: for a new container, or as the user asked
 }
@@ -45,6 +48,7 @@ func newNetwork(s Daemon) *network {
 	return &network{
 		core: s, access: newAccess(s), reserved: map[netip.Addr]time.Time{},
 		leases: loadLeases(s, s.Log()), endpoints: loadEndpoints(s.Attachments().List()), hostsFiles: hostsFiles{s},
+		tickets: loadMap[string](s, ticketsKey),
 	}
 }
 
