@@ -8,10 +8,11 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/accesslabel"
 )
 
 // routesLabel is the container label that selects the container's routes, like `weaver attach --routes`.
-const routesLabel = "overweave.routes"
+const routesLabel = accesslabel.Routes
 
 func routesOf(labels map[string]string) string {
 	return strings.ToLower(input.Trim(labels[routesLabel]))

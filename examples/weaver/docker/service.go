@@ -13,10 +13,11 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/accesslabel"
 )
 
 // serviceLabel is the container label that names the service of which the container is a backend.
-const serviceLabel = "overweave.service"
+const serviceLabel = accesslabel.Service
 
 // serviceOf returns the service of which a container is a backend, or "".
 //

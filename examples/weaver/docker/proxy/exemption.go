@@ -7,6 +7,7 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 
+	"github.com/overweave/overweave/examples/weaver/internal/accesslabel"
 	"github.com/overweave/overweave/examples/weaver/internal/exemption"
 )
 
@@ -15,7 +16,7 @@ import (
 //
 // The value is the ID of the container's image. That ID is a hash over the image's labels, so no image can contain
 // the right value, not even an image that was committed from such a container.
-const imageLabel = "overweave.exempt-image"
+const imageLabel = accesslabel.ExemptImage
 
 // setExemptions validates the labels for exemptions in a request, and keeps the labels of the image from counting.
 func (c object) setExemptions(imageID string, imageLabels map[string]string) error {

@@ -36,5 +36,6 @@ func FuzzResembles(f *testing.F) {
 	f.Add("overweave.allow-to")
 	f.Fuzz(func(t *testing.T, key string) {
 		require.Equal(t, Resembles(key), Resembles(" "+key+"_"))
+		require.Equal(t, SuggestsRestriction(key), SuggestsRestriction(" "+key+"_"))
 	})
 }

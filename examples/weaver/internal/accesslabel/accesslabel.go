@@ -19,9 +19,10 @@ const From, To = "overweave.allow-from", "overweave.allow-to"
 // Lists are the access rules of a container. A list is nil if its label is missing or has the value "any".
 type Lists struct{ From, To *allow.List }
 
-// Present reports whether a container has labels for access rules, which may be invalid.
+// Present reports whether a container has labels for access rules, which may be invalid, or a misspelled label that
+// [Parse] refuses.
 func Present(labels map[string]string) bool {
-	return slices.ContainsFunc(slices.Collect(maps.Keys(labels)), accesskey.Resembles)
+	return slices.ContainsFunc(slices.Collect(maps.Keys(labels)), func(key string) bool { return accesskey.Resembles(key) || isNearMiss(key) })
 }
 
 // Parse returns the lists of a container. A misspelled label is an error, because it would leave the container open.
@@ -29,6 +30,12 @@ func Parse(labels map[string]string) (l Lists, err error) {
 	if err := accesskey.Check("label", maps.Keys(labels), "write "+From+" or "+To, From, To); err != nil {
 		return l, err
 	}
+	for _, key := range Unknown(labels) {
+		if isNearMiss(key) {
+			return l, fmt.Errorf("unknown label %.100q would leave the container unrestricted; write %s, %s or %s", key, From, To, Routes)
+		}
+	}
+
 	if l.From, err = parse(labels, From); err != nil {
 		return Lists{}, err
 	}

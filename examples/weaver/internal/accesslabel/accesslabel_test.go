@@ -19,10 +19,21 @@ func TestParse(t *testing.T) {
 		`unknown label "weave.allow-to"`:                 {"weave.allow-to": "db"},
 		`unknown label "allow_from"`:                     {"allow_from": "db"},
 		`unknown label "overweave.allowto"`:              {"overweave.allowto": "db"},
+		`unknown label "overweave.alow-form"`:            {"overweave.alow-form": "db"},
+		`unknown label "overweave.deny"`:                 {"overweave.deny": "db"},
+		`unknown label "overweave.only-from"`:            {"overweave.only-from": "db"},
+		`unknown label "overweave.route"`:                {"overweave.route": "exit"},
+		`unknown label "Overweave.Routes"`:               {"Overweave.Routes": "exit"},
 		`unknown label "Overweave.Allow-To "`:            {"Overweave.Allow-To ": "db"},
 	} {
 		require.True(t, Present(labels), says)
 		_, err := Parse(labels)
 		require.ErrorContains(t, err, says)
 	}
+}
+
+func TestUnknown(t *testing.T) {
+	labels := map[string]string{Routes: "exit", Service: "app", "overweave.services": "app", "overweave.owner": "me", "traefik.route": "web"}
+	require.Equal(t, []string{"overweave.owner", "overweave.services"}, Unknown(labels))
+	require.False(t, Present(labels), "these labels must not keep a container from starting")
 }

@@ -79,8 +79,20 @@ func TestDockerRules(t *testing.T) {
 		h := hosts[0]
 		resetAfterTest(t, h)
 		upstream := h.addSite()
+
+		t.Log("without Docker's API, a container waits for its labels to be read")
+		blind := h.start("--docker-api", "unix:///run/other.sock")
+		h.isolatedNetwork("early")
+		h.failsWith("correct the daemon's --docker-api",
+			"docker run -d --name early --network early --restart always --stop-signal KILL -l overweave.allow-from=none busybox sleep 1000")
+		h.stop(blind, syscall.SIGTERM)
+
 		daemon := h.startProxy(upstream)
 		h.hasNetwork()
+		h.awaitPrints("true", "docker inspect -f {{.State.Running}} early")
+		require.NotEmpty(t, h.dockerTenant("early").att.AllowFrom)
+		h.run("docker", "rm", "-f", "early")
+
 		h.run(docker.Compose, "-f", h.writeFile("compose.yaml", restrictedProject), "-p", "shop", "up", "-d")
 		requireRestricted(h, 1)
 		h.failsWith("NXDOMAIN", "docker exec shop-job-1 nslookup -type=a secret.example.")
@@ -154,6 +166,8 @@ func testDockerRuleRefusals(h *host) {
 		"run --network shop_default -l overweave.allow_to=db":              `unknown label "overweave.allow_to"`,
 		"run --network shop_default -l overweave.allow-to=db -p 8080:80":   "published ports",
 		"run --network weave -l overweave.allow-to=partner.example":        "weaver expose",
+		"run --network shop_default -l overweave.route=exit":               `unknown label "overweave.route"`,
+		viaProxy + " run -l overweave.alow-form=none":                      `unknown label "overweave.alow-form"`,
 		viaProxy + " run -l overweave.allow-to=db":                         "Docker's bridge would bypass the rules",
 		viaProxy + " run -l overweave.allow-from=10.32.0.1/12 --name rule": "host bits",
 	} {
@@ -166,6 +180,12 @@ func testDockerRuleRefusals(h *host) {
 		h.awaitWarning("container " + name + " was stopped")
 		h.awaitPrints("false", "docker inspect -f {{.State.Running}} "+name)
 	}
+
+	h.t.Log("other labels without effect are listed")
+	h.run("sh", "-c", "docker run -d --name misspelled --network side --stop-signal KILL -l overweave.alow-form=none busybox sleep 1000")
+	h.run("sh", "-c", "docker run -d --name unknown --network shop_default --stop-signal KILL -l overweave.private=true busybox sleep 1000")
+	h.awaitWarning(`not on the overlay, and its labels are invalid: unknown label "overweave.alow-form"`)
+	h.awaitWarning(`["overweave.private"] of container unknown have no effect`)
 
 	h.t.Log("the proxy and the attach command read the labels too")
 	weaver := func(args string) string { return weaverPath(h.t) + " " + args + " --http-addr " + h.socket() }

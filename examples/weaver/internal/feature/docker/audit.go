@@ -36,18 +36,30 @@ var errUnattached = errors.New("it is not on the overlay")
 // If the labels cannot be enforced, ContainerRunning stops a container that has started during this run of the daemon.
 // It only reports an older container, so that upgrading the daemon does not cause an outage.
 func (a *access) ContainerRunning(ctx context.Context, c container.InspectResponse) {
-	if c.Config == nil || c.HostConfig == nil || !accesslabel.Present(c.Config.Labels) {
+	if c.Config == nil || c.HostConfig == nil {
 		return
 	}
-	_ = a.setLabelUse(someLabels) // the next event tries again
+	restricted, unknown := accesslabel.Present(c.Config.Labels), accesslabel.Unknown(c.Config.Labels)
+	if restricted {
+		_ = a.setLabelUse(someLabels) // the next event tries again
+	} else if len(unknown) == 0 {
+		return
+	}
+
 	ns, err := namespace.Identify(fmt.Sprintf("/proc/%d/ns/net", c.State.Pid))
 	if owner := namespace.ContainerID(c.State.Pid); err != nil || owner != "" && owner != c.ID { // it has exited, or runs on another host
 		return
 	}
 	name := strings.TrimPrefix(c.Name, "/")
 	started, _ := time.Parse(time.RFC3339Nano, c.State.StartedAt) // an invalid time counts as old
+	if restricted {
+		err = a.enforce(ctx, c, ns)
+	}
+
 	var f finding
-	switch err := a.enforce(ctx, c, ns); {
+	switch {
+	case err == nil && len(unknown) > 0:
+		f = finding{text: fmt.Sprintf("the unknown labels %.100q of container %s have no effect", unknown, name), ns: ns}
 	case err == nil:
 		a.ContainerRemoved(c.ID)
 		return
@@ -77,6 +89,9 @@ func (a *access) kill(ctx context.Context, id string) (ok bool) {
 func (a *access) enforce(ctx context.Context, c container.InspectResponse, ns namespace.Ref) error {
 	interfaces := a.core.Ext().Endpoints.InNamespace(ns.Identity)
 	lists, err := accesslabel.Parse(c.Config.Labels)
+	if len(interfaces) == 0 && err != nil {
+		return fmt.Errorf("%w, and its labels are invalid: %w", errUnattached, err)
+	}
 	if len(interfaces) == 0 {
 		// Without outbound rules or without a network, the container may be waiting for `weaver attach`.
 		if mode := c.HostConfig.NetworkMode; lists.To == nil || mode.IsNone() || mode.IsContainer() || namespace.IsOwn(ns.Path) {
