@@ -85,8 +85,11 @@ type Attachment struct {
 	// AllowAddresses are further addresses and subnets from which the container may send, such as a floating address.
 	// They are not put on the interface. There may be 32 of them.
 	AllowAddresses []netip.Prefix
-	// Router exempts the container from [Config.RAGuard] and [Config.SpoofGuard].
+	// Router exempts the container from the address guard, the RA guard and [Config.SpoofGuard].
 	Router bool
+	// NoDefaultGuards is for a running container that was attached before [Config.AddressRanges] was set, or by another
+	// program. It has no address guard, and has the RA guard only with [Config.RAGuard] or [Config.IPv6].
+	NoDefaultGuards bool
 	// Network, if valid, makes the container a member of the named network with this IPv4 subnet; see
 	// [Config.Networks]. Addresses must include an address in the subnet. The first such address determines
 	// the MAC address, so leave MAC nil. The MAC address of another member is replaced, and any other MAC address
@@ -116,11 +119,12 @@ func (a Attachment) forEngine() engine.Attachment {
 			Hairpin:          a.Hairpin,
 			Moved:            a.Moved,
 		},
-		Network:        a.Network,
-		AllowAddresses: a.AllowAddresses,
-		Router:         a.Router,
-		IngressQdisc:   a.IngressQdisc,
-		Protect:        a.Protect,
+		Network:         a.Network,
+		AllowAddresses:  a.AllowAddresses,
+		Router:          a.Router,
+		NoDefaultGuards: a.NoDefaultGuards,
+		IngressQdisc:    a.IngressQdisc,
+		Protect:         a.Protect,
 	}
 }
 
@@ -156,7 +160,7 @@ func (h *Host) Attach(ctx context.Context, a Attachment) (mac net.HardwareAddr, 
 
 // Prepare is like Attach for a container runtime that configures the interface itself, as Docker does
 // for network plugins. It leaves the container's end on the host under the name a.Interface, and
-// ignores the namespace and routes. It uses the addresses for [Config.SpoofGuard], a.Network and conntrack.
+// ignores the namespace and routes. It uses the addresses for the guards, a.Network and conntrack.
 // It fails if either end exists.
 //
 // If the result differs from a.MAC, the port drops the interface's frames while the interface has any other MAC

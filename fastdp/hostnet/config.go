@@ -72,16 +72,20 @@ type Config struct {
 	// it if you attach containers with IPv6 addresses. It requires an MTU of at least 1280.
 	IPv6 bool
 
-	// RAGuard drops IPv6 router advertisements from containers, which could otherwise make themselves
-	// the default gateway of all other containers. It is on by default if IPv6 is set, unless NoRAGuard
-	// is set. [Attachment.Router] exempts a container. The guard needs a Linux bridge and nftables
-	// support for bridges; without them, [Status.Unguarded] says so.
+	// AddressRanges turns on the address guard. Inside the IPv4 and IPv6 ranges that it returns, a container may use only
+	// the Addresses and AllowAddresses in the latest call of Attach or Prepare. That covers IP packets, ARP and neighbour
+	// discovery. The function is called like NetworksExist, and also by Open. After a restart, list the containers in
+	// Attached. The guard needs tc filters or nftables on a Linux bridge; without both, [Status.Unguarded] says so.
+	AddressRanges func() []netip.Prefix
+	// The RA guard drops IPv6 router advertisements from containers, which could otherwise make themselves
+	// the default gateway of all other containers. It is on unless NoRAGuard is set, and has the same requirements as
+	// the address guard. RAGuard, which IPv6 implies, extends it to containers with [Attachment.NoDefaultGuards].
 	RAGuard, NoRAGuard bool
-	// SpoofGuard drops frames from a container unless they use the MAC address that its interface had
-	// when it was attached, and one of the Addresses in the latest call of Attach or Prepare. It also drops
+	// SpoofGuard is the strict form of the address guard. It drops frames from a container unless they use the MAC
+	// address that its interface had when it was attached, and one of its Addresses or AllowAddresses. It also drops
 	// VLAN tags, protocols other than IP and ARP, and unicast from IPv6 link-local addresses except
-	// ICMPv6. A container that forwards packets or has a floating address needs [Attachment.Router].
-	// Open fails if the guard is not supported.
+	// ICMPv6. A container that forwards packets needs [Attachment.Router].
+	// Open fails without nftables on a Linux bridge.
 	SpoofGuard bool
 
 	// Networks turns on the isolation of named networks (package ipam/network). It is the IPv4 range that
@@ -114,8 +118,8 @@ type Config struct {
 
 	// Attached lists containers that were attached before Open. The Host finds the ports that it
 	// created by itself, so you need this field only to adopt another program's ports and to restore
-	// Hairpin after a repair and Router after a restart, and to turn SpoofGuard on for containers that
-	// are already attached. Only the fields Port, Hairpin, Router, Addresses and Network are used, and
+	// Hairpin after a repair, and the guards' view of each container after a restart. Only the fields Port, Hairpin,
+	// Router, NoDefaultGuards, Addresses, AllowAddresses and Network are used, and
 	// DHCP, Gateway and Existing for virtual machines. Leave Addresses nil if they are unknown; an empty list
 	// says that the container has no address.
 	Attached []Attachment
@@ -166,7 +170,7 @@ func (c Config) withDefaults() (Config, error) {
 	if c.CheckVXLAN == nil {
 		c.CheckVXLAN = func() error { return nil }
 	}
-	c.RAGuard = c.RAGuard || c.IPv6 && !c.NoRAGuard
+	c.RAGuard = c.RAGuard || (c.IPv6 && !c.NoRAGuard)
 	c.Bridge = cmp.Or(c.Bridge, DefaultBridge)
 	c.DockerBridge = cmp.Or(c.DockerBridge, defaultDockerBridge)
 	c.PeerPort = cmp.Or(c.PeerPort, fastdp.DefaultPort-1)
@@ -192,6 +196,7 @@ func (c Config) forEngine() (engine.Config, error) {
 			Bridge:     c.Bridge,
 			PeerPort:   c.PeerPort,
 			RAGuard:    c.RAGuard,
+			NoRAGuard:  c.NoRAGuard,
 			SpoofGuard: c.SpoofGuard,
 			NoBackstop: c.NoBackstop,
 			Networks:   c.Networks,
@@ -216,6 +221,7 @@ func (c Config) forEngine() (engine.Config, error) {
 		AllowDockerBridge: c.AllowDockerBridge,
 		GuardPeerPorts:    c.GuardPeerPorts,
 		NetworksExist:     c.NetworksExist,
+		Ranges:            c.AddressRanges,
 		Attached:          attached,
 	}, nil
 }

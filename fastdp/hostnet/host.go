@@ -113,6 +113,10 @@ func (h *Host) Close() error {
 	return h.engine().Close()
 }
 
+// GuardDrops returns how many frames the address guard, the RA guard and the spoof guard have dropped. It reads the
+// kernel's counters, so it misses the frames that a container has sent between the previous call and its exit.
+func (h *Host) GuardDrops() uint64 { return h.engine().Gate().GuardDrops() }
+
 // Status describes a [Host].
 type Status struct {
 	Bridge   string `json:"bridge"`
@@ -124,7 +128,7 @@ type Status struct {
 	Port     string `json:"port"`               // how the switch is connected, such as "tap" or "packet socket"
 	Fallback string `json:"fallback,omitempty"` // why a faster mode or port is not used
 
-	Unguarded  string `json:"unguarded,omitempty"`  // why Config.RAGuard or Config.GuardPeerPorts has no effect
+	Unguarded  string `json:"unguarded,omitempty"`  // why the address guard, the RA guard or Config.GuardPeerPorts has no effect
 	Unisolated string `json:"unisolated,omitempty"` // why Config.Networks has no effect
 	Unfiltered string `json:"unfiltered,omitempty"` // why the firewall cannot fully guard encrypted tunnels
 	Unbacked   string `json:"unbacked,omitempty"`   // why a protection would not survive a flush of nftables
@@ -166,7 +170,7 @@ func (h *Host) Status() Status {
 		Adopted:    bridge.Adopted,
 		Port:       bridge.Kind,
 		Fallback:   bridge.Note,
-		Unguarded:  strings.ReplaceAll(errorText(errors.Join(e.Gate().Unguarded, e.UnguardedPeers())), "\n", "; "),
+		Unguarded:  strings.ReplaceAll(errorText(errors.Join(e.Gate().Unguarded(), e.UnguardedPeers())), "\n", "; "),
 		Unisolated: errorText(e.Unisolated()),
 		Unfiltered: rules.Unfiltered,
 		Unbacked:   errorText(e.Unbacked()),

@@ -198,6 +198,7 @@ func (b *builder) hostConfig() hostnet.Config {
 	c.GuardPeerPorts = admitsStrangers && !s.AllowWorkloadPeers
 	c.IPv6 = b.ipv6
 	c.Networks = s.IPAM.Universe
+	c.AddressRanges = b.addressRanges
 	c.Log = b.log
 	c.CheckVXLAN = func() error { return dataplane.CheckTunnels(b.config.Password != "", s.Overlays, b.options.Terms) }
 	return c
@@ -219,7 +220,7 @@ func (b *builder) openHost() (err error) {
 	for _, att := range b.found.Known {
 		a := attach.AttachmentOf(att)
 		if len(a.Addresses) == 0 && !att.Adopted {
-			a.Addresses = []netip.Prefix{} // nil would exempt a workload with Request.NoAddress from the spoof guard
+			a.Addresses = []netip.Prefix{} // nil would exempt a workload with Request.NoAddress from the guards
 		}
 		c.Attached = append(c.Attached, a)
 	}

@@ -158,7 +158,7 @@ const (
 // wiredFields lists the fields of the engines' configurations that the node sets itself.
 var wiredFields = [][2]string{
 	{"Mesh", "UID ShortID Listener Password Plaintext IdentityKey Targets DefaultPort Switch Network Log"},
-	{"Host", "Self CheckVXLAN IPv6 Networks NetworksExist PeerPort GuardPeerPorts Attached State SaveState Log"},
+	{"Host", "Self CheckVXLAN IPv6 AddressRanges Networks NetworksExist PeerPort GuardPeerPorts Attached State SaveState Log"},
 	{"Datapath", "Self Forwarder Name Bridge Shortcut Port MTU UserPort HostPort Protector Log"},
 	{"Shortcut", "Subnets Networks Veto Skip Log"},
 	{"IPAM", "Bus Store Adopt Log"},

@@ -18,7 +18,7 @@ func (b *builder) record() settings.Record {
 	s, h, host := &b.settings, &b.settings.Host, b.host.Status()
 	r := settings.Record{
 		Name: b.identity.Name, Port: s.Mesh.Listen.Port(), Mode: host.Mode, Expose: s.Expose, Trusted: s.Mesh.TrustedSubnets,
-		RAGuard: h.RAGuard || b.ipv6 && !h.NoRAGuard, Backstop: !h.NoBackstop, DockerGuard: !h.AllowDockerBridge,
+		RAGuard: !h.NoRAGuard, Backstop: !h.NoBackstop, DockerGuard: !h.AllowDockerBridge,
 	}
 	r.Range, r.DefaultSubnet, r.MTU = s.IPAM.Universe, cmp.Or(s.IPAM.DefaultSubnet, s.IPAM.Universe), host.MTU
 	r.SpoofGuard = h.SpoofGuard
@@ -58,8 +58,10 @@ func (b *builder) announceSettings() (err error) {
 	c.Start(b.record())
 	c.Lookup = func(id string) (workload.Record, bool) { return n.attachments.Get(id) }
 	c.Running = func(att workload.Record) bool { return n.machine.Present(att) }
-	b.announced, err = settings.NewPeers(b.engines.Router, c.Now.Shared)
-	return err
+	if b.announced, err = settings.NewPeers(b.engines.Router, c.Now.Shared); err != nil {
+		return err
+	}
+	return b.announceGuard()
 }
 
 // storeSettings is the last step of a start, so that a start that fails does not replace the record.

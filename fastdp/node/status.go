@@ -48,6 +48,8 @@ type Status struct {
 	Routes         []network.Route `json:",omitempty"` // of all networks and gateways
 	RouteConflicts []string        `json:",omitempty"` // routes that workloads do not use because of their own or the host's subnets
 
+	GuardDrops uint64 // the frames with forged addresses and the router advertisements that this host has dropped
+
 	Workloads   WorkloadStatus
 	Mesh        mesh.Status
 	Switch      overlay.SwitchStatus
@@ -121,6 +123,9 @@ func statusOf[Engine, S any](engine *Engine, status func(*Engine) S) *S {
 // affect a workload, and the remaining obstacles.
 func (n *Node) inspectHost(st *Status, attachments []workload.Record) (blocking, warnings []firewall.Trouble) {
 	st.Host = n.host.Status()
+	if host := n.host.Public(); host != nil {
+		st.GuardDrops = host.GuardDrops()
+	}
 
 	needs := firewall.Needs{DNS: n.dns.Server != nil}
 	for _, att := range attachments {

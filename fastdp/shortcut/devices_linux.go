@@ -45,7 +45,7 @@ type netDevice struct {
 	// which nothing but the bridge acts on frames.
 	container bool
 	hooked    bool // another agent has a tcx program on the device
-	// guard is the tc filter of a container's port, if it includes the spoof guard. checkedFirst is true if the
+	// guard is the tc filter of a container's port, if it checks source addresses. checkedFirst is true if the
 	// port has its checks in a tcx program instead.
 	guard        []bpf.RawInstruction
 	checkedFirst bool
@@ -95,7 +95,7 @@ func (e *engine) readDevice(index int, name string) (netDevice, error) {
 		d.forwards = hasFlags(m, unix.IFF_UP) && info.Get(unix.IFLA_INFO_DATA).Get(unix.IFLA_BR_VLAN_FILTERING).Number() == 0
 	case "veth":
 		// The checks of package hostnet do not count, because the programs keep networks apart themselves, and
-		// include the spoof guard.
+		// include the guards.
 		d.container = attrs.Get(unix.IFLA_LINK_NETNSID) != nil && !queued &&
 			string(settings.Get(unix.IFLA_BRPORT_ISOLATED)) == "\x00" &&
 			!hasFilter(e.rtnl, ingress, tchook.Checks) && !hasFilter(e.rtnl, egress, tchook.Checks) &&

@@ -10,17 +10,17 @@ import (
 )
 
 // The program on a container's port runs before the port's tc filters and before nftables, so the frames
-// that it redirects would skip the spoof guard. There are three cases for a guarded port:
+// that it redirects would skip the address guard and the spoof guard. There are three cases for a guarded port:
 //
 //   - The guard is a tc filter. The port gets its own program, which starts with a copy of the filter.
 //   - The guard is a tcx program. It runs first anyway.
 //   - The guard exists only in nftables. The port does not send through the shortcut.
 
-// readGuard returns the tc filter of a port that includes the spoof guard, or nil.
+// readGuard returns the tc filter of a port that checks source addresses, or nil.
 func readGuard(c *netlink.Conn, index int) ([]bpf.RawInstruction, error) {
 	filters, err := tchook.Filters(c, tchook.Ingress(index))
 	for _, f := range filters {
-		if program := f.Classic(); f.Role == tchook.Checks && tcchecks.HasSpoofGuard(program) {
+		if program := f.Classic(); f.Role == tchook.Checks && tcchecks.ChecksSources(program) {
 			return program, nil
 		}
 	}

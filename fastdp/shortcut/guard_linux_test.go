@@ -18,10 +18,19 @@ import (
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
-// TestSpoofGuard sends datagrams from a container's own address and from a second address, while the guard
-// moves between its renderings. The shortcut learns of each change only from the kernel.
 func TestSpoofGuard(t *testing.T) {
 	labtest.Heavy(t)
+	testGuard(t, nftchecks.Guards{RA: true, Spoof: true})
+}
+
+func TestAddressGuard(t *testing.T) {
+	labtest.Heavy(t)
+	testGuard(t, nftchecks.Guards{RA: true, AddressRanges: []netip.Prefix{netip.MustParsePrefix("10.32.0.0/12")}})
+}
+
+// testGuard sends datagrams from a container's own address and from a second address, while the guard
+// moves between its renderings. The shortcut learns of each change only from the kernel.
+func testGuard(t *testing.T, guards nftchecks.Guards) {
 	a, b := newHosts(t, Config{})
 	second := netip.MustParseAddr("10.32.0.99")
 	require.NoError(t, a.container.Do(func() error {
@@ -75,11 +84,11 @@ func TestSpoofGuard(t *testing.T) {
 	}
 
 	table, hooks := nft.NewTable(nftables.TableFamilyBridge, nftchecks.GuardTable(bridge), 0), tchook.NewKeeper(bridge)
-	guarded := checks.Port{Name: "port", Spoof: true, MAC: a.mac[:], Addrs: []netip.Addr{a.addr}}
+	guarded := checks.Port{Name: "port", Spoof: guards.Spoof, AddressRanges: guards.AddressRanges, MAC: a.mac[:], Addrs: []netip.Addr{a.addr}}
 	setTable := func(ports ...checks.Port) {
 		a.do(t, func() error {
 			return table.Replace(func(b *nft.Batch) {
-				nftchecks.Guards{RA: true, Spoof: true}.Describe(b)
+				guards.Describe(b)
 				for _, p := range ports {
 					nftchecks.AddPort(b, p)
 				}
@@ -99,7 +108,7 @@ func TestSpoofGuard(t *testing.T) {
 	await("only in nftables", outcome{false, false})
 	setTC(checks.Port{RA: true}, tchook.Anywhere)
 	a.Refresh(t.Context())
-	require.Equal(t, outcome{false, false}, try(), "a filter without the spoof guard")
+	require.Equal(t, outcome{false, false}, try(), "a filter without the guard")
 	setTC(guarded, tchook.Anywhere)
 	await("as a filter", outcome{false, true})
 

@@ -68,8 +68,9 @@ func (e *engine) rulesChanged(b nlwatch.Batch) {
 		case !ok, strings.HasPrefix(c.Table, ruleset.TunnelTables), strings.HasPrefix(c.Table, ruleset.AccessTables):
 		case strings.HasPrefix(c.Table, ruleset.DNSTables):
 		case c.Family == unix.NFPROTO_BRIDGE && ruleset.IsCheckTable(c.Table, bridge):
-			inPorts := element && nlmsg.Value(c.Data).Get(unix.NFTA_SET_ELEM_LIST_SET).Text() == nftchecks.SetPorts
-			guarded = guarded || inPorts || c.Kind == unix.NFT_MSG_DELTABLE
+			set := nlmsg.Value(c.Data).Get(unix.NFTA_SET_ELEM_LIST_SET).Text()
+			inPorts := element && (set == nftchecks.SetPorts || set == nftchecks.SetRanged)
+			guarded = guarded || inPorts || c.Kind == unix.NFT_MSG_DELTABLE || c.Kind == unix.NFT_MSG_DELSET
 		case !element:
 			rules = true
 		}

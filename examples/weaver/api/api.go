@@ -285,17 +285,18 @@ type ProtectionGap struct {
 
 // BridgeStatus describes the bridge and the other parts of the host's configuration.
 type BridgeStatus struct {
-	Name      string
-	Mode      string
-	Addresses []netip.Prefix // the host's overlay addresses
-	Port      string         // type of the port between bridge and switch: "tap" or "packet socket"
-	PortNote  string         `json:",omitempty"` // why the preferred type is not used
-	Trouble   string         `json:",omitempty"` // why the host has no address although it is configured to have one
-	MTU       int
-	Firewall  FirewallStatus
-	Repairs   int      // number of differences from the configuration that were repaired
-	Faults    []string `json:",omitempty"` // differences from the configuration that are not repaired yet
-	Missing   []string `json:",omitempty"` // attachments whose interface no longer exists, although the container does; they are released after the grace period
+	Name       string
+	Mode       string
+	Addresses  []netip.Prefix // the host's overlay addresses
+	Port       string         // type of the port between bridge and switch: "tap" or "packet socket"
+	PortNote   string         `json:",omitempty"` // why the preferred type is not used
+	Trouble    string         `json:",omitempty"` // why the host has no address although it is configured to have one
+	MTU        int
+	Firewall   FirewallStatus
+	Repairs    int      // number of differences from the configuration that were repaired
+	GuardDrops uint64   // frames with forged addresses, and router advertisements, that the host has dropped
+	Faults     []string `json:",omitempty"` // differences from the configuration that are not repaired yet
+	Missing    []string `json:",omitempty"` // attachments whose interface no longer exists, although the container does; they are released after the grace period
 }
 
 // FirewallStatus describes the host's firewall rules for the overlay.

@@ -61,6 +61,7 @@ func (f *Fake) Attachments(netns string) []hostnet.Attachment {
 	for _, port := range slices.Sorted(maps.Keys(f.ports)) {
 		if a := f.ports[port]; a.NetNS == netns {
 			a.MAC, a.Addresses = slices.Clone(a.MAC), slices.Clone(a.Addresses)
+			a.AllowAddresses = slices.Clone(a.AllowAddresses)
 			list = append(list, a)
 		}
 	}
@@ -118,6 +119,7 @@ func (f *Fake) Attach(ctx context.Context, a hostnet.Attachment) (net.HardwareAd
 		}
 	}
 	a.Addresses, a.Gateway, a.Gateway6 = addrs, cmp.Or(a.Gateway, old.Gateway), cmp.Or(a.Gateway6, old.Gateway6)
+	a.AllowAddresses = slices.Clone(a.AllowAddresses)
 	f.ports[a.Port] = a
 	return slices.Clone(a.MAC), nil
 }

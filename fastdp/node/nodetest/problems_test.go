@@ -276,14 +276,14 @@ var provocations = map[problem.Code]provocation{
 		return "job allow-to", func() { c.update("a", "job", func(w *node.Workload) { w.AllowTo = mustParse(t, "db:53") }) }
 	},
 	problem.RulesSpoofable: func(t *testing.T, c *cluster) (string, func()) {
-		guarded := func(s *node.Settings) { s.Host.SpoofGuard = true }
+		withoutRange := func(s *node.Settings) { s.IPAM.Universe = netip.Prefix{} }
 		c.Host("b")
-		c.start("a", node.Config{Peers: []string{"b"}, Tune: guarded})
-		c.start("b", node.Config{Peers: []string{"a"}})
+		c.start("a", node.Config{})
 		c.attach("a", node.Request{ID: "db", AllowFrom: mustParse(t, "web")})
+		c.start("b", node.Config{Peers: []string{"a"}, Tune: withoutRange})
 		return "", func() {
 			c.Host("b").Crash()
-			c.start("b", node.Config{Peers: []string{"a"}, Tune: guarded})
+			c.start("b", node.Config{Peers: []string{"a"}})
 		}
 	},
 	problem.RulesLost: func(t *testing.T, c *cluster) (string, func()) {

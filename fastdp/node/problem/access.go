@@ -24,7 +24,7 @@ var accessKinds = []Kind{{
 	Remedy:  "attach the workload again with its rules, or detach it",
 }, {
 	Code:    RulesSpoofable,
-	Meaning: "A workload on a host without a spoof guard could pose as a client that an access rule names",
-	Remedy:  "set Settings.Host.SpoofGuard on those hosts, or run only trusted workloads on them",
+	Meaning: "A workload without the address guard could pose as a client that an access rule names",
+	Remedy:  "upgrade those hosts and restart their workloads, or set Settings.Host.SpoofGuard on them",
 	Warning: true,
 }}

@@ -22,11 +22,12 @@ type Attachment struct {
 	// Link describes the devices. The Host adds the bridge, the MTUs and the callbacks.
 	Link device.Attachment
 
-	Network        netip.Prefix
-	AllowAddresses []netip.Prefix
-	Router         bool
-	IngressQdisc   bool
-	Protect        func() error
+	Network         netip.Prefix
+	AllowAddresses  []netip.Prefix
+	Router          bool
+	NoDefaultGuards bool
+	IngressQdisc    bool
+	Protect         func() error
 }
 
 // Attach connects a container or a virtual machine, and returns its MAC address.
@@ -84,7 +85,7 @@ func (h *Host) connect(ctx context.Context, a Attachment, create func(device.Att
 	}
 
 	h.firstRule.Do(func() { _ = h.firewall.Check() }) // Status reports the errors
-	h.gate.SetNetworksExist(h.networksExist())
+	h.followCluster()
 
 	defer h.portChanged(to.HostName)
 	p := h.ports.lock(to.HostName)

@@ -14,7 +14,7 @@ import (
 	"github.com/overweave/overweave/internal/host/wiring"
 )
 
-// ErrBypassed is why [wiring.ModeDirect] has neither guards nor isolation.
+// ErrBypassed is why [wiring.ModeDirect] has neither the spoof guard nor isolation.
 var ErrBypassed = fmt.Errorf("mode %s bypasses netfilter: %w", wiring.ModeDirect, errors.ErrUnsupported)
 
 // openGate replaces the guards and the isolation of a previous run.
@@ -23,6 +23,7 @@ func (h *Host) openGate(records []record, links wiring.Links) (err error) {
 	c.MTU = h.bridge.MTU
 	c.Exists = links.Port
 	c.Recheck = h.recheck
+	c.AddressRanges = h.addressRanges()
 	if h.bridge.Mode == wiring.ModeDirect {
 		c.Bypassed = ErrBypassed
 	}
@@ -40,6 +41,25 @@ func (h *Host) closeIsolation() error {
 		return nil
 	}
 	return h.gate.RemoveIsolation()
+}
+
+// followCluster passes the results of the Config's callbacks to the gate. The caller must not have locked a port.
+func (h *Host) followCluster() {
+	h.gate.SetNetworksExist(h.networksExist())
+	h.gate.SetAddressRanges(h.addressRanges())
+}
+
+// addressRanges returns the valid ranges of the address guard.
+func (h *Host) addressRanges() (list []netip.Prefix) {
+	if h.cfg.Ranges == nil {
+		return nil
+	}
+	for _, r := range h.cfg.Ranges() {
+		if r.IsValid() {
+			list = append(list, r.Masked())
+		}
+	}
+	return list
 }
 
 // networksExist reports whether the cluster may have named networks. The caller must not have locked a port, because
@@ -121,7 +141,12 @@ func (h *Host) Unisolated() error {
 }
 
 // Unbacked returns why a protection would not survive a flush of nftables, or nil.
-func (h *Host) Unbacked() error { return cmp.Or(h.gate.Gaps(), h.routing.Gap()) }
+func (h *Host) Unbacked() error {
+	if h.gate.Unguarded() != nil { // it names the gaps, and there are no nftables rules to lose
+		return h.routing.Gap()
+	}
+	return cmp.Or(h.gate.Gaps(), h.routing.Gap())
+}
 
 // Problems describes the ports that have an address in a named network without being members. The Host
 // knows only the networks that have a member here.

@@ -43,6 +43,7 @@ type Config struct {
 	AllowDockerBridge bool
 	GuardPeerPorts    bool
 	NetworksExist     func() bool
+	Ranges            func() []netip.Prefix
 	Attached          []Attachment
 }
 

@@ -56,15 +56,16 @@ func (h *Host) nextRecord(a Attachment, before record) (_ record, err error) {
 	}
 	next := record{
 		Port: gate.Port{
-			Name:           link.HostName,
-			Attached:       true,
-			Addresses:      slices.Clone(link.Addresses),
-			Network:        a.Network,
-			AllowAddresses: slices.Clone(a.AllowAddresses),
-			Router:         a.Router,
-			TAP:            link.TAP,
-			DHCP:           link.Guest.DHCP,
-			IngressQdisc:   a.IngressQdisc || before.IngressQdisc,
+			Name:            link.HostName,
+			Attached:        true,
+			Addresses:       slices.Clone(link.Addresses),
+			Network:         a.Network,
+			AllowAddresses:  slices.Clone(a.AllowAddresses),
+			Router:          a.Router,
+			NoDefaultGuards: a.NoDefaultGuards,
+			TAP:             link.TAP,
+			DHCP:            link.Guest.DHCP,
+			IngressQdisc:    a.IngressQdisc || before.IngressQdisc,
 			// A container runtime may still give the interface the requested address, which is another member's.
 			PinMAC: requested != nil && !bytes.Equal(requested, link.MAC),
 		},
@@ -164,6 +165,7 @@ func (c Config) adoptRecords(links wiring.Links) []record {
 		r.DHCP, r.link.gateway = a.Link.Guest.DHCP && r.TAP, a.Link.Gateway
 		r.link.existing = a.Link.Guest.Existing
 		r.AllowAddresses = slices.Clone(a.AllowAddresses)
+		r.NoDefaultGuards = a.NoDefaultGuards
 		if a.Link.Addresses != nil {
 			r.Addresses, r.Unknown = slices.Clone(a.Link.Addresses), false
 		}

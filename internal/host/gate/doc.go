@@ -5,7 +5,7 @@
 // A packet from one workload to another meets the checks in this order:
 //
 //	tc at the sender's port     the stateless checks, and then the seal         filters_linux.go
-//	bridge prerouting           unseals, and repeats the stateless checks       passage_linux.go, tables_linux.go
+//	bridge prerouting           unseals, and repeats the stateless checks       passage_linux.go, guards_linux.go
 //	inet prerouting             judges broadcast and multicast frames           flooded_linux.go
 //	inet prerouting             labels the packet, to prove that lists exist    labels_linux.go
 //	bridge prerouting           requires that label                             passage_linux.go

@@ -111,6 +111,12 @@ func (k *Keeper) filtered(p Port) checks.Port {
 	host := k.guarded(p)
 	c.RA = host.RA
 	c.Spoof = host.Spoof || demands.guarded() && p.MAC != nil
+	if !c.Spoof {
+		c.AddressRanges = host.AddressRanges
+	}
+	if !demands.guarded() {
+		c.Declared = host.Declared
+	}
 	c.PinMAC = p.PinMAC && p.Network.IsValid()
 	c.IsBridge = p.Name == k.cfg.Bridge
 	if c.IsBridge || c.IsHost {
@@ -159,18 +165,19 @@ func placeSeal(p Port) tchook.Placement {
 func (k *Keeper) setChecks(p Port, index int) (repaired bool, err error) {
 	c := k.filtered(p)
 	port := tchook.Port{Name: p.Name, Index: index, Placement: placeChecks(p, c), Origin: fmt.Sprint(c)}
+	port.Counted = c.RA || c.Spoof || len(c.AddressRanges) > 0
 	if k.hooks.HasChecks(port) { // otherwise the sweeps of an idle host would mostly compile
 		return false, nil
 	}
 
 	repaired, err = k.hooks.SetChecks(port, tcchecks.Sent(c), tcchecks.Received(c))
 	switch {
-	case !tchook.IsGap(err):
+	case err != nil && !tchook.IsGap(err):
 		return repaired, err
-	case p.DHCP:
+	case err != nil && p.DHCP:
 		return repaired, fmt.Errorf("DHCP needs tc filters: %w (%w)", err, errors.ErrUnsupported)
 	}
-	return repaired, nil
+	return repaired, k.setUnfiltered(p.Name, err != nil || k.cfg.NoBackstop)
 }
 
 // setClamp clamps the TCP MSS on the port of a virtual machine. A failure is only logged, because
@@ -202,6 +209,7 @@ func (k *Keeper) setSeal(p Port, index int) (repaired bool, err error) {
 		received = tcchecks.SealReceived()
 	}
 	port := tchook.Port{Name: p.Name, Index: index, Placement: placeSeal(p)}
+	port.Counted = true // the seal may move the checks to tcx
 	repaired, err = k.hooks.SetSeal(port, sent, received)
 	if current := k.port(p.Name); current.Attached {
 		current.mayBeSealed = demands.listed() || err != nil

@@ -29,14 +29,17 @@ type Keeper struct {
 	hooks   *tchook.Keeper
 	sources []*Source // constant while the loop runs
 
-	// Unguarded says why the RA guard is off although it was requested, and Unisolated why named networks are not
-	// isolated. Both are constant after Open.
-	Unguarded, Unisolated error
+	// Unisolated says why named networks are not isolated. It is constant after Open.
+	Unisolated error
+
+	ranges   []netip.Prefix    // of the address guard
+	noTable  error             // why the guards cannot be in nftables, if that is known
+	counters map[string]uint64 // the kernel's counters at the last call of GuardDrops
+	drops    uint64            // the result of that call
 
 	tables                     nft.Group
 	guardTable, isolationTable *nft.Owner
-	guards                     nftchecks.Guards // the guards that are on for the whole host
-	isolated                   netip.Prefix     // the range of all networks, or zero without isolation
+	isolated                   netip.Prefix // the range of all networks, or zero without isolation
 	networksExist              bool
 	peerGuard                  PeerGuard
 	warnedOfClamp              bool
@@ -53,8 +56,14 @@ func Open(loop *repair.Loop, c Config) (*Keeper, error) {
 	k.ports = map[string]Port{}
 	k.members = map[netip.Prefix]int{}
 	k.hosts = map[string]bool{}
+	k.unfiltered = map[string]bool{}
+	k.ranges = c.AddressRanges
+
+	// Until Filter has seen its device, a port keeps the rules that it has depended on.
+	unfiltered := nftchecks.Unfiltered(c.Bridge, c.RAGuard)
 	for _, p := range c.Ports {
 		p.mayBeSealed = true
+		p.unfiltered = k.needsFallback(p) && (c.NoBackstop || unfiltered[p.Name])
 		k.put(p)
 	}
 	k.guardTable = k.tables.Keep(loop, nft.Spec{
@@ -99,6 +108,7 @@ func (k *Keeper) Set(p Port) (firstOrLast bool, err error) {
 	p.Lists = before.Lists
 	p.mayBeSealed = p.Attached && before.mayBeSealed
 	p.pinMAC(before.MAC)
+	p.unfiltered = k.needsFallback(p) && (k.cfg.NoBackstop || before.unfiltered)
 	hadMembers, hadHosts := len(k.members) > 0, len(k.hosts) > 0
 	k.put(p)
 	k.checkReceived = k.checkReceived || hadMembers
@@ -142,16 +152,22 @@ func (p *Port) pinMAC(known []byte) {
 }
 
 // SupportsLists reports whether frames pass nftables on the bridge, which every [Source] needs.
-func (k *Keeper) SupportsLists() bool {
+func (k *Keeper) SupportsLists() bool { return k.checkBridgeTables() == nil }
+
+// checkBridgeTables returns why frames do not pass nftables on the bridge, or nil.
+func (k *Keeper) checkBridgeTables() error {
 	switch {
 	case k.cfg.Bypassed != nil:
-		return false
+		return k.cfg.Bypassed
 	case k.Unisolated == nil: // the isolation has a bridge table
-		return true
+		return nil
 	}
 	trial := nftchecks.New(nftchecks.Config{Table: "overweave-trial-" + k.cfg.Bridge, Guards: nftchecks.Guards{Spoof: true}})
 	defer trial.Remove()
-	return !errors.Is(trial.Reset(nil), errors.ErrUnsupported)
+	if err := trial.Reset(nil); errors.Is(err, errors.ErrUnsupported) {
+		return err
+	}
+	return nil
 }
 
 // Gaps says which ports lack a tc filter and so depend on nftables alone, or returns nil.

@@ -20,32 +20,43 @@ var allNetworks, shop = netip.MustParsePrefix("10.32.0.0/12"), netip.MustParsePr
 
 func TestChecksInTC(t *testing.T) {
 	mac := net.HardwareAddr{2, 0, 0, 0, 0, 1}
-	guards := nftchecks.Guards{RA: true, Spoof: true}
+	ranges, declared := []netip.Prefix{allNetworks}, []netip.Prefix{shop}
+	strict := Config{RAGuard: true, SpoofGuard: true, AddressRanges: ranges}
+	byDefault := Config{AddressRanges: ranges}
+	none := Config{NoRAGuard: true}
 	guarded := Restriction{Guarded: true}
+	policies := [kinds]Restriction{Policies: guarded}
 
 	for _, test := range []struct {
 		name                      string
-		guards                    nftchecks.Guards
+		guards                    Config
 		noBackstop, networksExist bool
 		port                      Port
 		want                      checks.Port
 	}{
-		{name: "nothing"},
-		{name: "guards", guards: guards, want: checks.Port{RA: true, Spoof: true}},
-		{name: "router", guards: guards, port: Port{Router: true}},
-		{name: "unknown addresses", guards: guards, port: Port{Unknown: true}, want: checks.Port{RA: true}},
-		{name: "peer of a list", port: Port{Lists: [kinds]Restriction{Policies: guarded}}, want: checks.Port{Spoof: true}},
-		{name: "outsider", networksExist: true, want: checks.Port{Range: allNetworks}},
-		{name: "member", port: Port{Network: shop, PinMAC: true}, want: checks.Port{Range: allNetworks, Network: shop, PinMAC: true}},
+		{name: "nothing", guards: none},
+		{name: "default", guards: byDefault, port: Port{AllowAddresses: declared}, want: checks.Port{RA: true, AddressRanges: ranges, Declared: declared}},
+		{name: "default for a router", guards: byDefault, port: Port{Router: true}},
+		{name: "earlier release", guards: byDefault, port: Port{NoDefaultGuards: true}},
+		{name: "earlier release with guards", guards: strict, port: Port{NoDefaultGuards: true}, want: checks.Port{RA: true, Spoof: true}},
+		{name: "guards", guards: strict, port: Port{AllowAddresses: declared}, want: checks.Port{RA: true, Spoof: true, Declared: declared}},
+		{name: "router", guards: strict, port: Port{Router: true}},
+		{name: "unknown addresses", guards: strict, port: Port{Unknown: true}, want: checks.Port{RA: true}},
+		{name: "lists ignore declarations", guards: byDefault, port: Port{AllowAddresses: declared, Lists: policies}, want: checks.Port{RA: true, Spoof: true}},
+		{name: "peer of a list", guards: none, port: Port{Lists: [kinds]Restriction{Policies: guarded}}, want: checks.Port{Spoof: true}},
+		{name: "outsider", guards: none, networksExist: true, want: checks.Port{Range: allNetworks}},
+		{name: "member", guards: none, port: Port{Network: shop, PinMAC: true}, want: checks.Port{Range: allNetworks, Network: shop, PinMAC: true}},
 
-		{name: "no backstop", noBackstop: true, guards: guards, networksExist: true},
+		{name: "no backstop", noBackstop: true, guards: strict, networksExist: true},
 		{name: "no backstop for policies", noBackstop: true, port: Port{Lists: [kinds]Restriction{Policies: outbound}}},
 		{name: "DHCP regardless", noBackstop: true, port: Port{DHCP: true}, want: checks.Port{DHCP: true}},
 		{name: "access rules regardless", noBackstop: true, port: Port{Lists: [kinds]Restriction{AccessRules: outbound}}, want: checks.Port{Spoof: true}},
 	} {
+		test.guards.Bridge = bridgeName
+		test.guards.NoBackstop = test.noBackstop
 		k := &Keeper{
-			cfg:           Config{Bridge: bridgeName, NoBackstop: test.noBackstop},
-			guards:        test.guards,
+			cfg:           test.guards,
+			ranges:        test.guards.AddressRanges,
 			isolated:      allNetworks,
 			networksExist: test.networksExist,
 		}
@@ -270,7 +281,6 @@ func TestOpenRefusesProtectionThatCannotWork(t *testing.T) {
 	require.ErrorIs(t, r.tryOpen(Config{Bypassed: bypassed, Networks: allNetworks, Ports: members}), bypassed)
 
 	r.open(Config{Bypassed: bypassed, Networks: allNetworks, RAGuard: true})
-	require.ErrorIs(t, r.keeper.Unguarded, bypassed)
 	require.ErrorIs(t, r.keeper.Unisolated, bypassed)
 	require.False(t, r.keeper.SupportsLists())
 }

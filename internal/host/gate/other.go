@@ -15,7 +15,7 @@ import (
 // A Keeper protects the ports of one bridge. It works only on Linux.
 type Keeper struct {
 	records
-	Unguarded, Unisolated error
+	Unisolated error
 }
 
 func Open(*repair.Loop, Config) (*Keeper, error)  { return nil, errors.ErrUnsupported }
@@ -28,6 +28,9 @@ func (*Keeper) SetNetworksExist(bool)             {}
 func (*Keeper) SetPeerGuard(PeerGuard) bool       { return false }
 func (*Keeper) RemoveIsolation() error            { return nil }
 func (*Keeper) PinnedMAC(string) net.HardwareAddr { return nil }
+func (*Keeper) SetAddressRanges([]netip.Prefix)   {}
+func (*Keeper) Unguarded() error                  { return nil }
+func (*Keeper) GuardDrops() uint64                { return 0 }
 func (*Keeper) Gaps() error                       { return nil }
 func (*Keeper) UnsealPolicies(string) error       { return nil }
 func (*Keeper) AddSource(SourceConfig) *Source    { return nil }

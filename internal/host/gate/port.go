@@ -18,8 +18,10 @@ type Config struct {
 	MTU      int    // of the workloads' interfaces
 	PeerPort uint16 // tells the nodes of one host apart
 
-	RAGuard, SpoofGuard, NoBackstop bool
-	Networks                        netip.Prefix
+	RAGuard, NoRAGuard, SpoofGuard, NoBackstop bool
+	Networks                                   netip.Prefix
+	// AddressRanges are the first ranges of the address guard; see [Keeper.SetAddressRanges].
+	AddressRanges []netip.Prefix
 	// Bypassed, if not nil, says why frames do not pass the bridge's netfilter hooks.
 	Bypassed error
 
@@ -55,12 +57,14 @@ type Port struct {
 	// AllowAddresses are the further subnets from which the workload may send. Like Router, they do not count while a
 	// source demands the spoof guard, because its lists know only Addresses.
 	AllowAddresses []netip.Prefix
-	// Unknown marks a port of a previous run whose addresses are not known. Config.SpoofGuard skips it.
+	// Unknown marks a port of a previous run whose addresses are not known. The spoof guard and the address guard skip it.
 	Unknown bool
 	// Network is the IPv4 subnet of the port's named network, or zero for the default network.
 	Network netip.Prefix
-	// Router exempts the port from Config.RAGuard and Config.SpoofGuard.
+	// Router exempts the port from all guards that the Config asks for.
 	Router bool
+	// NoDefaultGuards leaves the port with only Config.RAGuard and Config.SpoofGuard.
+	NoDefaultGuards bool
 	// TAP marks the port of a virtual machine, whose TCP MSS is clamped to fit Config.MTU.
 	TAP bool
 	// DHCP keeps all DHCP packets from crossing the port, because the host serves the port itself.
@@ -72,6 +76,12 @@ type Port struct {
 	Lists [kinds]Restriction
 
 	mayBeSealed bool // the device has had a seal, or is from a previous run
+	unfiltered  bool // the guards are not known to be in tc, so nftables must have them
+}
+
+func (p Port) hasDefaultGuards() bool {
+	_, isHost := p.HostInterface()
+	return p.Attached && !p.Router && !p.NoDefaultGuards && !isHost
 }
 
 // A Restriction is what one [Source] demands for a port. The zero value demands nothing.
@@ -134,6 +144,8 @@ type records struct {
 	ports   map[string]Port
 	members map[netip.Prefix]int // the number of ports in each named network
 	hosts   map[string]bool      // the ports with a HostInterface
+
+	unfiltered map[string]bool // the ports with that flag
 }
 
 // put replaces a record, and returns its predecessor.
@@ -141,6 +153,10 @@ func (r *records) put(p Port) (before Port) {
 	before = r.ports[p.Name]
 	delete(r.ports, p.Name)
 	delete(r.hosts, p.Name)
+	delete(r.unfiltered, p.Name)
+	if p.unfiltered {
+		r.unfiltered[p.Name] = true
+	}
 	if before.Network.IsValid() {
 		r.members[before.Network]--
 	}

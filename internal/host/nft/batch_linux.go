@@ -47,6 +47,12 @@ func (b *Batch) set(name string) *nftables.Set { return &nftables.Set{Table: b.t
 // Chain adds a regular chain, unless it exists.
 func (b *Batch) Chain(name string) { b.addChain(b.chain(name)) }
 
+// HasChain reports whether the table has a chain after the changes so far.
+func (b *Batch) HasChain(name string) bool {
+	_, exists := b.contents.chains[name]
+	return exists
+}
+
 // BaseChain adds a chain that a netfilter hook calls. Its policy is to accept.
 func (b *Batch) BaseChain(name string, kind nftables.ChainType, hook *nftables.ChainHook, priority nftables.ChainPriority) {
 	b.addChain(&nftables.Chain{Table: b.table, Name: name, Type: kind, Hooknum: hook, Priority: &priority})

@@ -101,10 +101,10 @@ var features = [...]Description{
 		Without: "Containers cannot reach other networks via the host",
 	},
 	PortGuards: {
-		Name:    "the spoof guard and the RA guard",
+		Name:    "the guards in nftables",
 		Page:    "../guides/ethernet.md",
 		Needs:   []Requirement{NFTBridge, NFTBridgeMeta},
-		Without: "With `--spoof-guard`, the daemon cannot start. The RA guard is off",
+		Without: "With `--spoof-guard`, the daemon cannot start. The address guard and the RA guard need tc filters",
 	},
 	Networks: {
 		Name:    "isolated networks",

@@ -18,21 +18,25 @@ func IsCheckTable(table, bridge string) bool {
 	return table == netmac.Table(bridge) || table == nftchecks.GuardTable(bridge) || table == netmac.GatewayTable(bridge)
 }
 
-// GuardedPorts returns the names of the ports that nftables has under the spoof guard. The map is not nil.
+// GuardedPorts returns the names of the ports that nftables has under the spoof guard or the address guard. The map
+// is not nil.
 func GuardedPorts(bridge string) (map[string]bool, error) {
 	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, nil)
 	if err != nil {
 		return nil, err
 	}
 	defer conn.Close()
-	list, err := request(conn, unix.NFT_MSG_GETSETELEM, netlink.Dump, unix.NFPROTO_BRIDGE,
-		text(unix.NFTA_SET_ELEM_LIST_TABLE, nftchecks.GuardTable(bridge)), text(unix.NFTA_SET_ELEM_LIST_SET, nftchecks.SetPorts))
-	if err != nil && !errors.Is(err, unix.ENOENT) {
-		return nil, fmt.Errorf("list the ports with the spoof guard: %w", err)
-	}
+
 	ports := map[string]bool{}
-	for _, e := range parseElements(list) {
-		ports[unix.ByteSliceToString(e.key)] = true
+	for _, set := range []string{nftchecks.SetPorts, nftchecks.SetRanged} {
+		list, err := request(conn, unix.NFT_MSG_GETSETELEM, netlink.Dump, unix.NFPROTO_BRIDGE,
+			text(unix.NFTA_SET_ELEM_LIST_TABLE, nftchecks.GuardTable(bridge)), text(unix.NFTA_SET_ELEM_LIST_SET, set))
+		if err != nil && !errors.Is(err, unix.ENOENT) {
+			return nil, fmt.Errorf("list the guarded ports: %w", err)
+		}
+		for _, e := range parseElements(list) {
+			ports[unix.ByteSliceToString(e.key)] = true
+		}
 	}
 	return ports, nil
 }

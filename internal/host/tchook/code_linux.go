@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/asm"
 	"github.com/mdlayher/netlink"
 	"golang.org/x/net/bpf"
@@ -14,13 +15,9 @@ import (
 	"github.com/overweave/overweave/internal/host/nlmsg"
 )
 
-// The kernel lists a classic filter in one message, which has 8 bytes for each instruction and about 100 other bytes.
-const (
-	// shortFilter is the number of instructions that fit the default datagram of a dump, which has 3,776 bytes.
-	shortFilter = 440
-	// longestFilter is the number of instructions that fit the largest datagram, which has 32,448 bytes.
-	longestFilter = 4000
-)
+// longestFilter is the number of instructions that fit the largest datagram of a dump, which has 32,448 bytes. The
+// kernel lists a classic filter in one message, which has 8 bytes for each instruction and about 100 other bytes.
+const longestFilter = 4000
 
 // code is the wanted program for one role on one hook.
 type code struct {
@@ -104,9 +101,15 @@ func (c code) writeFilter(conn *netlink.Conn, h Hook) error {
 	return addFilter(conn, h, c.priority(), programOption(program), nlmsg.Attr(attrName, []byte(c.filterName()+"\x00")))
 }
 
-func (c code) instructions() (asm.Instructions, error) {
+// instructions returns the code for tcx. Checks count their drops in a map, unless that is nil.
+func (c code) instructions(drops *ebpf.Map) (asm.Instructions, error) {
 	if c.role != Checks {
 		return c.ebpf, nil
 	}
-	return translate(c.classic)
+
+	program, err := translate(c.classic)
+	if err != nil {
+		return nil, err
+	}
+	return forTCX(program, drops), nil
 }

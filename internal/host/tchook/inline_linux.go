@@ -17,15 +17,20 @@ func Inline(checks []bpf.RawInstruction, code asm.Instructions) (asm.Instruction
 	if err != nil {
 		return nil, err
 	}
-	for i, instruction := range program {
-		if instruction.OpCode == asm.Return().OpCode {
-			program[i] = asm.Ja.Label(checked).WithSymbol(instruction.Symbol())
-		}
-	}
-	program = append(program,
+	program = append(jumpOnReturn(program, checked),
 		asm.JEq.Imm32(regA, next, passed).WithSymbol(checked),
 		asm.Mov.Imm(asm.R0, next),
 		asm.Return(),
 		asm.Mov.Reg(asm.R1, regContext).WithSymbol(passed))
 	return append(program, code...), nil
+}
+
+// jumpOnReturn makes a translated program continue at a label with its result in regA.
+func jumpOnReturn(program asm.Instructions, label string) asm.Instructions {
+	for i, instruction := range program {
+		if instruction.OpCode == asm.Return().OpCode {
+			program[i] = asm.Ja.Label(label).WithSymbol(instruction.Symbol())
+		}
+	}
+	return program
 }

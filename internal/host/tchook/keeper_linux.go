@@ -21,8 +21,9 @@ import (
 type Keeper struct {
 	bridge string
 
-	mu      sync.Mutex
-	applied map[slot]*attempt
+	mu       sync.Mutex
+	applied  map[slot]*attempt
+	dropMaps []ebpf.MapID // the maps in which our tcx programs count
 }
 
 // A slot holds the programs for one role on both hooks of a device.
@@ -53,7 +54,7 @@ func NewKeeper(bridge string) *Keeper {
 }
 
 // SetChecks gives a port the classic BPF programs that run first on its hooks. A nil program is removed. The programs must
-// return TC_ACT_SHOT or TC_ACT_UNSPEC. SetChecks reports whether it had to undo a change by another agent.
+// return TC_ACT_SHOT, TC_ACT_STOLEN or TC_ACT_UNSPEC. SetChecks reports whether it had to undo a change by another agent.
 //
 // It is no error if the device has disappeared. See [IsGap] for the errors that are not worth a retry.
 func (k *Keeper) SetChecks(p Port, ingress, egress []bpf.Instruction) (repaired bool, err error) {
@@ -144,6 +145,9 @@ func (k *Keeper) apply(a *attempt, codes [2]code) (changed bool, err error) {
 	var gap error
 	for i, h := range bothHooks(a.port.Index) {
 		p := placer{conn: c, bridge: k.bridge, hook: h, code: codes[i], placement: a.port.Placement}
+		if a.port.Counted && !h.egress {
+			p.counter = k
+		}
 		err := p.place()
 		changed = changed || p.changed
 		if err != nil && !IsGap(err) {

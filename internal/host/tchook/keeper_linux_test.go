@@ -60,6 +60,7 @@ func TestLongFiltersCanBeListed(t *testing.T) {
 	c, err := dial()
 	require.NoError(t, err)
 	defer c.Close()
+	const shortFilter = 440 // fits the default datagram of a dump, which has 3,776 bytes
 	for _, length := range []int{shortFilter, longestFilter} {
 		padding := slices.Repeat([]bpf.Instruction{bpf.LoadConstant{}}, length-len(testChecks)-1)
 		checks, err := checksCode(append(padding, testChecks...))
@@ -79,7 +80,7 @@ func TestLongChecksPreferTCX(t *testing.T) {
 	if r == nil {
 		return
 	}
-	long := deny(append(slices.Repeat([]uint32{denied}, shortFilter), sealed)...)
+	long := append(slices.Repeat([]bpf.Instruction{bpf.LoadConstant{}}, longestFilter), deny(denied, sealed)...)
 	_, err := r.keeper.SetChecks(r.port, long, testChecks)
 	require.NoError(t, err)
 	_, err = r.keeper.SetSeal(r.port, testSeal(), testSeal())

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/link"
 	"github.com/mdlayher/netlink"
 )
@@ -17,6 +18,7 @@ type placer struct {
 	hook      Hook
 	code      code
 	placement Placement
+	counter   *Keeper // has the maps for counting drops; nil if the program does not count
 
 	State        // before any change
 	changed bool // the placer has changed the hook
@@ -56,8 +58,6 @@ func (p *placer) prefersTCX() bool {
 		return true
 	case role == Checks && p.HasProgram(Seal):
 		return true // a filter would see the sealed header
-	case len(p.code.classic) > shortFilter:
-		return true // release 0.6 could not list the filter after a rollback
 	case role == Seal && p.HasFilter(Seal):
 		return false // a seal that runs twice drops every frame, so moving it cuts the port off for a moment
 	}
@@ -124,9 +124,13 @@ func (p *placer) asProgram() error {
 			return err
 		}
 		p.changed = true
+	} else if p.counts() {
+		p.counter.adoptDropsMap(current)
 	}
 	return errors.Join(p.removeFilter(), p.removePrograms(current))
 }
+
+func (p *placer) counts() bool { return p.counter != nil && p.code.role == Checks }
 
 // moveChecks turns the filter with the checks into a tcx program, so that a seal in tcx does not precede the checks.
 func (p *placer) moveChecks() (err error) {
@@ -161,7 +165,16 @@ func (p *placer) position() (position link.Anchor, current Program) {
 
 // writeProgram replaces current, or attaches a program at position if current is zero.
 func (p *placer) writeProgram(position link.Anchor, current Program, sentinel int) error {
-	instructions, err := p.code.instructions()
+	var drops *ebpf.Map
+	if p.counts() {
+		var err error
+		if drops, err = p.counter.openDropsMap(); err != nil {
+			return err
+		}
+		defer drops.Close() // the program keeps the map
+	}
+
+	instructions, err := p.code.instructions(drops)
 	if err != nil {
 		return err
 	}

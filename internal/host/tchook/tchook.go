@@ -12,7 +12,7 @@
 //
 //   - Another agent has a tcx program on the hook, or a filter with an earlier priority.
 //   - The device has an ingress qdisc, which excludes the clsact qdisc and has no egress hook.
-//   - The checks are so long that some programs would fail to list them.
+//   - The checks are so long that the kernel could not list them.
 //   - The caller asks for it with a [Placement].
 //
 // Release 0.6 does not know tcx, so after a rollback it could neither change nor remove our tcx programs. Those programs
@@ -32,6 +32,8 @@ type Port struct {
 	Name      string
 	Index     int
 	Placement Placement
+	// Counted includes the port in [Keeper.Drops].
+	Counted bool
 	// Origin optionally describes everything from which the caller has compiled the programs; see [Keeper.HasChecks].
 	Origin string
 }

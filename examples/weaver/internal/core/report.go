@@ -78,6 +78,7 @@ func bridgeStatus(st node.Status, masquerade bool) api.BridgeStatus {
 	return api.BridgeStatus{
 		Name: h.Bridge, Mode: string(h.Mode), Port: h.Port, PortNote: h.Fallback, MTU: st.BridgeMTU,
 		Addresses: st.Addresses, Trouble: st.AddressTrouble, Repairs: h.Repairs, Faults: h.Faults, Missing: st.Missing,
+		GuardDrops: st.GuardDrops,
 		Firewall: api.FirewallStatus{
 			Exposed: h.Firewall.Exposed, Masquerade: masquerade, Repairs: h.Firewall.Repairs, Trouble: h.Firewall.Warnings, Warnings: warnings,
 			Restricted: h.Firewall.Restricted,

@@ -96,16 +96,21 @@ func TestQuietEthernet(t *testing.T) {
 	old.program = releasedWeaver(t)
 	old.args = slices.Delete(old.args, 1, 3) // --host
 	var tenants []*tenant
+	floating := netip.MustParseAddr("10.47.0.9")
 	for i, h := range []*host{old, a, c} {
 		h.args = append(h.args, "--mode=bridge", "--name", fmt.Sprint("02::", i+1), "--ipalloc-init", "seed=02::1,02::2,02::3")
 		h.start([][]string{nil, {"10.99.0.2"}, {"[2001:db8::2]"}}[i]...)
-		tenants = append(tenants, h.tenant(fmt.Sprint("c", i), api.AttachRequest{}))
+		var request api.AttachRequest
+		if h == c {
+			request.AllowAddresses = []netip.Prefix{netip.PrefixFrom(floating, 32)}
+		}
+		tenants = append(tenants, h.tenant(fmt.Sprint("c", i), request))
 	}
 	onOld, onA, onC := tenants[0], tenants[1], tenants[2]
 	requireTransfer(t, onA.Namespace, onC.Namespace, onC.addr(0))
 
 	// Each attempt has a new sender, because a repeated request is flooded.
-	client, senders := a.tenant("client", api.AttachRequest{}), byte(0)
+	client, senders := a.tenant("client", api.AttachRequest{Router: true}), byte(0)
 	for _, tc := range []struct{ target, other *tenant }{{onOld, onC}, {onC, onOld}} {
 		waitFor(t, func() bool {
 			senders++
@@ -120,7 +125,6 @@ func TestQuietEthernet(t *testing.T) {
 	}
 
 	// An address that moves without an announcement is found by the retransmission.
-	floating := netip.MustParseAddr("10.47.0.9")
 	remove := addAddress(t, onC.Namespace, "ethwe", floating, 12)
 	requireTransfer(t, onA.Namespace, onC.Namespace, floating)
 	remove()
@@ -145,13 +149,18 @@ func TestSafeEthernet(t *testing.T) {
 	require.False(t, evil.reaches(victim, ra(evil)))
 	router.requireDelivery(victim, ra(router))
 
+	// The address guard knows the derived IPv6 range too. A router's claims are only reported.
 	for _, frame := range claims(evil, victim) {
-		evil.requireDelivery(victim, frame)
+		require.False(t, evil.reaches(victim, frame))
+	}
+	require.GreaterOrEqual(t, b.report().Bridge.GuardDrops, uint64(3))
+	for _, frame := range claims(router, victim) {
+		router.requireDelivery(victim, frame)
 	}
 	waitFor(t, func() bool { return len(a.report().Conflicts) == 2 })
 	waitFor(t, func() bool {
 		status, _, _ := a.weaver("status")
-		return strings.Contains(status, fmt.Sprintf("takeover conflict: %s is claimed by both victim on a and evil (%s) on b", victim.addr(0), evil.mac))
+		return strings.Contains(status, fmt.Sprintf("takeover conflict: %s is claimed by both victim on a and router (%s) on b", victim.addr(0), router.mac))
 	})
 
 	// The spoof guard takes over the containers that are attached already.
@@ -187,4 +196,71 @@ func TestSafeEthernet(t *testing.T) {
 	require.False(t, guarded())
 	requireTransfer(t, evil.Namespace, victim.Namespace, victim.addr(1))
 	evil.requireDelivery(victim, ra(evil))
+}
+
+// A running workload keeps the guards with which it was attached, until its device is created again.
+func TestDefaultGuardsAcrossReleases(t *testing.T) {
+	labtest.Heavy(t)
+	t.Parallel()
+	h := addHost(t, labtest.New(t), "127.0.0.1")
+	h.args = append(h.args, "--mode=bridge", "--no-dns=false")
+	released, current := releasedWeaver(t), weaverPath(t)
+	var daemon *lab.Cmd
+	run := func(program string) {
+		if daemon != nil {
+			end(t, daemon, syscall.SIGTERM)
+		}
+		h.program = program
+		daemon = h.start()
+		h.report() // waits until the daemon has started
+	}
+
+	run(released)
+	victim := h.tenant("victim", api.AttachRequest{})
+	earlier := h.tenant("earlier", api.AttachRequest{})
+	h.tenant("db", api.AttachRequest{AllowFrom: "victim"})
+	expect := func(guarded bool, c *tenant) {
+		t.Helper()
+		requireTransfer(t, c.Namespace, victim.Namespace, victim.addr(0))
+		c.heard(victim, rawFrame(everyone, c.mac, "")) // discards earlier frames
+
+		foreign := netip.MustParseAddr("10.47.0.9")
+		require.Equal(t, !guarded, c.reaches(victim, c.arp(everyone, 2, foreign, foreign)), "a foreign address")
+		require.Equal(t, !guarded, c.reaches(victim, c.discovery(134, 0, netip.IPv6Unspecified())), "an advertisement")
+	}
+	warns := func() bool {
+		status, _, _ := h.weaver("status", "problems")
+		return strings.Contains(status, "workloads can use each other's addresses")
+	}
+
+	run(current)
+	later := h.tenant("later", api.AttachRequest{})
+	pod := h.tenant("cni:pod", api.AttachRequest{}) // it has a tcx program, or nftables rules
+	h.attach(api.AttachRequest{ID: earlier.att.ID, NetNS: earlier.Path()})
+	for range 2 {
+		expect(false, earlier)
+		expect(true, later)
+		expect(true, pod)
+		run(current)
+	}
+	require.True(t, warns())
+
+	// The last release removes the guards that it does not know, so a new address is not cut off.
+	run(released)
+	for _, c := range []*tenant{later, pod} {
+		foreign := netip.MustParseAddr("10.47.0.8")
+		c.requireDelivery(victim, c.arp(everyone, 2, foreign, foreign))
+		expect(false, c)
+	}
+
+	run(current)
+	for _, id := range []string{"victim", "earlier", "db"} {
+		require.NoError(t, h.client().Detach(t.Context(), api.DetachRequest{ID: id}))
+	}
+	victim = h.tenant("new-victim", api.AttachRequest{})
+	h.tenant("new-db", api.AttachRequest{AllowFrom: "new-victim"})
+	earlier.att = h.attach(api.AttachRequest{ID: "earlier", NetNS: earlier.Path()})
+	earlier.rawSocket = openRaw(t, earlier.Namespace)
+	expect(true, earlier)
+	waitFor(t, func() bool { return !warns() })
 }

@@ -237,7 +237,8 @@ func AttachmentOf(att workload.Record) hostnet.Attachment {
 		Queues:        att.Queues,
 		Existing:      att.Existing,
 
-		AllowAddresses: att.AllowAddresses,
+		AllowAddresses:  att.AllowAddresses,
+		NoDefaultGuards: !att.Guarded,
 	}
 }
 

@@ -168,7 +168,7 @@ func (m *Manager) Lost() (ids []string) {
 	return ids
 }
 
-// Problems returns the problems of the workloads' rules. unguarded lists the hosts without a spoof guard.
+// Problems returns the problems of the workloads' rules. unguarded lists the hosts on which some lack the address guard.
 func (m *Manager) Problems(unguarded func() []string) (problems []problem.Problem) {
 	m.mu.Lock()
 	problems = append(problems, m.doubts()...)

@@ -54,7 +54,7 @@ func (c Changes) Reductions() (list []problem.Problem) {
 		setting, effect string
 		lost            bool
 	}{
-		{"spoof guard", "workloads can use any address", was.SpoofGuard && !now.SpoofGuard},
+		{"spoof guard", "workloads can use any MAC address, and any IP address outside the range", was.SpoofGuard && !now.SpoofGuard},
 		{"RA guard", "a workload can become the IPv6 gateway of other workloads", was.RAGuard && !now.RAGuard},
 		{"backstop", "a flush of nftables joins the named networks", was.Backstop && !now.Backstop},
 		{"isolation from Docker's bridge", "containers that are not attached can reach the overlay", was.DockerGuard && !now.DockerGuard},

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"slices"
 	"strconv"
+	"sync"
 
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/diagnose"
@@ -28,7 +29,10 @@ type Peers struct {
 	bus           gossip.Bus
 	announcements *gossip.Map // by peer name
 	own           Shared
-	encoded       []byte
+
+	mu           sync.Mutex // guards the fields below
+	encoded      []byte
+	addressGuard bool
 }
 
 // NewPeers joins a bus that is not running yet.
@@ -44,15 +48,42 @@ func NewPeers(bus gossip.Bus, own Shared) (p *Peers, err error) {
 	return p, p.announcements.Set(bus.Self().Name.String(), p.encoded, gossip.WhileMember())
 }
 
+// SetAddressGuard announces whether all workloads of this host have the address guard.
+func (p *Peers) SetAddressGuard(on bool) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if on == p.addressGuard {
+		return nil
+	}
+
+	own := p.own
+	own.AddressGuard = on
+	encoded, err := json.Marshal(own)
+	if err != nil {
+		return err
+	}
+	if err := p.announcements.Set(p.bus.Self().Name.String(), encoded, gossip.WhileMember()); err != nil {
+		return err
+	}
+
+	p.encoded = encoded
+	p.addressGuard = on
+	return nil
+}
+
 // Run exchanges announcements until ctx is canceled.
 func (p *Peers) Run(ctx context.Context) error { return p.announcements.Run(ctx) }
 
 // Problems returns one problem for each value of a setting that differs from the value on this host.
 func (p *Peers) Problems() (list []problem.Problem) {
+	p.mu.Lock()
+	encoded := p.encoded
+	p.mu.Unlock()
+
 	var found []difference
 	hosts := map[difference][]string{}
 	for key, value := range p.announcements.All() {
-		if bytes.Equal(value, p.encoded) {
+		if bytes.Equal(value, encoded) {
 			continue
 		}
 		name, err := peer.Parse(key)
@@ -74,11 +105,14 @@ func (p *Peers) Problems() (list []problem.Problem) {
 	return list
 }
 
-// Unguarded returns the sorted names of the peers that do not announce a spoof guard, which may include this host.
+// Unguarded returns the sorted names of the peers that announce neither the address guard nor the spoof guard. That
+// may include this host.
 func (p *Peers) Unguarded() (hosts []string) {
 	for _, member := range p.bus.Members() {
 		var s Shared
-		if value, _ := p.announcements.Get(member.Name.String()); len(value) > maxAnnouncement || json.Unmarshal(value, &s) != nil || !s.SpoofGuard {
+		value, _ := p.announcements.Get(member.Name.String())
+		valid := len(value) <= maxAnnouncement && json.Unmarshal(value, &s) == nil
+		if !valid || !(s.AddressGuard || s.SpoofGuard) {
 			hosts = append(hosts, cmp.Or(member.Nickname, member.Name.String()))
 		}
 	}

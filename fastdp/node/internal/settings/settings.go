@@ -26,6 +26,8 @@ type Shared struct {
 	Domain        string        `json:"domain,omitempty"` // in lower case, without the final dot
 	MTU           int           `json:"mtu,omitempty"`
 	SpoofGuard    bool          `json:"spoofGuard,omitempty"`
+	// AddressGuard can change during a run; see [Peers.SetAddressGuard].
+	AddressGuard bool `json:"addressGuard,omitempty"`
 }
 
 // Record holds the settings that a node stores for its next run.

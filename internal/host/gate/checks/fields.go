@@ -12,6 +12,8 @@ func packet(offset, size int) Field { return Field{HeaderSize + offset, size} }
 var (
 	destinationMAC = Field{0, 6}
 	sourceMAC      = Field{6, 6}
+	// memberAddress is the IPv4 address in the source MAC address of a member of a named network.
+	memberAddress = Field{8, 4}
 	// typeAfterSecondTag has a meaning only if the EtherType after the outer VLAN tag is another tag.
 	typeAfterSecondTag = packet(2, 2)
 )
@@ -50,6 +52,8 @@ var (
 	icmpType     = packet(40, 1)
 	// Target is the address that a neighbour advertisement claims.
 	Target = packet(48, 16)
+	// redirected is the destination for which a redirect names Target as the next hop.
+	redirected = packet(64, 16)
 
 	// MLD has a hop-by-hop header of 8 bytes with the router alert option.
 	icmpAfter8Bytes = packet(40, 2).equals([]byte{icmpv6, 0})

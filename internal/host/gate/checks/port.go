@@ -1,6 +1,7 @@
 // Package checks describes the stateless checks of a bridge port: the decisions that depend only on one
 // frame and on the port's configuration.
 //
+//	address.go    source addresses inside the cluster's ranges
 //	ra.go         router advertisements
 //	spoof.go      source MAC and IP addresses, including ARP and neighbour discovery
 //	networks.go   the isolation of named networks
@@ -31,6 +32,10 @@ type Port struct {
 	// MAC and Addrs are the workload's own addresses. Spoof, Broadcast, PinMAC and IsHost require MAC.
 	MAC   net.HardwareAddr
 	Addrs []netip.Addr
+	// Declared are the further subnets that Spoof and AddressRanges allow.
+	Declared []netip.Prefix
+	// AddressRanges, if not empty, turns on [Address]. Spoof makes it unnecessary.
+	AddressRanges []netip.Prefix
 	// These fields turn on the checks with the same names.
 	Spoof, RA, DHCP, Broadcast bool
 
@@ -72,8 +77,16 @@ func (p Port) Sent() (list []Chain) {
 	if p.PinMAC {
 		list = append(list, PinMAC())
 	}
+	return append(list, p.Guards()...)
+}
+
+// Guards returns the checks at the end of Sent, which drop forged frames.
+func (p Port) Guards() (list []Chain) {
 	if p.RA {
 		list = append(list, RA())
+	}
+	if len(p.AddressRanges) > 0 {
+		list = append(list, Address(p.AddressRanges))
 	}
 	if p.Spoof {
 		list = append(list, Spoof())
@@ -121,6 +134,7 @@ func (p Port) Check() error {
 // Equal reports whether all fields of two ports are equal.
 func (p Port) Equal(q Port) bool {
 	return p.Name == q.Name && bytes.Equal(p.MAC, q.MAC) && slices.Equal(p.Addrs, q.Addrs) &&
+		slices.Equal(p.Declared, q.Declared) && slices.Equal(p.AddressRanges, q.AddressRanges) &&
 		p.Spoof == q.Spoof && p.RA == q.RA && p.DHCP == q.DHCP && p.Broadcast == q.Broadcast &&
 		p.Range == q.Range && p.Network == q.Network && p.PinMAC == q.PinMAC &&
 		p.IsHost == q.IsHost && p.Network6 == q.Network6 && p.IsBridge == q.IsBridge &&

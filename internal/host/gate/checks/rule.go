@@ -9,7 +9,7 @@ import (
 // A Chain is a list of rules, which are evaluated in order. A frame that reaches the end of a check's
 // outermost chain passes the check.
 type Chain struct {
-	Name  string // unique among all chains
+	Name  string // chains with the same name are equal
 	Rules []Rule
 }
 
@@ -38,7 +38,8 @@ func pass(tests ...Test) Rule          { return Rule{Tests: tests, Action: Pass}
 func call(c Chain, tests ...Test) Rule { return Rule{Tests: tests, Action: Call, Chain: c} }
 func returnIf(tests ...Test) Rule      { return Rule{Tests: tests, Action: Return} }
 
-// A Test is a [Match], [EtherType], [Own] or [OwnTarget]. It is false if the frame is too short for its fields.
+// A Test is a [Match], [EtherType], [Own], [OwnTarget] or [Allowed]. It is false if the frame is too short for
+// its fields.
 type Test interface{ isTest() }
 
 // Match is true if a field has any of the values. Only the bits in Mask count, unless Mask is nil.
@@ -69,6 +70,11 @@ type Own struct {
 // a rule with the action Pass.
 type OwnTarget struct{}
 
+// Allowed is true if a field has one of the addresses that [Port.Matches] lists. It must be the only test of a rule
+// with the action Return, after which the chain drops all frames.
+type Allowed struct{ Field Field }
+
+func (Allowed) isTest()   {}
 func (Match) isTest()     {}
 func (EtherType) isTest() {}
 func (Own) isTest()       {}

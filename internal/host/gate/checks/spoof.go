@@ -3,8 +3,8 @@ package checks
 import "github.com/overweave/overweave/internal/host/dhcp"
 
 // Spoof returns the spoof guard, which drops frames with a MAC or IP address that the workload was not
-// given. It also drops what a packet filter could not attribute to the workload: frames with VLAN tags,
-// frames that are neither IP nor ARP, and unicast from IPv6 link-local addresses, except ICMPv6.
+// given, and that is not declared. It also drops what a packet filter could not attribute to the workload:
+// frames with VLAN tags, frames that are neither IP nor ARP, and unicast from IPv6 link-local addresses, except ICMPv6.
 func Spoof() Chain {
 	return chain("spoof",
 		call(fromIPv4(), untagged(ipv4)),
@@ -18,7 +18,13 @@ func fromIPv4() Chain {
 	return chain("from-ipv4",
 		pass(Own{sourceMAC, source4, ipv4}),
 		pass(leaseRequest()...),
+		call(passDeclared(source4), Own{MAC: sourceMAC, Type: ipv4}),
 	)
+}
+
+// passDeclared returns the chain that passes a frame if a field has a declared address, and drops all other frames.
+func passDeclared(f Field) Chain {
+	return chain("declared-"+Allowed{f}.Name(), call(requireAllowed(f)), pass())
 }
 
 // leaseRequest matches the broadcast with which a DHCP client asks for a lease while it has no
@@ -43,6 +49,7 @@ func fromARP() Chain {
 	return chain("from-arp",
 		pass(Own{arpSenderMAC, arpSender, arp}, ownSource),
 		pass(Own{MAC: arpSenderMAC, Type: arp}, arpSender.in(unspecified4), ownSource), // a probe for duplicates
+		call(passDeclared(arpSender), Own{MAC: arpSenderMAC, Type: arp}, ownSource),
 	)
 }
 
@@ -58,19 +65,24 @@ func fromIPv6() Chain {
 // addresses, so it allows all of them, but only for multicast and ICMPv6. The unspecified address is only for
 // ICMPv6. ICMPv6 may follow one extension header, as it does in MLD and in a fragmented ping.
 func ipv6Source() Chain {
-	ownMAC := Own{MAC: sourceMAC, Type: ipv6}
-	onLink := chain("on-link-source",
-		returnIf(source6.in(linkLocal), ownMAC),
-		returnIf(source6.in(unspecified6), ownMAC),
+	ownMAC := chain("own-mac6",
+		returnIf(Own{MAC: sourceMAC, Type: ipv6}),
 		drop(),
 	)
-	return chain("ipv6-source",
-		returnIf(Own{sourceMAC, source6, ipv6}),
-		call(onLink),
+	onLink := chain("on-link-source",
 		returnIf(source6.in(linkLocal), destination6.in(multicast6)),
 		returnIf(nextHeader.is(icmpv6)),
 		returnIf(nextHeader.is(hopByHop, routing, fragment, destinationOptions), secondHeader.is(icmpv6)),
 		drop(),
+	)
+	return chain("ipv6-source",
+		returnIf(Own{sourceMAC, source6, ipv6}),
+		call(ownMAC),
+		call(onLink, source6.in(linkLocal)),
+		call(onLink, source6.in(unspecified6)),
+		returnIf(source6.in(linkLocal)),
+		returnIf(source6.in(unspecified6)),
+		call(requireAllowed(source6)),
 	)
 }
 
@@ -80,7 +92,7 @@ func discovery() Chain {
 	advertisement := chain("neighbour-advertisement",
 		pass(Target.in(linkLocal)),
 		pass(OwnTarget{}),
-		drop(),
+		call(requireAllowed(Target)),
 	)
 	return chain("discovery", append(dropHiddenICMP(0),
 		drop(nextHeader.is(icmpv6), icmpType.is(redirect)),

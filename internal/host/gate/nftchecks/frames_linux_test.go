@@ -4,6 +4,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/overweave/overweave/internal/host/dhcp"
 	"github.com/overweave/overweave/internal/host/gate/checks"
@@ -35,7 +36,13 @@ func testPorts() []checks.Port {
 	for i := range byte(100) {
 		many = append(many, netip.AddrFrom4([4]byte{10, 40, 1, 100 + i}), netip.AddrFrom16([16]byte{0xfd, 1, i % 3, 9: i % 7, 15: i}))
 	}
+	ranges := prefixes(all.String(), "fd00::/16")
+	declared := prefixes("10.33.0.0/23", "10.40.1.2/32", "192.0.2.7/32", "fd00:1::/61", "fd00::7/128")
 	ports := []checks.Port{
+		{Name: "address", AddressRanges: ranges, Addrs: own},
+		{Name: "declared", AddressRanges: ranges, Addrs: own, Declared: declared},
+		{Name: "spoof-declared", Spoof: true, MAC: ownMAC, Addrs: own, Declared: declared},
+		{Name: "address-member", AddressRanges: ranges, Network: shop, Addrs: many[:1], Declared: declared},
 		{Name: "plain"},
 		{Name: "ra", RA: true},
 		{Name: "spoof", Spoof: true, MAC: ownMAC, Addrs: own},
@@ -51,6 +58,13 @@ func testPorts() []checks.Port {
 		ports[i].Range = all
 	}
 	return ports
+}
+
+func prefixes(texts ...string) (list []netip.Prefix) {
+	for _, text := range texts {
+		list = append(list, netip.MustParsePrefix(text))
+	}
+	return list
 }
 
 func addr(s string) []byte { return netip.MustParseAddr(s).AsSlice() }
@@ -100,7 +114,7 @@ type sample struct {
 }
 
 func samples() []sample {
-	return slices.Concat(guardSamples(), leaseSamples(), networkSamples(), dhcpSamples(), broadcastSamples())
+	return slices.Concat(guardSamples(), addressSamples(), leaseSamples(), networkSamples(), dhcpSamples(), broadcastSamples())
 }
 
 func guardSamples() (list []sample) {
@@ -152,6 +166,78 @@ func guardSamples() (list []sample) {
 	add("ARP probe with another sender", "spoof", ownMAC, arp(otherMAC, "0.0.0.0", other4))
 	add("ARP from another MAC address", "spoof", otherMAC, arp(ownMAC, own4, other4))
 	add("another protocol", "spoof", ownMAC, []byte{0x88, 0xb6}, data)
+	return list
+}
+
+func addressSamples() (list []sample) {
+	const strict, narrow, everyone = "spoof-declared", "address declared", "address declared spoof-declared"
+	add := func(name, dropping string, rest ...[]byte) {
+		list = append(list, sample{name, ether(ownMAC, groupMAC, rest...), false, everyone, dropping})
+	}
+	data := make([]byte, 8)
+	nd := func(from string, kind byte, target string, rest ...byte) []byte {
+		return ip6(from, "ff02::1", 255, icmp, message(kind, target), rest)
+	}
+
+	// Each way to use an address has the same result, whatever hides it.
+	for _, a := range []struct{ name, v4, v6, dropping string }{
+		{"own", own4, own6, ""},
+		{"foreign", other4, other6, everyone},
+		{"declared", "10.40.1.2", "fd00::7", "address"},
+		{"last declared", "10.33.1.255", "fd00:1:0:7::1", "address"},
+		{"first undeclared", "10.33.2.0", "fd00:1:0:8::", everyone},
+		{"outside", "10.48.0.0", "fd01::1", strict},
+	} {
+		for name, packet := range map[string][]byte{
+			"IPv4 source":   ip4(a.v4, other4, udp, 0, data...),
+			"ARP sender":    arp(ownMAC, a.v4, other4),
+			"IPv6 source":   ip6(a.v6, other6, 64, udp, data),
+			"solicitation":  nd(a.v6, 135, other6),
+			"advertisement": nd(local, 136, a.v6),
+		} {
+			name = a.name + " " + name
+			tagged := strings.TrimSpace(strings.TrimSpace(strings.TrimSuffix(a.dropping, strict)) + " " + strict)
+			twoTags := everyone
+			if a.name == "outside" {
+				twoTags = strict
+			}
+
+			add(name, a.dropping, packet)
+			add(name+" with a tag", tagged, tag, packet)
+			add(name+" with two tags", twoTags, outerTag, tag, packet)
+			add(name+" with three tags", everyone, tag, tag, tag, packet)
+		}
+	}
+	slices.SortFunc(list, func(a, b sample) int { return strings.Compare(a.name, b.name) })
+
+	snap := []byte{0, 60, 0xaa, 0xaa, 3, 0, 0, 0}
+	add("declared outside the range", "", ip4("192.0.2.7", other4, udp, 0, data...))
+	add("own advertisement from a foreign source", everyone, nd(other6, 136, own6))
+	add("foreign advertisement from the own source", everyone, nd(own6, 136, other6))
+	add("advertisement after options", everyone, ip6(local, "ff02::1", 255, optionsHeader, options(icmp), message(136, other6)))
+	add("advertisement in a fragment", everyone, ip6(local, "ff02::1", 255, fragmentHeader, fragment(icmp), message(136, other6)))
+	add("redirect to a foreign target", everyone, nd(local, 137, other6, addr("fd01::1")...))
+	add("redirect of a foreign destination", everyone, nd(local, 137, local, addr(other6)...))
+	add("redirect outside the range", strict, nd(local, 137, local, addr("fd01::1")...))
+	add("IPv4-mapped source", everyone, ip6("::ffff:"+other4, own6, 64, udp, data))
+	add("IPv4 in SNAP", everyone, snap, ip4(other4, own4, udp, 0, data...))
+	add("ARP in SNAP with two tags", everyone, tag, tag, snap, arp(ownMAC, other4, own4))
+	add("probe for a foreign address", "", arp(ownMAC, "0.0.0.0", other4))
+	add("duplicate detection of a foreign address", "", nd("::", 135, other6))
+	add("BPDU", strict, []byte{0, 38, 0x42, 0x42, 3}, make([]byte, 35))
+	add("link-local TCP", strict, ip6(local, "fe80::2", 64, tcp, data))
+
+	fromMAC := func(name, judged, dropping string, from net.HardwareAddr, packet []byte) {
+		list = append(list, sample{name, ether(from, groupMAC, packet), false, judged, dropping})
+	}
+	outside := ip4("192.0.2.1", other4, udp, 0, data...)
+	fromMAC("virtual MAC address", everyone, strict, otherMAC, arp(otherMAC, own4, other4))
+	fromMAC("declared IPv4 address with a virtual MAC address", everyone, "address "+strict, otherMAC, ip4("10.33.0.1", other4, udp, 0, data...))
+	fromMAC("declared IPv6 address with a virtual MAC address", everyone, "address "+strict, otherMAC, ip6("fd00::7", other6, 64, udp, data))
+	fromMAC("nested guest", narrow, "", otherMAC, outside)
+	fromMAC("member's own MAC address", "address-member", "", memberMAC, outside)
+	fromMAC("MAC address of a declared address", "address-member", "", neighbourMAC, outside)
+	fromMAC("MAC address of another member", "address-member", "address-member", netmac.For(netip.MustParseAddr("10.40.1.3")), outside)
 	return list
 }
 

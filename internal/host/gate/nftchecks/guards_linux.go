@@ -12,6 +12,9 @@ import (
 	"github.com/overweave/overweave/internal/host/nft"
 )
 
+// spoofChain is the base chain of the spoof guard.
+const spoofChain = "prerouting"
+
 // Describe adds the sets and the rules of the guards to a table, without any ports.
 func (g Guards) Describe(b *nft.Batch) {
 	name, mac := nftables.TypeIFName, nftables.TypeEtherAddr
@@ -21,17 +24,27 @@ func (g Guards) Describe(b *nft.Batch) {
 	b.Set(nftables.Set{Name: SetAddresses4, KeyType: nftables.MustConcatSetType(name, mac, nftables.TypeIPAddr)})
 	b.Set(nftables.Set{Name: SetAddresses6, KeyType: nftables.MustConcatSetType(name, mac, nftables.TypeIP6Addr)})
 	b.Set(nftables.Set{Name: mapTargets, KeyType: name, IsMap: true, DataType: nftables.TypeVerdict})
+	if g.Spoof || len(g.AddressRanges) > 0 {
+		describeAllowed(b)
+	}
+
 	sent, received := forSent(b), forReceived(b)
 	if g.RA {
 		ra := checks.RA()
 		sent.baseChain(ra.Name, nftables.ChainHookPrerouting, filterPriority-1)
 		sent.limitedTo(nft.In(setHosts, sent.port)).inline(ra.Name, ra)
 	}
+	if len(g.AddressRanges) > 0 {
+		address := checks.Address(g.AddressRanges)
+		b.Set(nftables.Set{Name: SetRanged, KeyType: name})
+		sent.baseChain(address.Name, nftables.ChainHookPrerouting, filterPriority)
+		b.Rule(address.Name, nft.NotIn(SetRanged, sent.port), nft.Accept())
+		sent.inline(address.Name, address)
+	}
 	if g.Spoof {
-		const base = "prerouting"
-		sent.baseChain(base, nftables.ChainHookPrerouting, filterPriority)
-		b.Rule(base, nft.NotIn(SetPorts, sent.port), nft.Accept())
-		sent.inline(base, checks.Spoof())
+		sent.baseChain(spoofChain, nftables.ChainHookPrerouting, filterPriority)
+		b.Rule(spoofChain, nft.NotIn(SetPorts, sent.port), nft.Accept())
+		sent.inline(spoofChain, checks.Spoof())
 	}
 	if g.Broadcast {
 		broadcast := checks.Broadcast()
@@ -42,18 +55,45 @@ func (g Guards) Describe(b *nft.Batch) {
 	}
 }
 
+// Chains returns the names of the chains in which the guards drop the frames that workloads send.
+func (g Guards) Chains() (names []string) {
+	var add func(checks.Chain)
+	add = func(c checks.Chain) {
+		for _, rule := range c.Rules {
+			if rule.Action == checks.Call {
+				add(rule.Chain)
+			}
+			if rule.Action == checks.Drop && !slices.Contains(names, c.Name) {
+				names = append(names, c.Name)
+			}
+		}
+	}
+	for _, c := range (checks.Port{RA: g.RA, AddressRanges: g.AddressRanges}).Guards() {
+		add(c)
+	}
+	if g.Spoof {
+		add(checks.Chain{Name: spoofChain, Rules: checks.Spoof().Rules})
+	}
+	if g.Spoof || len(g.AddressRanges) > 0 {
+		names = append(names, refusedChain)
+	}
+	return names
+}
+
 // AddPort puts a port under its guards. The table must have the set [SetNoBroadcast] if the port has the
 // broadcast guard.
 func AddPort(b *nft.Batch, p checks.Port) {
 	if chain := targetChain(p); chain != "" {
 		addTargets(b, chain, p.Addrs)
 	}
+	addAllowed(b, p)
 	forElements(p, b.Add)
 }
 
 // DeletePort reverses [AddPort].
 func DeletePort(b *nft.Batch, p checks.Port) {
 	forElements(p, b.Delete)
+	deleteAllowed(b, p)
 	if chain := targetChain(p); chain != "" {
 		b.DeleteChain(chain)
 	}
@@ -86,6 +126,9 @@ func forElements(p checks.Port, f func(set string, e nftables.SetElement)) {
 	}
 	if p.Spoof {
 		f(SetPorts, nftables.SetElement{Key: name})
+	}
+	if len(p.AddressRanges) > 0 {
+		f(SetRanged, nftables.SetElement{Key: name})
 	}
 	if p.Broadcast {
 		f(SetNoBroadcast, nftables.SetElement{Key: name})

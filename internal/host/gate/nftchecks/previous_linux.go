@@ -26,6 +26,24 @@ func Previous(bridge string) map[string]checks.Port {
 	return ports
 }
 
+// Unfiltered returns the ports whose default guards a previous run has left in its table. hostRA says that the table
+// has the RA guard for all ports anyway.
+func Unfiltered(bridge string, hostRA bool) map[string]bool {
+	sets := []string{SetRanged}
+	if !hostRA {
+		sets = append(sets, setHosts)
+	}
+
+	ports := map[string]bool{}
+	for _, set := range sets {
+		list, _ := nft.NewTable(nftables.TableFamilyBridge, GuardTable(bridge), 0).Elements(set) // there may be no table
+		for _, e := range list {
+			ports[unix.ByteSliceToString(e.Key)] = true
+		}
+	}
+	return ports
+}
+
 // ChecksReceived reports whether the [Isolation] of a previous run checks the frames that leave the bridge.
 func ChecksReceived(bridge string) bool {
 	chains, _ := nft.NewTable(nftables.TableFamilyBridge, netmac.Table(bridge), 0).Chains() // there may be no table

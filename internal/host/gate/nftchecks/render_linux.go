@@ -47,8 +47,11 @@ func (r renderer) limitedTo(condition nft.Expr) renderer {
 	return r
 }
 
-// chain adds a chain, and the chains that it calls.
+// chain adds a chain, and the chains that it calls, unless the table has the chain already.
 func (r renderer) chain(c checks.Chain) {
+	if r.HasChain(c.Name) {
+		return
+	}
 	r.Chain(c.Name)
 	r.inline(c.Name, c)
 }
@@ -96,8 +99,8 @@ func (r renderer) alternatives(t checks.Test) (list []nft.Expr) {
 		list = etherTypes(t)
 	case checks.Own:
 		list = append(list, r.own(t))
-	case checks.OwnTarget:
-		list = append(list, nil) // action tests the target
+	case checks.OwnTarget, checks.Allowed:
+		list = append(list, nil) // action tests the field
 	}
 	return list
 }
@@ -152,6 +155,12 @@ func (r renderer) own(t checks.Own) nft.Expr {
 }
 
 func (r renderer) action(rule checks.Rule) nft.Expr {
+	for _, t := range rule.Tests {
+		if allowed, ok := t.(checks.Allowed); ok {
+			return nft.Dispatch(allowedMap(allowed.Name()), r.port) // see addAllowed
+		}
+	}
+
 	switch {
 	case slices.Contains(rule.Tests, checks.Test(checks.OwnTarget{})):
 		return nft.Dispatch(mapTargets, r.port) // see addTargets

@@ -173,7 +173,7 @@ func (r *rig) writeTable(t testing.TB, name string, describe func(*nft.Batch)) {
 // useTables renders the checks as the daemon's tables.
 func (r *rig) useTables(t testing.TB, ports []checks.Port) {
 	r.writeTable(t, GuardTable(bridgeName), func(b *nft.Batch) {
-		Guards{RA: true, Spoof: true, Broadcast: true}.Describe(b)
+		Guards{RA: true, Spoof: true, Broadcast: true, AddressRanges: testPorts()[0].AddressRanges}.Describe(b)
 		for _, p := range ports {
 			AddPort(b, p)
 		}

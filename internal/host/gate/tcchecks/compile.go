@@ -16,10 +16,13 @@ import (
 	"github.com/overweave/overweave/internal/host/gate/checks"
 )
 
-// The results of a program. They have the same meaning for tcx.
+// The results of a program.
 const (
 	resultNext uint32 = math.MaxUint32 // TC_ACT_UNSPEC
 	resultDrop uint32 = 2              // TC_ACT_SHOT
+	// resultDiscard is TC_ACT_STOLEN, which drops a frame without counting it. A port with guards uses it for the
+	// other checks, which drop ordinary frames, such as the broadcasts of other networks.
+	resultDiscard uint32 = 4
 
 	signedNext = -1 // resultNext as an operand of eBPF
 )
@@ -27,17 +30,18 @@ const (
 // Sent returns the program for the ingress hook of a port, or nil if the port needs no program there.
 func Sent(p checks.Port) []bpf.Instruction {
 	program := Compile(p, p.Sent())
-	if p.Spoof {
+	if p.Spoof || len(p.AddressRanges) > 0 {
 		return slices.Insert(program, 0, bpf.Instruction(spoofMark))
 	}
 	return program
 }
 
-// spoofMark starts the programs that include the spoof guard. It has no effect.
+// spoofMark starts the programs that check source addresses. It has no effect.
 var spoofMark = bpf.LoadConstant{Dst: bpf.RegX, Val: 0x6f777370} // "owsp"
 
-// HasSpoofGuard reports whether a program from the kernel is a result of [Sent] with the spoof guard.
-func HasSpoofGuard(program []bpf.RawInstruction) bool {
+// ChecksSources reports whether a program from the kernel is a result of [Sent] with the spoof guard or the
+// address guard.
+func ChecksSources(program []bpf.RawInstruction) bool {
 	mark, _ := spoofMark.Assemble() // the instruction is valid
 	return slices.Contains(program, mark)
 }
@@ -51,11 +55,21 @@ func Compile(p checks.Port, list []checks.Chain) []bpf.Instruction {
 	if len(list) == 0 {
 		return nil
 	}
-	c := compiler{port: p}
-	c.drop = c.emit(bpf.RetConstant{Val: resultDrop})
+	c := compiler{port: p, jumps: map[label]label{}}
+	counted := c.emit(bpf.RetConstant{Val: resultDrop})
+	uncounted := counted
+	guards := p.Guards()
+	if len(guards) > 0 {
+		uncounted = c.emit(bpf.RetConstant{Val: resultDiscard})
+	}
+
 	start := c.emit(bpf.RetConstant{Val: resultNext})
 	for _, check := range slices.Backward(list) {
 		c.pass = start
+		c.drop = uncounted
+		if slices.ContainsFunc(guards, func(guard checks.Chain) bool { return guard.Name == check.Name }) {
+			c.drop = counted
+		}
 		start = c.chain(check, checks.HeaderSize, start)
 	}
 	c.continueAt(start)
@@ -69,7 +83,8 @@ func Compile(p checks.Port, list []checks.Chain) []bpf.Instruction {
 type compiler struct {
 	port       checks.Port
 	reversed   []bpf.Instruction
-	drop, pass label // where the current check ends
+	drop, pass label           // where the current check ends
+	jumps      map[label]label // the latest unconditional jump to each distant label
 }
 
 // A label is the index of an instruction in compiler.reversed.
@@ -121,6 +136,8 @@ func lengthFor(t checks.Test) int {
 		return max(end(t.MAC), end(t.Addr))
 	case checks.OwnTarget:
 		return end(checks.Target)
+	case checks.Allowed:
+		return end(t.Field)
 	}
 	return checks.HeaderSize
 }
@@ -149,6 +166,11 @@ func (c *compiler) test(t checks.Test, yes, no label) label {
 		return c.match(checks.Match{Field: t.MAC, Values: [][]byte{c.port.MAC}}, yes, no)
 	case checks.OwnTarget:
 		return c.match(anyOf(checks.Target, c.port.Addrs), yes, no)
+	case checks.Allowed:
+		for _, m := range slices.Backward(c.port.Matches(t)) {
+			no = c.match(m, yes, no)
+		}
+		return no
 	}
 	return c.drop
 }
@@ -228,11 +250,19 @@ func (c *compiler) continueAt(to label) label {
 // jumpIf emits a conditional jump. Its distances have only 8 bits, so it reaches distant labels via an
 // unconditional jump.
 func (c *compiler) jumpIf(condition bpf.JumpTest, value uint32, yes, no label) label {
-	if c.distance(yes) >= math.MaxUint8 { // leaves room for the jump to no
-		yes = c.continueAt(yes)
-	}
-	if c.distance(no) > math.MaxUint8 {
-		no = c.continueAt(no)
-	}
+	yes = c.within(math.MaxUint8-1, yes) // leaves room for the jump to no
+	no = c.within(math.MaxUint8, no)
 	return c.emit(bpf.JumpIf{Cond: condition, Val: value, SkipTrue: uint8(c.distance(yes)), SkipFalse: uint8(c.distance(no))})
+}
+
+// within returns a label with the same effect that is at most at a distance. Most rules end at the same few labels, so
+// they share the jumps that lead there.
+func (c *compiler) within(distance int, to label) label {
+	if c.distance(to) <= distance {
+		return to
+	}
+	if jump, exists := c.jumps[to]; !exists || c.distance(jump) > distance {
+		c.jumps[to] = c.continueAt(to)
+	}
+	return c.jumps[to]
 }
