@@ -60,6 +60,7 @@ func TestDockerEndpoints(t *testing.T) {
 			testDockerMulticast(h)
 			testDockerOptions(h)
 			testCopiedMAC(h)
+			checkExemptions := testEndpointExemptions(h, g)
 
 			t.Log("a new container gets an unused address, and a restarted or recreated container gets its own")
 			h.sh("docker rm -f job")
@@ -81,6 +82,7 @@ func TestDockerEndpoints(t *testing.T) {
 				requireUnused(t, before, after)
 			}
 			h.reaches("app", "db")
+			checkExemptions()
 		})
 	}
 }

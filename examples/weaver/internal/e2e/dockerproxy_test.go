@@ -109,6 +109,7 @@ func TestDockerProxyRestarts(t *testing.T) {
 		h.run("docker", viaProxy, "run", "-d", "--name", "quick", "--restart", "always", "busybox", "sh", "-c", "trap exit TERM; while sleep 0.1; do :; done")
 		addrs := map[string]netip.Addr{"web": h.overlayAddress("web"), "quick": h.overlayAddress("quick")}
 		h.run("docker", "rm", "-f", "low")
+		checkExemptions := testProxyExemptions(h, addrs["web"].String())
 		same := func(what string) {
 			t.Helper()
 			for name, addr := range addrs {
@@ -118,7 +119,7 @@ func TestDockerProxyRestarts(t *testing.T) {
 				})
 				require.Equal(t, addr, h.overlayAddress(name), "%s: %s", name, what)
 			}
-			h.hasNames("quick.weave.local.", "web.weave.local.")
+			h.hasNames("floater.weave.local.", "quick.weave.local.", "web.weave.local.")
 		}
 		h.run("docker", viaProxy, "restart", "-t0", "web")
 		same("restart through the proxy")
@@ -142,6 +143,7 @@ func TestDockerProxyRestarts(t *testing.T) {
 		h.run("docker", "restart", "-t0", "web")
 		h.startProxy()
 		same("restart without a daemon")
+		checkExemptions()
 	})
 }
 
@@ -215,6 +217,13 @@ func TestDockerWeaveCommand(t *testing.T) {
 		h.run("docker", "run", "-d", "--name", "late", "-h", "late.weave.local", "busybox", "sleep", "1000")
 		require.Equal(t, shell("weave attach late"), h.overlayAddress("late").String())
 		h.reaches("web", "late.weave.local")
+		h.run("docker", "run", "-d", "--name", "floater", "--cap-add", "NET_ADMIN", "busybox", "sleep", "1000")
+		shell("weave attach --allow-address 10.33.0.1 floater")
+		floater := poser{h, "docker exec floater", h.overlayAddress("web").String()}
+		floater.passes("10.33.0.1")
+		floater.isDropped("10.33.0.2")
+		shell("weave attach --router floater")
+		floater.passes("10.33.0.3")
 		h.run("docker", "run", "-d", "--name", "hosts", "busybox", "sleep", "1000")
 		shell("weave attach --rewrite-hosts --add-host static:10.9.9.9 hosts")
 		require.Regexp(t, `10.9.9.9\s+static`, h.in("hosts", "cat", "/etc/hosts"))

@@ -171,7 +171,7 @@ func TestGuestWithOtherDHCPServer(t *testing.T) {
 	}
 }
 
-// TestForwardedPortSurvivesMove follows the guide's recipe for a forwarded port.
+// TestForwardedPortSurvivesMove follows the guide's recipes for a forwarded port and for a further address.
 func TestForwardedPortSurvivesMove(t *testing.T) {
 	labtest.Heavy(t)
 	t.Parallel()
@@ -186,6 +186,12 @@ func TestForwardedPortSurvivesMove(t *testing.T) {
 	})
 	routeVia(t, vm.Namespace, "0.0.0.0/0", vm.att.Gateway.String())
 	serveSite(t, vm.Namespace, "guest", "")
+
+	floating := vm.att.Addresses[0].Masked().Addr().As4()
+	floating[3] = 200
+	declared, undeclared := netip.AddrFrom4(floating), netip.AddrFrom4(floating).Next()
+	declare := fromManual(t, hypervisorGuide, `(weaver attach [^\n]*--allow-address [^\n]*)`)
+	c.a.script(strings.NewReplacer("vm1", "migrant", "10.40.255.200", declared.String()).Replace(declare))
 
 	recipe := fromManual(t, hypervisorGuide, "(?s)## Forwarding a port.*?```sh\n(.*?)```")
 	here := strings.NewReplacer("shop", "fleet", "192.0.2.1", c.a.public.String(), "10.40.255.1", vm.addr(0).String(), "2222", "80", ":22", ":80")
@@ -205,6 +211,11 @@ func TestForwardedPortSurvivesMove(t *testing.T) {
 	vm.migrate(c.a, c.b, true, func() {})
 	awaitCall(t, client, c.a.public.String(), greeting)
 	require.NoError(t, echoByte(open))
+
+	neighbour := c.b.tenant("neighbour", api.AttachRequest{Network: "fleet"})
+	requireReach(t, vm.Namespace, neighbour.Namespace, neighbour.addr(0))
+	require.True(t, sendsFrom(t, vm.Namespace, declared.String(), neighbour.Namespace, neighbour.addr(0)))
+	require.False(t, sendsFrom(t, vm.Namespace, undeclared.String(), neighbour.Namespace, neighbour.addr(0)))
 }
 
 // hypervisorTAP is the name that Proxmox gives the first device of guest 100.

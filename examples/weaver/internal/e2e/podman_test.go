@@ -104,6 +104,7 @@ func TestPodman(t *testing.T) {
 	testPodmanRoutes(t, a, b)
 	testPodmanRefusals(t, a)
 	testPodmanRules(t, a)
+	testPodmanExemptions(a)
 	testPodmanOracle(t, a, restart)
 	testPodmanBesideBridge(t, a, restart)
 
