@@ -95,6 +95,8 @@ type Attachment struct {
 	// the MAC address, so leave MAC nil. The MAC address of another member is replaced, and any other MAC address
 	// is refused. The network of an existing interface cannot change.
 	Network netip.Prefix
+	// Exposed is only for [Config.Attached]. It says that Port is a result of [Host.ExposeNetwork].
+	Exposed bool
 	// Protect, if not nil, is called when the port exists, before it joins the bridge and before the interface gets
 	// new addresses. Use it to add filters that must see the first frame. An error fails the call. Protect must not
 	// call the Host.
@@ -122,6 +124,7 @@ func (a Attachment) forEngine() engine.Attachment {
 		Network:         a.Network,
 		AllowAddresses:  a.AllowAddresses,
 		Router:          a.Router,
+		Exposed:         a.Exposed,
 		NoDefaultGuards: a.NoDefaultGuards,
 		IngressQdisc:    a.IngressQdisc,
 		Protect:         a.Protect,

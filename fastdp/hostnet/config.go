@@ -119,7 +119,7 @@ type Config struct {
 	// Attached lists containers that were attached before Open. The Host finds the ports that it
 	// created by itself, so you need this field only to adopt another program's ports and to restore
 	// Hairpin after a repair, and the guards' view of each container after a restart. Only the fields Port, Hairpin,
-	// Router, NoDefaultGuards, Addresses, AllowAddresses and Network are used, and
+	// Router, Exposed, NoDefaultGuards, Addresses, AllowAddresses and Network are used, and
 	// DHCP, Gateway and Existing for virtual machines. Leave Addresses nil if they are unknown; an empty list
 	// says that the container has no address.
 	Attached []Attachment

@@ -150,6 +150,8 @@ type FirewallStatus struct {
 	// Refused lists some of the clients whose connections the host has refused in the last hour, and would have
 	// forwarded with [Restrictions.Lifted]. It lags by up to 10 seconds.
 	Refused []netip.Addr `json:"refused,omitempty"`
+	// RefusedMembers is like Refused for the connections to the host itself that [Host.ExposeNetwork] would have allowed.
+	RefusedMembers []netip.Addr `json:"refusedMembers,omitempty"`
 	// GuardedPeerPort is Config.PeerPort while Config.GuardPeerPorts applies, and otherwise 0.
 	GuardedPeerPort uint16 `json:"guardedPeerPort,omitempty"`
 	// Warnings describe errors, and rules or settings of other programs that may block traffic.
@@ -182,6 +184,7 @@ func (h *Host) Status() Status {
 			Refused:    slices.Clone(rules.Refused),
 			Warnings:   firewall.Texts(rules.Trouble),
 
+			RefusedMembers:  slices.Clone(rules.RefusedMembers),
 			GuardedPeerPort: e.GuardedPeerPort(),
 		},
 	}

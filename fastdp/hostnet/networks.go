@@ -20,14 +20,20 @@ func (h *Host) Suspend(port string, suspended bool) error {
 	return h.engine().Suspend(port, suspended)
 }
 
-// ExposeNetwork makes the host itself a member of the named network with an IPv4 subnet. It gives the
+// JoinNetwork makes the host itself a member of the named network with an IPv4 subnet. It gives the
 // host an interface with the addresses, which members can use as their gateway. The host masquerades
 // their connections to the outside, and routes nothing else into the network except to published
-// ports. It does not turn on IP forwarding.
+// ports. It does not turn on IP forwarding. The host itself offers the members only DNS, DHCP and ping.
 //
-// ExposeNetwork is idempotent, and repairs the interface. It returns the names of the bridge port and of
+// JoinNetwork is idempotent, and repairs the interface. It returns the names of the bridge port and of
 // the interface; pass the port to [Host.Detach] to leave the network. Until then the host stays a member,
 // also across restarts.
+func (h *Host) JoinNetwork(ctx context.Context, network netip.Prefix, addrs []netip.Prefix) (port, iface string, err error) {
+	return h.engine().JoinNetwork(ctx, network, addrs, false)
+}
+
+// ExposeNetwork is like [Host.JoinNetwork], but the members can reach all of the host's ports until
+// JoinNetwork is called. After a restart, call it again, or set [Attachment.Exposed] in [Config.Attached].
 func (h *Host) ExposeNetwork(ctx context.Context, network netip.Prefix, addrs []netip.Prefix) (port, iface string, err error) {
-	return h.engine().ExposeNetwork(ctx, network, addrs)
+	return h.engine().JoinNetwork(ctx, network, addrs, true)
 }

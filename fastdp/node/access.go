@@ -20,7 +20,16 @@ import (
 // Decide returns the verdict of the access rules of this host's workloads on a new connection. Each
 // host knows only the rules of its own workloads, so ask the hosts at both ends. For a service,
 // pass the address of a backend.
-func (n *Node) Decide(c allow.Connection) allow.Decision { return n.rules.Decide(c) }
+//
+// Decide also denies a connection to this host from a named network in which it is not exposed; see
+// [Node.ExposeNetwork]. The decision then has the ID from [Node.HostInterfaces].
+func (n *Node) Decide(c allow.Connection) allow.Decision {
+	d := n.rules.Decide(c)
+	if d.Denied {
+		return d
+	}
+	return cmp.Or(n.decideForHost(c), d)
+}
 
 // checkLists returns copies of a workload's lists in canonical form.
 func checkLists(from, to *allow.List) (_, _ *allow.List, err error) {

@@ -297,7 +297,7 @@ func (b *builder) setup() error {
 	if b.options.Built != nil {
 		b.options.Built(nodeext.Node{
 			WeaveNet: weaveNet{b.Node}, Endpoints: attach.Endpoints{Manager: b.attachments}, Containers: b.attachments,
-			Adopted: b.found.Adopted, Foreign: b.found.Foreign, Files: b.files,
+			Adopted: b.found.Adopted, Foreign: b.found.Foreign, Files: b.files, JoinNetwork: b.joinNetwork,
 		})
 	}
 	if b.config.Setup == nil {

@@ -41,9 +41,12 @@ func (n *Node) HostInterfaces() (list []Workload) {
 	return list
 }
 
-// ExposeNetwork makes the host a member of a named network, and returns its addresses there. The host and the
-// network's workloads can then reach each other. The membership lasts until HideNetwork is called or the network
-// is removed.
+// ExposeNetwork makes the host a member of a named network, and returns its addresses there. The network's
+// workloads on all hosts can then reach all of the host's ports. That lasts until HideNetwork is called or the
+// network is removed.
+//
+// A host that has joined a network only as a resolver or gateway offers nothing but DNS, DHCP and ping there, apart
+// from the ports that "@host" in Request.AllowTo opens to a workload.
 func (n *Node) ExposeNetwork(ctx context.Context, network string) (addrs []netip.Prefix, err error) {
 	err = n.do(ctx, func(ctx context.Context) (err error) {
 		addrs, err = n.attachments.Expose(ctx, input.Trim(network))
@@ -53,8 +56,19 @@ func (n *Node) ExposeNetwork(ctx context.Context, network string) (addrs []netip
 	return slices.Clone(addrs), err
 }
 
-// HideNetwork takes the host out of a named network, whose workloads on this host lose their resolver. It fails
-// while a workload uses the host as its gateway there.
+// joinNetwork implements nodeext.Node.JoinNetwork.
+func (n *Node) joinNetwork(ctx context.Context, network string) (addrs []netip.Prefix, err error) {
+	err = n.do(ctx, func(ctx context.Context) (err error) {
+		addrs, err = n.attachments.Join(ctx, network)
+		n.dns.Rebind()
+		return err
+	})
+	return slices.Clone(addrs), err
+}
+
+// HideNetwork takes the host out of a named network, whose workloads on this host lose their resolver. While a
+// workload uses the host as its gateway there, the host stays: HideNetwork then only closes the ports that
+// ExposeNetwork has opened, and fails if they are closed already.
 func (n *Node) HideNetwork(ctx context.Context, network string) error {
 	return n.do(ctx, func(ctx context.Context) error { return n.attachments.Hide(ctx, input.Trim(network)) })
 }
@@ -79,7 +93,7 @@ func (n *Node) Leave(ctx context.Context) error {
 			}
 		}
 		for _, own := range n.attachments.HostInterfaces() {
-			if err := n.attachments.Hide(ctx, own.NetworkID); err != nil {
+			if err := n.attachments.Leave(ctx, own.NetworkID); err != nil {
 				return err
 			}
 		}

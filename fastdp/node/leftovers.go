@@ -68,6 +68,6 @@ func (n *Node) settleLeftover(ctx context.Context, l hostaddr.Leftover, giveUp b
 	if !known {
 		return true, nil
 	}
-	_, err = n.attachments.Expose(ctx, joined.ID)
+	_, err = n.attachments.Join(ctx, joined.ID)
 	return true, err
 }

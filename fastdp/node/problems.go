@@ -49,6 +49,7 @@ func (n *Node) problems(st *Status, attachments []workload.Record, routeConflict
 		n.attachments.Names.Problems(attachments),
 		n.attachments.Directory.Problems(attachments),
 		n.dns.Problems(),
+		n.refusedMembers(st.Host.Firewall.RefusedMembers),
 		n.quotaProblems(),
 		n.rules.Problems(n.announced.Unguarded),
 	)

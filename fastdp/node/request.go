@@ -134,7 +134,7 @@ type Request struct {
 	// workload keeps its choice, and a new workload follows [Settings.NoRoutes].
 	Routes RouteMode
 	// NoResolver says that the workload does not need [Workload.Resolver]. Without NoResolver, or with
-	// DefaultRoute, the host joins the workload's named network, as with [Node.ExposeNetwork].
+	// DefaultRoute, the host joins the workload's named network, but is not exposed there; see [Node.ExposeNetwork].
 	NoResolver bool
 	// NoMulticastRoute omits the route that sends multicast via the interface.
 	NoMulticastRoute bool

@@ -28,7 +28,7 @@ func (c *Client) RemoveNetwork(ctx context.Context, name string) error {
 	return c.Call(ctx, http.MethodPost, "/networks/remove", NetworkRequest{name}, nil)
 }
 
-// ExposeNetwork makes the daemon's host a member of a network, and returns the host's addresses there.
+// ExposeNetwork makes the daemon's host a member of a network, opens its ports to that network, and returns the host's addresses there.
 func (c *Client) ExposeNetwork(ctx context.Context, name string) (addrs []netip.Prefix, err error) {
 	return addrs, c.Call(ctx, http.MethodPost, "/networks/expose", NetworkRequest{name}, &addrs)
 }

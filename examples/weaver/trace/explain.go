@@ -53,7 +53,7 @@ func (a *Agent) explain(r watchRequest) *explanation {
 		}
 	}
 	if r.To.Peer == self {
-		if a.explainPeerPorts(e, report, r) {
+		if a.explainPeerPorts(e, report, r) || a.explainOffers(e, r) {
 			return e
 		}
 		a.explainPolicy(e, connection, policy.Ingress)

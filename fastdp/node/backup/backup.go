@@ -85,6 +85,9 @@ type Exposure struct {
 	Address      netip.Prefix `json:"address"`
 	Network      string       `json:"network,omitempty"`
 	NoMasquerade bool         `json:"noMasquerade,omitempty"` // only in the default network
+	// OpenPorts says that the host is exposed in the named network, as by node.Node.ExposeNetwork. Otherwise it is
+	// only a resolver and gateway there.
+	OpenPorts bool `json:"openPorts,omitempty"`
 }
 
 // A Route is a subnet for which the host is a gateway. See node.Route for the fields.

@@ -152,6 +152,9 @@ func (k *checker) exposure(path string, h Host, e Exposure) {
 	}
 	if e.Network == "" {
 		k.unique(path+".address", h.String(), "address "+e.Address.String())
+		if e.OpenPorts {
+			k.fail(path+".openPorts", "a host's ports are always open to the default network")
+		}
 		return
 	}
 

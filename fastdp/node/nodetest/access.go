@@ -61,7 +61,7 @@ func (n *Network) isCutOff(owner *node.Node, w node.Workload) bool {
 	})
 }
 
-// find returns the workload with an address, and the latest node of its host.
+// find returns the workload or the host's interface with an address, and the latest node of its host.
 func (n *Network) find(addr netip.Addr) (*node.Node, node.Workload, bool) {
 	for _, h := range n.all() {
 		h.mu.Lock()
@@ -70,7 +70,7 @@ func (n *Network) find(addr netip.Addr) (*node.Node, node.Workload, bool) {
 		if running == nil {
 			continue
 		}
-		for _, w := range running.Workloads() {
+		for _, w := range slices.Concat(running.Workloads(), running.HostInterfaces()) {
 			if !w.Unplugged && !w.Incoming && slices.ContainsFunc(w.Addresses, func(p netip.Prefix) bool { return p.Addr() == addr }) {
 				return running, w, true
 			}

@@ -184,7 +184,12 @@ func (b *bridge) Expose(e hostnet.Exposure) error {
 	return nil
 }
 
+// ExposeNetwork equals JoinNetwork, because simulated workloads send no packets.
 func (b *bridge) ExposeNetwork(ctx context.Context, network netip.Prefix, addrs []netip.Prefix) (port, iface string, err error) {
+	return b.JoinNetwork(ctx, network, addrs)
+}
+
+func (b *bridge) JoinNetwork(ctx context.Context, network netip.Prefix, addrs []netip.Prefix) (port, iface string, err error) {
 	port, iface = netmac.HostNames(network)
 	_, err = b.Attach(ctx, hostnet.Attachment{Port: port, NetNS: hostNetNS, Interface: iface, Addresses: addrs, Network: network, Router: true})
 	return port, iface, err

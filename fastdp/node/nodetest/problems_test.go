@@ -375,7 +375,7 @@ func TestEveryProblemIsProvoked(t *testing.T) {
 		problem.GuardInactive, problem.RefusalFailed, problem.AddressTakeover, problem.IPv6Disabled, problem.HostAddressMissing,
 		problem.PortNotMapped, problem.RouteUnused, problem.RoutingRefused, problem.DNSNotListening, problem.DNSPortNotShared,
 		problem.DNSOverloaded, problem.ConnectionsLimited, problem.GroupsLimited, problem.MACChanged, problem.AddressUndeclared,
-		problem.DNSClientRefused,
+		problem.DNSClientRefused, problem.HostNotExposed,
 	}
 	for _, k := range problem.Kinds() {
 		if k.Code == problem.PeerOutdated { // it needs an old release; packages mesh and diagnose test it

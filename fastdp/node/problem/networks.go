@@ -2,6 +2,7 @@ package problem
 
 // Problems with named networks.
 const (
+	HostNotExposed    Code = "host-not-exposed"
 	NetworkConflict   Code = "network-conflict"
 	NetworkDuplicate  Code = "network-duplicate"
 	NetworkInDoubt    Code = "network-in-doubt"
@@ -11,6 +12,11 @@ const (
 )
 
 var networkKinds = []Kind{{
+	Code:    HostNotExposed,
+	Meaning: "In the last hour, a workload has tried a port of a host that is only a resolver or gateway in its network",
+	Remedy:  "if the workload should reach the host, expose the host in that network, or add @host:PORT to the workload's allow-to list",
+	Warning: true,
+}, {
 	Code:    NetworkConflict,
 	Meaning: "Two networks have the same name or overlapping subnets, and accept no new workloads",
 	Remedy:  "remove one of the networks by its ID, with Parts.Networks.Remove",

@@ -83,6 +83,8 @@ type Node struct {
 	WeaveNet   WeaveNet
 	Endpoints  Endpoints
 	Containers Containers
+	// JoinNetwork is like node.Node.ExposeNetwork, but makes the host only a resolver and gateway.
+	JoinNetwork func(ctx context.Context, network string) ([]netip.Prefix, error)
 	// Adopted lists the containers that were found on the bridge without a record.
 	Adopted []Adopted
 	// Foreign lists the addresses of containers that other programs have connected to the bridge.

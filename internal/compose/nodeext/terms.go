@@ -26,6 +26,7 @@ const (
 	TermResolverAddr   Term = "Settings.ResolverAddr, or set Settings.NoDNS"
 	TermResolverAllow  Term = "Settings.Resolver.Allow"
 	TermExpose         Term = "set Settings.Expose, or request no default route"
+	TermExposeNetwork  Term = "call Node.ExposeNetwork for"
 	TermDefaultSubnet  Term = "Settings.IPAM.DefaultSubnet, or request no default route"
 	TermCreateNetwork  Term = "Parts.Networks.Create"
 	TermLeave          Term = "Node.Leave"

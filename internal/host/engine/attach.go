@@ -25,6 +25,7 @@ type Attachment struct {
 	Network         netip.Prefix
 	AllowAddresses  []netip.Prefix
 	Router          bool
+	Exposed         bool
 	NoDefaultGuards bool
 	IngressQdisc    bool
 	Protect         func() error

@@ -72,7 +72,8 @@ func (h *Host) networksExist() bool {
 func (h *Host) hostNetworks() (list []firewall.Network) {
 	for _, p := range h.gate.HostPorts() {
 		iface, _ := p.HostInterface()
-		list = append(list, firewall.Network{Interface: iface, Addresses: slices.SortedFunc(slices.Values(p.Addresses), netip.Prefix.Compare)})
+		addrs := slices.SortedFunc(slices.Values(p.Addresses), netip.Prefix.Compare)
+		list = append(list, firewall.Network{Interface: iface, Addresses: addrs, Exposed: p.Exposed})
 	}
 	return list
 }

@@ -34,16 +34,17 @@ func (h *Host) Suspend(port string, suspended bool) error {
 	return err
 }
 
-// ExposeNetwork gives the host an interface in a named network.
-func (h *Host) ExposeNetwork(ctx context.Context, network netip.Prefix, addrs []netip.Prefix) (port, iface string, err error) {
+// JoinNetwork gives the host an interface in a named network.
+func (h *Host) JoinNetwork(ctx context.Context, network netip.Prefix, addrs []netip.Prefix, exposed bool) (port, iface string, err error) {
 	if !network.IsValid() {
-		return "", "", errors.New("hostnet: ExposeNetwork requires a subnet")
+		return "", "", errors.New("hostnet: JoinNetwork requires a subnet")
 	}
 	port, iface = netmac.HostNames(network)
 	a := Attachment{
 		Link:    device.Attachment{HostName: port, Interface: iface, Addresses: addrs},
 		Network: network,
 		Router:  true,
+		Exposed: exposed,
 	}
 	err = h.connect(ctx, a, func(to device.Attachment) error {
 		exists, err := device.Exists(port)

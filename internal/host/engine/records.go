@@ -62,6 +62,7 @@ func (h *Host) nextRecord(a Attachment, before record) (_ record, err error) {
 			Network:         a.Network,
 			AllowAddresses:  slices.Clone(a.AllowAddresses),
 			Router:          a.Router,
+			Exposed:         a.Exposed,
 			NoDefaultGuards: a.NoDefaultGuards,
 			TAP:             link.TAP,
 			DHCP:            link.Guest.DHCP,
@@ -156,7 +157,7 @@ func (c Config) adoptRecords(links wiring.Links) []record {
 	for _, port := range found {
 		records[port] = adopt(port)
 	}
-	for _, a := range append(exposedNetworks(links, found), c.Attached...) {
+	for _, a := range append(joinedNetworks(links, found), c.Attached...) {
 		if a.Link.HostName == "" {
 			continue
 		}
@@ -164,6 +165,7 @@ func (c Config) adoptRecords(links wiring.Links) []record {
 		r.link.hairpin, r.Router, r.Network = a.Link.Hairpin, a.Router, cmp.Or(a.Network, r.Network)
 		r.DHCP, r.link.gateway = a.Link.Guest.DHCP && r.TAP, a.Link.Gateway
 		r.link.existing = a.Link.Guest.Existing
+		r.Exposed = a.Exposed
 		r.AllowAddresses = slices.Clone(a.AllowAddresses)
 		r.NoDefaultGuards = a.NoDefaultGuards
 		if a.Link.Addresses != nil {
@@ -179,16 +181,16 @@ func (c Config) adoptRecords(links wiring.Links) []record {
 	return slices.Collect(maps.Values(records))
 }
 
-// exposedNetworks reconstructs the attachments that ExposeNetwork made in previous runs from the host's
+// joinedNetworks reconstructs the attachments that JoinNetwork made in previous runs from the host's
 // interfaces. Without them, the Host would remove the rules that keep the host from routing between networks.
-func exposedNetworks(links wiring.Links, ports []string) (list []Attachment) {
+func joinedNetworks(links wiring.Links, ports []string) (list []Attachment) {
 	for _, port := range ports {
 		l := links.ByName[port]
 		iface := links.ByIndex[l.Peer].Name
 		if l.PeerNetNS >= 0 || !strings.HasPrefix(iface, netmac.HostPrefix) {
 			continue
 		}
-		addrs, _ := device.Addresses(iface) // the next ExposeNetwork restores missing addresses
+		addrs, _ := device.Addresses(iface) // the next JoinNetwork restores missing addresses
 		addrs6, _ := device.Addresses6(iface)
 		a := Attachment{
 			Link:   device.Attachment{HostName: port, Addresses: slices.Concat(addrs, addrs6)},

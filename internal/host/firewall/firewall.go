@@ -280,6 +280,9 @@ type Status struct {
 	Trouble    []Trouble      // rules and settings that may block the overlay's traffic
 	Unfiltered string         // why the guard of encrypted tunnels is missing or incomplete
 
+	// RefusedMembers are some recent clients of the host itself that Network.Exposed would have let in.
+	RefusedMembers []netip.Addr
+
 	// PeersUnguarded says that the kernel cannot have the rules for [Rules.GuardPeers].
 	PeersUnguarded bool
 

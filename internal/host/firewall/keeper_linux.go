@@ -309,6 +309,7 @@ func (k *Keeper) report(done Result, err error) {
 	}
 
 	refused := k.refusedClients()
+	members := k.refusedMembers()
 
 	k.statusMu.Lock()
 	defer k.statusMu.Unlock()
@@ -320,6 +321,7 @@ func (k *Keeper) report(done Result, err error) {
 	k.status.Trouble = trouble
 	k.status.Subnets = subnets
 	k.status.Refused = refused
+	k.status.RefusedMembers = members
 	k.status.Blocked = done.Blocked
 	if k.migrated {
 		k.status.Blocked = cmp.Or(done.Blocked, done.stranded)

@@ -11,10 +11,12 @@ import (
 type Network struct {
 	Interface string
 	Addresses []netip.Prefix // of the host, each with the prefix length of its subnet
+	// Exposed lets the network's members reach all of the host's ports; see offers_linux.go.
+	Exposed bool
 }
 
 func (n Network) equal(other Network) bool {
-	return n.Interface == other.Interface && slices.Equal(n.Addresses, other.Addresses)
+	return n.Interface == other.Interface && n.Exposed == other.Exposed && slices.Equal(n.Addresses, other.Addresses)
 }
 
 func (n Network) subnets() (list []netip.Prefix) {

@@ -37,13 +37,17 @@ func addRefusedChain(b *nft.Batch) {
 }
 
 // refusedClients returns the recorded clients in a fixed order. The caller holds mu.
-func (k *Keeper) refusedClients() (list []netip.Addr) {
+func (k *Keeper) refusedClients() []netip.Addr {
 	if !k.rules.awaitsRequest() {
 		return nil
 	}
+	return recordedClients(k.tables[filterKind])
+}
 
+// recordedClients returns the clients that refusedChain has recorded in a table, in a fixed order.
+func recordedClients(table *nft.Owner) (list []netip.Addr) {
 	for _, ip := range []*nft.IP{nft.IPv4, nft.IPv6} {
-		elements, _ := k.tables[filterKind].Elements(refusedSet(ip)) // the table's task reports a missing table
+		elements, _ := table.Elements(refusedSet(ip)) // the table's task reports a missing table
 		for _, e := range elements {
 			if addr, ok := netip.AddrFromSlice(e.Key); ok {
 				list = append(list, addr)

@@ -32,7 +32,7 @@ func TestSourceChecksOfManyNetworks(t *testing.T) {
 			v4 := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 32 + byte(n>>8), byte(n), 1}), 24+random.IntN(5))
 			v6 := netip.PrefixFrom(netip.AddrFrom16([16]byte{0xfd, 6: byte(n >> 8), 7: byte(n), 15: 1}), 64)
 			_, iface := netmac.HostNames(v4)
-			f.Networks = append(f.Networks, Network{iface, []netip.Prefix{v4, v6}})
+			f.Networks = append(f.Networks, Network{Interface: iface, Addresses: []netip.Prefix{v4, v6}})
 		}
 		checks := table{chains: f.sourceChecks("sources")}
 		expect := func(want verdict, in string, from netip.Addr) {

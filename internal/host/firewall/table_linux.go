@@ -66,6 +66,9 @@ func addTable(b *nft.Batch, kind int, f Rules, ended *conntrack.Ended) map[nft.R
 			}
 		}
 	}
+	if kind == networksKind {
+		addOffers(b, f.Networks)
+	}
 	if deniesConnections {
 		addDeniedChain(b, f.Bridge, ended)
 	}

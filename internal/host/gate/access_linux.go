@@ -13,6 +13,7 @@ import (
 	"github.com/overweave/overweave/internal/host/conntrack"
 	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/nftacl"
+	"github.com/overweave/overweave/internal/link/netmac"
 )
 
 // The rules run after DNAT, and before other filters and network policies. In the forward hook they run first of all,
@@ -59,6 +60,7 @@ func accessHooks(b nftacl.Builder) {
 		b.Set(nftables.Set{Name: resolverSet(ip), KeyType: ip.Addr})
 	}
 	const forward, input, output = "forward", "input", "output"
+	fromNetwork := nft.InputName.Is([]byte(netmac.HostPrefix)...)
 	judge := func(base string) func(chain string) {
 		return func(chain string) {
 			switch base {
@@ -67,6 +69,7 @@ func accessHooks(b nftacl.Builder) {
 			case input:
 				acceptQueries(b, chain)
 				b.JudgeWithHost(chain, acl.Egress)
+				b.LabelForHost(chain, fromNetwork)
 			case output:
 				b.JudgeWithHost(chain, acl.Ingress)
 			}
@@ -83,6 +86,9 @@ func accessHooks(b nftacl.Builder) {
 		b.Rule(input, nftacl.IsNoSubject(ip, ip.Source), nft.Accept())
 		b.Rule(output, nftacl.IsNoSubject(ip, ip.Destination), nft.Accept())
 	}
+
+	// The firewall needs the label on every packet. The judgement of a new connection overwrites it, and sets it again.
+	b.LabelForHost(input, fromNetwork)
 
 	bases := []string{forward, input, output}
 	for _, base := range bases {

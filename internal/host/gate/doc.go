@@ -15,7 +15,7 @@
 //	bridge postrouting          checks the network, and releases the frame      tables_linux.go, passage_linux.go
 //	tc at the receiver's port   the stateless checks, and requires the release  filters_linux.go
 //
-// A frame for the host's own IP stack meets the [PeerGuard] last.
+// A frame for the host's own IP stack meets the [PeerGuard] and the backstop for [Port.Exposed] last.
 //
 // Package checks describes the stateless checks. Each step for the lists needs a proof from another layer, so the loss
 // of a table cuts a restricted workload off instead of opening it. docs/design/gate.md explains the design.

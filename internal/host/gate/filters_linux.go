@@ -119,6 +119,7 @@ func (k *Keeper) filtered(p Port) checks.Port {
 	}
 	c.PinMAC = p.PinMAC && p.Network.IsValid()
 	c.IsBridge = p.Name == k.cfg.Bridge
+	c.Unexposed = c.IsHost && !p.Exposed
 	if c.IsBridge || c.IsHost {
 		c.PeerPort = k.peerGuard.Port
 		c.Exposed = k.peerGuard.Own

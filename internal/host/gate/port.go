@@ -65,6 +65,8 @@ type Port struct {
 	Router bool
 	// NoDefaultGuards leaves the port with only Config.RAGuard and Config.SpoofGuard.
 	NoDefaultGuards bool
+	// Exposed says that the host offers all of its ports to Network, if the port has a HostInterface.
+	Exposed bool
 	// TAP marks the port of a virtual machine, whose TCP MSS is clamped to fit Config.MTU.
 	TAP bool
 	// DHCP keeps all DHCP packets from crossing the port, because the host serves the port itself.

@@ -111,6 +111,13 @@ func declareListChains(b Builder, dir acl.Direction) {
 	try(host, fixed(acl.HostClass))
 	b.Rule(host, returnIfMatched)
 	b.Rule(host, nft.Goto(name))
+
+	if dir == acl.Egress {
+		b.Chain(labelForHostChain)
+		try(labelForHostChain, fixed(acl.HostClass))
+		b.Rule(labelForHostChain, nft.Priority.Is(matched...), nft.SetMeta(expr.MetaKeyPRIORITY, nft.Value(forHost...)), nft.Return())
+		b.Rule(labelForHostChain, unclassified())
+	}
 }
 
 // apply adds the changes of an update's chains, entries and subjects.

@@ -1,6 +1,7 @@
 package nftacl
 
 import (
+	"encoding/binary"
 	"slices"
 
 	"github.com/google/nftables"
@@ -130,6 +131,20 @@ func (b Builder) JudgeWithHost(chain string, dir acl.Direction) {
 		b.Rule(chain, IsSubject(ip, dir, subject), nft.Jump(hostChain(dir)))
 	}
 }
+
+const labelForHostChain = "label-for-host"
+
+// forHost is the priority of a packet that matches an entry for [acl.HostClass] in its sender's list.
+var forHost = binary.NativeEndian.AppendUint32(nil, 0x6f770003)
+
+// LabelForHost adds a rule that labels the matching packets for [IsForHost]. The table must have [Layout.Lists].
+func (b Builder) LabelForHost(chain string, match nft.Expr) {
+	b.Rule(chain, match, nft.Jump(labelForHostChain))
+}
+
+// IsForHost matches a packet whose sender's list has an entry for [acl.HostClass] with the packet's port. It works in any
+// table, after [Builder.LabelForHost] in the same hook.
+func IsForHost() nft.Expr { return nft.Priority.Is(forHost...) }
 
 // IsSubject matches the packets of one IP version for which an address is a subject in a direction.
 func IsSubject(ip *nft.IP, dir acl.Direction, addr nft.Field) nft.Expr {

@@ -16,7 +16,7 @@ const regA, regContext, regX, regSaved = asm.R0, asm.R6, asm.R7, asm.R8
 const classMask, sizeMask, operationMask = 0x07, 0x18, 0xf0
 
 // contextFields are the offsets in struct __sk_buff for the extensions of classic BPF that translate supports.
-var contextFields = map[bpf.Extension]int16{bpf.ExtLen: 0, bpf.ExtMark: 8, bpf.ExtVLANTagPresent: 20}
+var contextFields = map[bpf.Extension]int16{bpf.ExtLen: 0, bpf.ExtType: 4, bpf.ExtMark: 8, bpf.ExtVLANTagPresent: 20}
 
 // translate returns the eBPF program that does the same as a classic program, because tcx accepts only eBPF. Both end with
 // the result 0 if they load from beyond the end of the frame.

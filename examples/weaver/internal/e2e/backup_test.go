@@ -90,6 +90,7 @@ func TestExportWipeApply(t *testing.T) {
 	a.inside("expose", "--name", "gateway")
 	b.inside("dns-add", printer, "--name", "printer")
 	c.says("route", "add", "--network", "shop", officeLAN)
+	c.says("network", "expose", "shop")
 	_, err := b.client().WeaveNet(t.Context(), http.MethodPut, fmt.Sprintf("/name/web/%s?fqdn=www.weave.local", before[1].Addresses[0].Addr()))
 	require.NoError(t, err)
 
@@ -134,6 +135,7 @@ func TestExportWipeApply(t *testing.T) {
 		requireDropped(t, db, web, webAddr)
 	}
 	requireReach(t, stranger, c.Namespace, before[2].Gateway)
+	requireDropped(t, web, b.Namespace, before[1].Gateway)
 	a.awaitRoutes(officeLAN, "shop")
 	waitFor(t, func() bool { return strings.Contains(fmt.Sprint(c.names()), "printer") })
 	waitFor(t, func() bool { return strings.Contains(fmt.Sprint(c.names()), "gateway") })

@@ -16,6 +16,7 @@ var Terms = nodeext.Terms{
 	nodeext.TermOverlays:       "--overlays",
 	nodeext.TermUplinkRate:     "--uplink-rate",
 	nodeext.TermResolverAllow:  "--dns-allow",
+	nodeext.TermExposeNetwork:  "run weaver network expose",
 	nodeext.TermResolverAddr:   "--dns-listen-address, or use --no-dns",
 	nodeext.TermExpose:         `run "weaver expose", launch it with --expose, or set "defaultRoute" to false`,
 	nodeext.TermDefaultSubnet:  `--ipalloc-default-subnet, or set "defaultRoute" to false`,

@@ -115,7 +115,7 @@ func (c *change) chooseGateways(ctx context.Context, a workload.Attach, addrs []
 
 	// The host does not join the default network unless it is configured to.
 	if att.Network != "" {
-		_, err = m.Expose(ctx, att.NetworkID)
+		_, err = m.Join(ctx, att.NetworkID)
 	} else if m.cfg.Expose {
 		_, err = m.Gateways.AwaitHost(ctx)
 	}

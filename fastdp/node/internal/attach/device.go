@@ -115,7 +115,7 @@ func (c *change) needsConnect() bool {
 		return next.TAP
 	}
 
-	sameOptions := prev.Router == next.Router && prev.Hairpin == next.Hairpin && prev.DHCP == next.DHCP
+	sameOptions := prev.Router == next.Router && prev.Hairpin == next.Hairpin && prev.DHCP == next.DHCP && prev.Exposed == next.Exposed
 	return !sameOptions || !slices.Equal(prev.Addresses, next.Addresses) || !slices.Equal(prev.AllowAddresses, next.AllowAddresses)
 }
 
@@ -140,7 +140,7 @@ func (c *change) connect(ctx context.Context) (err error) {
 	case isEndpoint:
 		err = c.prepareEndpoint(ctx, endpoint)
 	case c.next.IsHost():
-		err = c.exposeHost(ctx)
+		err = c.connectHost(ctx)
 	default:
 		err = c.attachDevice(ctx)
 	}
@@ -171,9 +171,14 @@ func (c *change) prepareEndpoint(ctx context.Context, e workload.Endpoint) (err 
 	return err
 }
 
-// exposeHost connects the host itself, and records the names of its devices.
-func (c *change) exposeHost(ctx context.Context) error {
-	port, iface, err := c.m.cfg.Host.ExposeNetwork(ctx, c.next.NetworkSubnet(), c.next.Addresses)
+// connectHost connects the host itself, and records the names of its devices.
+func (c *change) connectHost(ctx context.Context) error {
+	join := c.m.cfg.Host.JoinNetwork
+	if c.next.Exposed {
+		join = c.m.cfg.Host.ExposeNetwork
+	}
+
+	port, iface, err := join(ctx, c.next.NetworkSubnet(), c.next.Addresses)
 	if err != nil {
 		return err
 	}
@@ -232,6 +237,7 @@ func AttachmentOf(att workload.Record) hostnet.Attachment {
 		FallbackRoute: att.FallbackRoute,
 		Hairpin:       att.Hairpin,
 		Router:        att.Router,
+		Exposed:       att.Exposed,
 		DHCP:          att.DHCP,
 		Owner:         att.Owner,
 		Queues:        att.Queues,

@@ -16,21 +16,31 @@ import (
 
 // The host's own membership in a named network has a record like a workload, without a namespace.
 
-// Expose makes the host a member of a network until Hide is called or the network is removed, and
-// returns the host's addresses.
-func (m *Manager) Expose(ctx context.Context, name string) (addrs []netip.Prefix, err error) {
+// Join makes the host a member of a network until it leaves or the network is removed, and returns the
+// host's addresses. It does not change whether the host is exposed there.
+func (m *Manager) Join(ctx context.Context, name string) ([]netip.Prefix, error) {
+	return m.join(ctx, name, false)
+}
+
+// Expose is like Join, and also opens the host's ports to the network. Call it only if a user has asked for that.
+func (m *Manager) Expose(ctx context.Context, name string) ([]netip.Prefix, error) {
+	return m.join(ctx, name, true)
+}
+
+func (m *Manager) join(ctx context.Context, name string, expose bool) (addrs []netip.Prefix, err error) {
 	joined, err := m.LookupNetwork(ctx, name)
 	if err != nil {
 		return nil, err
 	}
 
 	err = m.Update(ctx, overlayip.HostNetworkPrefix+joined.ID, func(att workload.Record) (err error) {
-		if att.Phase != workload.Running {
-			att, err = m.attachHost(ctx, att, joined)
+		exposed := att.Exposed || expose
+		if att.Phase != workload.Running || exposed != att.Exposed {
+			att, err = m.attachHost(ctx, att, joined, exposed)
 			if err != nil {
 				return err
 			}
-			m.cfg.Log.Info("host joined network", "network", joined.Name, "addresses", att.Addresses)
+			m.cfg.Log.Info("host joined network", "network", joined.Name, "addresses", att.Addresses, "exposed", exposed)
 		}
 
 		addrs = att.Addresses
@@ -40,12 +50,13 @@ func (m *Manager) Expose(ctx context.Context, name string) (addrs []netip.Prefix
 }
 
 // attachHost creates or repairs the host's interface in a network.
-func (m *Manager) attachHost(ctx context.Context, att workload.Record, joined network.Network) (_ workload.Record, err error) {
+func (m *Manager) attachHost(ctx context.Context, att workload.Record, joined network.Network, exposed bool) (_ workload.Record, err error) {
 	intent := workload.Attach{Found: att.Phase.HasDevice()}
 	intent.ID = att.ID
 	intent.Network = joined.Name
 	intent.NetworkID = joined.ID
 	intent.Router = true
+	intent.Exposed = exposed
 	intent.Device = workload.Device{Port: att.Port, Interface: att.Interface, MTU: m.cfg.MTU}
 
 	// After a long absence, another host may have the addresses.
@@ -58,28 +69,58 @@ func (m *Manager) attachHost(ctx context.Context, att workload.Record, joined ne
 	return m.Apply(ctx, att, intent)
 }
 
-// Hide takes the host out of a network. It fails while a workload uses the host as its gateway there.
+// Hide is like Leave. If an exposed host must stay as a gateway, Hide closes its ports instead of failing.
 func (m *Manager) Hide(ctx context.Context, name string) error {
+	own, client := m.membership(name)
+	if client == "" || !own.Exposed {
+		return m.Leave(ctx, name)
+	}
+
+	return m.Update(ctx, own.ID, func(att workload.Record) error {
+		if !att.Exposed {
+			return nil
+		}
+
+		joined := network.Network{Name: att.Network, ID: att.NetworkID}
+		if _, err := m.attachHost(ctx, att, joined, false); err != nil {
+			return err
+		}
+		m.cfg.Log.Info("host no longer exposed, but still a gateway", "network", att.Network, "attachment", client)
+		return nil
+	})
+}
+
+// Leave takes the host out of a network. It fails while a workload uses the host as its gateway there.
+func (m *Manager) Leave(ctx context.Context, name string) error {
 	name = strings.ToLower(name)
 
-	var own workload.Record
+	own, client := m.membership(name)
+	if client != "" {
+		return fmt.Errorf("the host's address in network %s is %w as the gateway of %s", name, network.ErrInUse, client)
+	}
+	if own.ID == "" {
+		return fmt.Errorf("the host is %w to network %q", workload.ErrNotAttached, name)
+	}
+	return m.Update(ctx, own.ID, func(att workload.Record) error { return m.remove(ctx, att) })
+}
+
+// membership returns the host's record in the network with a name or an ID, and the ID of a workload that uses
+// the host as its gateway there. Both may be zero.
+func (m *Manager) membership(name string) (own workload.Record, client string) {
+	name = strings.ToLower(name)
 	for _, att := range m.List() {
 		if name == "" || (att.Network != name && att.NetworkID != name) {
 			continue
 		}
 
-		if att.Gateway.IsValid() && m.machine.Present(att) {
-			return fmt.Errorf("the host's address in network %s is %w as the gateway of %s", name, network.ErrInUse, att.ID)
+		if client == "" && att.Gateway.IsValid() && m.machine.Present(att) {
+			client = att.ID
 		}
 		if att.IsHost() && own.ID == "" {
 			own = att
 		}
 	}
-
-	if own.ID == "" {
-		return fmt.Errorf("the host is %w to network %q", workload.ErrNotAttached, name)
-	}
-	return m.Update(ctx, own.ID, func(att workload.Record) error { return m.remove(ctx, att) })
+	return own, client
 }
 
 // VacateHost removes the host's interfaces in all networks, but keeps their records, so that the next run
@@ -127,7 +168,7 @@ func (m *Manager) repairHost(ctx context.Context, att workload.Record) (done []s
 		defer cancel()
 
 		joined := network.Network{Name: att.Network, ID: att.NetworkID}
-		if _, err := m.attachHost(ctx, att, joined); err != nil {
+		if _, err := m.attachHost(ctx, att, joined, att.Exposed); err != nil {
 			return fmt.Errorf("network %s: %w", att.Network, err)
 		}
 		done = []string{"interface in network " + att.Network}

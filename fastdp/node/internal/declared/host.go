@@ -75,6 +75,10 @@ func (r *run) applyExposure(ctx context.Context, saved backup.Exposure, present 
 		if e.Network != saved.Network {
 			continue
 		}
+		if e.Address == saved.Address && saved.Network != "" {
+			r.applyOpenPorts(ctx, item, saved)
+			return
+		}
 		if e.Address == saved.Address {
 			r.report(item, backup.Differs, difference("noMasquerade", e.NoMasquerade, saved.NoMasquerade))
 			return
@@ -102,7 +106,12 @@ func (r *run) applyExposure(ctx context.Context, saved backup.Exposure, present 
 		if n.ID == "" {
 			return r.cfg.HostAddrs.Add(saved.Address, !saved.NoMasquerade)
 		}
-		_, err := r.cfg.Attachments.Expose(ctx, n.ID) // it uses the claimed address
+
+		join := r.cfg.Attachments.Join
+		if saved.OpenPorts {
+			join = r.cfg.Attachments.Expose
+		}
+		_, err := join(ctx, n.ID) // it uses the claimed address
 		return err
 	})
 	if !created {
@@ -110,6 +119,21 @@ func (r *run) applyExposure(ctx context.Context, saved backup.Exposure, present 
 	} else if r.dryRun && saved.Network == "" {
 		r.planned.subnets = append(r.planned.subnets, saved.Address)
 	}
+}
+
+// applyOpenPorts handles a membership that the host has already, with another value of OpenPorts. The host may have
+// joined by itself, for example after it has lost its state, so that is no reason to keep its ports closed.
+func (r *run) applyOpenPorts(ctx context.Context, item string, saved backup.Exposure) {
+	if !saved.OpenPorts {
+		r.report(item, backup.Differs, difference("openPorts", true, false))
+		return
+	}
+
+	n, err := r.join(saved.Network, saved.Address)
+	r.create(ctx, creation{item: item, detail: "ports opened", obstacle: err}, func(ctx context.Context) error {
+		_, err := r.cfg.Attachments.Expose(ctx, n.ID)
+		return err
+	})
 }
 
 // hostOwner returns the owner of the host's own addresses in a network.

@@ -53,7 +53,7 @@ func (m *Manager) local() (h backup.Host, err error) {
 	for _, att := range attachments {
 		addr := dhcp.FirstIPv4(att.Addresses)
 		if n, exported := networks[att.NetworkID]; exported && att.IsHost() && addr.IsValid() {
-			h.Exposed = append(h.Exposed, backup.Exposure{Address: addr, Network: n.Name})
+			h.Exposed = append(h.Exposed, backup.Exposure{Address: addr, Network: n.Name, OpenPorts: att.Exposed})
 		}
 
 		if att.Keep && att.Phase != workload.Incoming {

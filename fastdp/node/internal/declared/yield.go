@@ -174,7 +174,11 @@ func (m *Manager) handleYield(ctx context.Context, from peer.Name, request yield
 // IPv4 address. The address of the other IP family stays.
 func (m *Manager) rejoin(ctx context.Context, networkID string, request yieldRequest) error {
 	others := filter(m.cfg.Pools.Addresses(request.Owner), func(p netip.Prefix) bool { return p != request.Addr })
-	if err := m.cfg.Attachments.Hide(ctx, networkID); err != nil {
+	join := m.cfg.Attachments.Join
+	if own, _ := m.cfg.Attachments.Get(request.Owner); own.Exposed {
+		join = m.cfg.Attachments.Expose
+	}
+	if err := m.cfg.Attachments.Leave(ctx, networkID); err != nil {
 		return err
 	}
 
@@ -183,7 +187,7 @@ func (m *Manager) rejoin(ctx context.Context, networkID string, request yieldReq
 		claimErr = errors.Join(claimErr, m.cfg.Pools.Claim(ctx, request.Owner, p))
 	}
 
-	_, err := m.cfg.Attachments.Expose(ctx, networkID)
+	_, err := join(ctx, networkID)
 	return errors.Join(claimErr, err)
 }
 

@@ -163,7 +163,7 @@ func (m *Manager) join(ctx context.Context, o network.Offer) error {
 		return nil
 	}
 	if o.NetworkID != "" {
-		_, err := m.cfg.Attachments.Expose(ctx, o.NetworkID)
+		_, err := m.cfg.Attachments.Join(ctx, o.NetworkID)
 		return err
 	}
 	addrs, err := m.cfg.Pools.Allocate(ctx, overlayip.HostID, netip.Prefix{})

@@ -51,6 +51,16 @@ func (m *Manager) Decide(c allow.Connection) allow.Decision {
 	return allow.Decision{Reason: strings.Join(reasons, ", and ")}
 }
 
+// OpensHost reports whether the client of a connection is a workload of this host whose list has [allow.Host] with the
+// connection's port.
+func (m *Manager) OpensHost(c allow.Connection) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	w := m.restricted(c, acl.Egress)
+	return w != nil && slices.ContainsFunc(w.lists[acl.Egress].rules, func(r rule) bool { return r.IsHost() && r.hasPort(c) })
+}
+
 // restricted returns the workload whose list applies to a connection in a direction, or nil.
 func (m *Manager) restricted(c allow.Connection, dir acl.Direction) *restrictedWorkload {
 	subject, peer := ends(c, dir)

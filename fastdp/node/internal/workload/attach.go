@@ -222,6 +222,7 @@ func (a Attach) phase(r Record) Phase {
 func (a Attach) mergeIdentity(r Record) Identity {
 	next := r.Identity
 	next.Routes = cmp.Or(a.Routes, r.Routes)
+	next.Exposed = a.Exposed // the host's requests state the whole membership
 	next.Hairpin = a.Hairpin || r.Hairpin
 	next.Router = a.Router || r.Router
 	next.Service = cmp.Or(a.Service, r.Service)

@@ -56,6 +56,10 @@ type Identity struct {
 
 	AllowAddresses []netip.Prefix `json:"allowAddresses,omitempty"` // sorted
 
+	// Exposed is only for the host's own membership in a named network. It says that a user has opened the
+	// host's ports to that network. Release 0.9 did not record why a host had joined, so its records lack it.
+	Exposed bool `json:"exposed,omitempty"`
+
 	Names   []string          `json:"names,omitempty"`
 	Service string            `json:"service,omitempty"`
 	Health  string            `json:"health,omitempty"`

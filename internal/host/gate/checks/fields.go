@@ -65,7 +65,7 @@ const ipv4, arp, ipv6, vlan, qinq = 0x0800, 0x0806, 0x86dd, 0x8100, 0x88a8
 
 // IP protocols and IPv6 extension headers.
 const (
-	igmp, tcp, udp, icmpv6                          = 2, 6, 17, 58
+	icmp, igmp, tcp, udp, icmpv6                    = 1, 2, 6, 17, 58
 	hopByHop, routing, fragment, destinationOptions = 0, 43, 44, 60
 )
 

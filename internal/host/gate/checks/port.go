@@ -8,6 +8,7 @@
 //	dhcp.go       DHCP on the port of a virtual machine
 //	broadcast.go  broadcast to a port with a network policy
 //	peers.go      packets that pass from the overlay into the host, and to the ports of peers
+//	offers.go     packets that pass from a named network into a host that is not exposed there
 //
 // Each check is a [Chain] of rules over the fields in fields.go, and a frame must pass all checks of its
 // port. [Port.Sent] and [Port.Received] list them. Package tcchecks renders the checks as tc programs, which
@@ -49,6 +50,8 @@ type Port struct {
 	// of that interface, if it has one.
 	IsHost   bool
 	Network6 netip.Prefix
+	// Unexposed turns on [Offers] if IsHost is set.
+	Unexposed bool
 	// IsBridge is set for the bridge's own interface, through which the host is in the default network.
 	IsBridge bool
 
@@ -113,6 +116,9 @@ func (p Port) Received() (list []Chain) {
 	if p.IsHost && p.PeerPort != 0 {
 		list = append(list, PeerPorts(p.PeerPort, nil))
 	}
+	if p.IsHost && p.Unexposed {
+		list = append(list, Offers())
+	}
 	return list
 }
 
@@ -137,7 +143,7 @@ func (p Port) Equal(q Port) bool {
 		slices.Equal(p.Declared, q.Declared) && slices.Equal(p.AddressRanges, q.AddressRanges) &&
 		p.Spoof == q.Spoof && p.RA == q.RA && p.DHCP == q.DHCP && p.Broadcast == q.Broadcast &&
 		p.Range == q.Range && p.Network == q.Network && p.PinMAC == q.PinMAC &&
-		p.IsHost == q.IsHost && p.Network6 == q.Network6 && p.IsBridge == q.IsBridge &&
+		p.IsHost == q.IsHost && p.Unexposed == q.Unexposed && p.Network6 == q.Network6 && p.IsBridge == q.IsBridge &&
 		p.PeerPort == q.PeerPort && slices.Equal(p.Exposed, q.Exposed)
 }
 

@@ -38,7 +38,7 @@ func pass(tests ...Test) Rule          { return Rule{Tests: tests, Action: Pass}
 func call(c Chain, tests ...Test) Rule { return Rule{Tests: tests, Action: Call, Chain: c} }
 func returnIf(tests ...Test) Rule      { return Rule{Tests: tests, Action: Return} }
 
-// A Test is a [Match], [EtherType], [Own], [OwnTarget] or [Allowed]. It is false if the frame is too short for
+// A Test is a [Match], [EtherType], [Own], [OwnTarget], [Allowed] or [Vouched]. It is false if the frame is too short for
 // its fields.
 type Test interface{ isTest() }
 

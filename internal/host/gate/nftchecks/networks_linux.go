@@ -7,6 +7,7 @@ import (
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/internal/host/gate/checks"
 	"github.com/overweave/overweave/internal/host/nft"
@@ -68,7 +69,9 @@ func Isolation(b *nft.Batch, all netip.Prefix, ports iter.Seq[checks.Port], chec
 		// With br_netfilter, conntrack would see a routed packet first on the bridge, and would then not
 		// masquerade it any more.
 		b.Rule(prerouting, nft.In(setHostPorts, nft.InputName), nft.Expr{&expr.Notrack{}})
-		b.Rule(prerouting, nft.In(setHostMACs, nft.Link(0, 6)), nft.Expr{&expr.Notrack{}})
+		// The packet type proves that nftables has not been flushed; see [checks.Vouched].
+		vouch := nft.SetMeta(expr.MetaKeyPKTTYPE, nft.Value(unix.PACKET_HOST))
+		b.Rule(prerouting, nft.In(setHostMACs, nft.Link(0, 6)), nft.Expr{&expr.Notrack{}}, vouch)
 	}
 	sent.limitedTo(notUplink(sent.port)).inline(prerouting, checks.ForgedQueries())
 

@@ -171,6 +171,10 @@ func (c *compiler) test(t checks.Test, yes, no label) label {
 			no = c.match(m, yes, no)
 		}
 		return no
+	case checks.Vouched:
+		const packetHost = 0
+		c.jumpIf(bpf.JumpEqual, packetHost, yes, no)
+		return c.emit(bpf.LoadExtension{Num: bpf.ExtType})
 	}
 	return c.drop
 }

@@ -150,7 +150,7 @@ func foreignNetwork(c container.Summary, ours []dockernetwork.Summary) string {
 }
 
 // leadsOutside reports whether the outbound rules of a workload name anything outside the overlay. Only then does the
-// host become its gateway, because joining an isolated network lets the network's other members reach the host.
+// host become its gateway, because the host should not join an isolated network without need.
 func (a *access) leadsOutside(w node.Workload) bool {
 	inside := []netip.Prefix{a.core.Config().Range, a.core.Pools().Range6()}
 	return w.AllowTo != nil && slices.ContainsFunc(w.AllowTo.Rules, func(r allow.Rule) bool {
@@ -166,7 +166,7 @@ func (a *access) leadsOutside(w node.Workload) bool {
 func (a *access) gateways(ctx context.Context, w node.Workload) (v4, v6 netip.Addr, err error) {
 	host := a.core.HostAddresses()
 	if w.Network != "" {
-		if host, err = a.core.ExposeNetwork(ctx, w.NetworkID); err != nil {
+		if host, err = a.core.Ext().JoinNetwork(ctx, w.NetworkID); err != nil {
 			return v4, v6, core.Reword(err)
 		}
 	}

@@ -43,5 +43,4 @@ type Daemon interface {
 	OnClose(func() error)
 	Workload(id string) (node.Workload, bool)
 	Update(ctx context.Context, id string, edit func(*node.Workload) error) error
-	ExposeNetwork(ctx context.Context, name string) ([]netip.Prefix, error)
 }
