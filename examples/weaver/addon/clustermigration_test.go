@@ -46,6 +46,16 @@ func TestClusterMigration(t *testing.T) {
 	c.ready()
 
 	requireEchoes(t, conns, "migrated")
+
+	// The guide's steps for a DaemonSet with another selector.
+	before := c.addonOn("node1")
+	c.kubectl("", "delete", "-n", "kube-system", "daemonset/weave-net", "--cascade=orphan")
+	require.Equal(t, before, c.addonOn("node1"))
+	c.kubectl(manifest, "apply", "-f", "-")
+	c.ready()
+	require.NotEqual(t, before, c.addonOn("node1"))
+
+	requireEchoes(t, conns, "adopted")
 	c.denied("stranger", netip.MustParseAddr(server))
 	c.startPod("late", "node2")
 	c.answers("client", c.addressOf("late"), "late")
