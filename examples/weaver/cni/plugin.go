@@ -237,6 +237,12 @@ func parseArgs(args string) map[string]string {
 	values := map[string]string{}
 	for pair := range strings.SplitSeq(args, ";") {
 		key, value, _ := strings.Cut(pair, "=")
+
+		// The runtime names the pod first. An argument that a plugin has appended on behalf of the pod's
+		// author must not rename the pod, because the name selects its network policies.
+		if strings.HasPrefix(key, "K8S_POD_") && values[key] != "" {
+			continue
+		}
 		values[key] = value
 	}
 	return values
