@@ -227,6 +227,11 @@ func TestDockerWeaveCommand(t *testing.T) {
 		h.run("docker", "run", "-d", "--name", "hosts", "busybox", "sleep", "1000")
 		shell("weave attach --rewrite-hosts --add-host static:10.9.9.9 hosts")
 		require.Regexp(t, `10.9.9.9\s+static`, h.in("hosts", "cat", "/etc/hosts"))
+
+		// As with Weave Net, a network without options is a subnet of the default network.
+		shell("docker network create -d weavemesh --ipam-driver weavemesh plain")
+		shell("docker run --rm --network plain busybox ping -c1 " + h.overlayAddress("web").String() + " && docker network rm plain")
+
 		shell("weave stop")
 		require.NotContains(t, h.run("docker", "network", "ls"), "weavemesh")
 		require.Error(t, h.docker.Command(t.Context(), "test", "-e", "/run/docker/plugins/weavemesh.sock").Run(), "Docker would wait for it")
