@@ -142,7 +142,8 @@ func (a *Agent) explainOverlay(e *explanation, report api.Report, r watchRequest
 	e.add(p, tunnels(report)...)
 }
 
-// owner says whose part of the address range an address is in, if that peer is unreachable.
+// owner says why an address that no host reports may not respond: the peer that owns its part of the range is
+// unreachable, or a container has added it without permission.
 func owner(r api.Report, addr netip.Addr) string {
 	if r.IPAM == nil {
 		return ""
@@ -157,6 +158,9 @@ func owner(r api.Report, addr netip.Addr) string {
 		if p.Peer == of && !p.Reachable {
 			return fmt.Sprintf("; it is in the range of %s, which is unreachable", cmp.Or(p.Nickname, p.Peer.String()))
 		}
+	}
+	if all, err := netip.ParsePrefix(r.IPAM.Range); err == nil && all.Contains(addr) {
+		return "; if a container has added it by itself, the address guard requires --allow-address"
 	}
 	return ""
 }

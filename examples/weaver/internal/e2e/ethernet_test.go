@@ -245,6 +245,11 @@ func TestDefaultGuardsAcrossReleases(t *testing.T) {
 	}
 	require.True(t, warns())
 
+	end(t, daemon, syscall.SIGTERM)
+	daemon = nil
+	h.nft(func(c *nftables.Conn) { c.FlushRuleset() })
+	expect(true, later)
+
 	// The last release removes the guards that it does not know, so a new address is not cut off.
 	run(released)
 	for _, c := range []*tenant{later, pod} {

@@ -126,10 +126,11 @@ func TestTraceHealthy(t *testing.T) {
 	}
 	a.attach(api.AttachRequest{NetNS: a.container("c1").Path(), ID: "c1"})
 	c2 := b.container("c2")
-	addr := b.attach(api.AttachRequest{NetNS: c2.Path(), ID: "c2", Names: []string{"db.weave.local."}}).Addresses[0].Addr()
+	unknown := netip.MustParsePrefix("10.33.3.3/12")
+	declared := []netip.Prefix{netip.PrefixFrom(unknown.Addr(), 32)}
+	addr := b.attach(api.AttachRequest{NetNS: c2.Path(), ID: "c2", Names: []string{"db.weave.local."}, AllowAddresses: declared}).Addresses[0].Addr()
 	_, errs, code := b.weaver("dns-add", addr.String(), "--name", "alias")
 	require.Zero(t, code, errs)
-	unknown := netip.MustParsePrefix("10.33.3.3/12")
 	at(t, c2, "ethwe", func(link netlink.Link) error {
 		return netlink.AddrAdd(link, &netlink.Addr{IPNet: &net.IPNet{IP: unknown.Addr().AsSlice(), Mask: net.CIDRMask(unknown.Bits(), 32)}})
 	})

@@ -166,7 +166,7 @@ func testDrops(ctx context.Context, t *testing.T, hosts []*demo.Host) {
 		require.False(t, ok, "%+v", r)
 		require.Contains(t, r.Summary, says, "%+v", r)
 	}
-	requireDrop("no host has the address 10.32.9.9", "c1", "10.32.9.9")
+	requireDrop("no host has the address 10.32.9.9; if a container has added it by itself", "c1", "10.32.9.9")
 	requireDrop("larger than the container's MTU", "c1", "c3", "--size", "1400")
 
 	drop := func(in interface{ Do(func() error) error }, family nftables.TableFamily, hook *nftables.ChainHook) (remove func()) {
