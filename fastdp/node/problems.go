@@ -78,15 +78,14 @@ func (n *Node) extraAddressProblems(st *Status) (list []problem.Problem) {
 func (n *Node) undeclaredAddresses(conflicts []Conflict) (list []problem.Problem) {
 	for _, u := range n.attachments.Extras.Undeclared() {
 		att := u.Workload
-		guarded := false
 		effect := "so the host drops those packets"
-		if !guarded {
+		if !att.Guarded {
 			effect = "and can use it only until it restarts"
 		}
 
 		addresses := diagnose.AndMore(u.Addrs[0].String(), len(u.Addrs))
 		p := problem.AddressUndeclared.New(att.ID, "%s has the undeclared address %s, %s", n.describeOwner(att.ID), addresses, effect)
-		p.Warning = !guarded
+		p.Warning = !att.Guarded
 
 		// A declaration would let the container pose as the owner.
 		if i := slices.IndexFunc(conflicts, func(c Conflict) bool { return c.Workload == att.ID && slices.Contains(u.Addrs, c.Addr) }); i >= 0 {

@@ -164,9 +164,9 @@ func (n *Node) Find(netns string) (id string, err error) { return n.attachments.
 // allocated, which may need other peers, so give ctx a deadline.
 //
 // Attach is idempotent: a repeated request adds anything that is missing and removes nothing. A
-// workload that has exited keeps its addresses, labels, access rules and exemptions, but not its names; see
-// [Request.Keep]. If Attach fails, it undoes its own changes, except that the host stays a member of the workload's
-// named network. If the process is killed during Attach, the next run removes the new interface.
+// workload that has exited keeps only its addresses, labels and access rules; see [Request.Keep]. If Attach fails,
+// it undoes its own changes, except that the host stays a member of the workload's named network. If the process is
+// killed during Attach, the next run removes the new interface.
 //
 // A host that has peers, but has never reached them, cannot tell whether an unknown ID belongs to a movable
 // workload. Attach then waits for the peers, unless the host is the seed with the lowest name, or has a quorum
