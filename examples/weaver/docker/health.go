@@ -40,7 +40,11 @@ func (w *Watcher) forgetStatus(id string) { w.updateStatus(id, func(s *status) {
 // reportStatus passes the service and the health of a running container to Config.Services.
 func (w *Watcher) reportStatus(ctx context.Context, c container.InspectResponse) error {
 	c.Config = cmp.Or(c.Config, new(container.Config))
-	service := serviceOf(c)
+	service, err := w.requestedService(ctx, c)
+	if err != nil {
+		return err
+	}
+
 	s := w.updateStatus(c.ID, func(s *status) {
 		if s.health, s.recheck = healthOf(c); service == "" {
 			return

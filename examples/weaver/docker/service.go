@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 
 	"github.com/overweave/overweave/examples/weaver/api"
@@ -33,6 +34,34 @@ func serviceOf(c container.InspectResponse) string {
 		return ""
 	}
 	return input.Trim(labels[serviceLabel])
+}
+
+// requestedService is like serviceOf, but ignores a label that comes from the container's image. Any image could
+// otherwise receive the connections to a service, and pass the access rules that name it.
+func (w *Watcher) requestedService(ctx context.Context, c container.InspectResponse) (string, error) {
+	service := serviceOf(c)
+	if service == "" || c.Image == "" {
+		return service, nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	image, err := w.API().ImageInspect(ctx, c.Image)
+	if errdefs.IsNotFound(err) { // only an operator can remove the image of a running container
+		return service, nil
+	}
+	if err != nil {
+		return "", fmt.Errorf("inspect image %s: %w", c.Image, err)
+	}
+
+	// Docker merges the labels, so only another value shows that the user has set the label.
+	if image.Config == nil || image.Config.Labels[serviceLabel] != c.Config.Labels[serviceLabel] {
+		return service, nil
+	}
+	warning := fmt.Sprintf("the label %s=%q of container %s has no effect, because its image has that label; "+
+		"move the label from the image to the container, or give the container the same name in other letter case", serviceLabel, service, describe(c).Name)
+	w.updateStatus(c.ID, func(s *status) { s.warning = warning })
+	return "", nil
 }
 
 // sharingServices is the optional part of Config.Services that handles containers with `--network container:NAME`.
