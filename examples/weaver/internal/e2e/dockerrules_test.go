@@ -173,6 +173,11 @@ func testDockerRuleRefusals(h *host) {
 	} {
 		h.failsWith(says, "docker "+flags+" --rm busybox true")
 	}
+
+	// A container that has run before may be from an earlier release, and its labels cannot change.
+	h.run("docker", "run", "--name", "veteran", "--network", "side", "-l", "overweave.allow-from=db:53,udp", "busybox", "true")
+	h.run("sh", "-c", "docker network disconnect side veteran && docker network connect shop_default veteran && docker start -a veteran && docker rm veteran")
+
 	h.run("sh", "-c", "docker create --name both --network shop_default -l overweave.allow-to=db busybox true && docker network connect side both")
 	h.failsWith("the network side would bypass the rules", "docker start both")
 	for name, network := range map[string]string{"sharer": "container:shop-web-1", "bridged": "side"} { // Docker does not call our driver
