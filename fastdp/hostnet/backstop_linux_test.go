@@ -221,7 +221,7 @@ func TestBackstopOnlyWithNetworks(t *testing.T) {
 		return
 	}
 	var exist atomic.Bool
-	h, _ := start(t, hostnet.Config{Networks: allNetworks, NetworksExist: exist.Load})
+	h, _ := start(t, hostnet.Config{Networks: allNetworks, NetworksExist: exist.Load, NoRAGuard: true})
 	attach(t, h, "plain", "10.32.0.2/12")
 	attach(t, h, "shaped", "10.32.0.3/12")
 	tc(t, "qdisc add dev shaped ingress")
