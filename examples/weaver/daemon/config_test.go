@@ -50,7 +50,7 @@ func TestSplit(t *testing.T) {
 		"Kubernetes.File",                                                            // only --network-policies follows a file
 		"Kubernetes.ExemptSecondary",                                                 // only the command has this setting
 		"Config.ClusterID", "Config.Admit", "Kubernetes.Found", "Kubernetes.Refusal", // only the Kubernetes add-on knows its cluster
-		"Security.WeaveNet", "Security.Joining", "WeaveNet.ReadOnly", // only the Kubernetes add-on has these
+		"Security.WeaveNet", "Security.Joining", "WeaveNet.ReadOnly", "Config.Unrestricted", // only the Kubernetes add-on has these
 		"Config.PasswordSlips", "Security.SettingsFile", // found in the environment of the command
 		"WeaveNet.Level",                   // set by launch.Config.Secure
 		"Kubernetes.ProbesStatus",          // depends on the add-on's manifest
