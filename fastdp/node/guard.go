@@ -3,7 +3,10 @@ package node
 import (
 	"context"
 	"net/netip"
+	"slices"
+	"sync"
 
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/host/engine"
 )
 
@@ -38,12 +41,8 @@ func (b *builder) announceGuard() error {
 	n := b.Node
 	hasRange := b.settings.IPAM.Universe.IsValid() || b.ipv6
 
-	// Only a workload of a previous run can lack the guard, so the list never grows.
-	var earlier []string
 	for _, att := range b.found.Known {
-		if !att.Guarded && !att.IsHost() {
-			earlier = append(earlier, att.ID)
-		}
+		n.unguarded.note(att)
 	}
 	isExempt := func(id string) bool {
 		att, known := n.attachments.Get(id)
@@ -51,14 +50,41 @@ func (b *builder) announceGuard() error {
 	}
 
 	announce := func(context.Context) (repairs []string, err error) {
-		for len(earlier) > 0 && !isExempt(earlier[0]) {
-			earlier = earlier[1:]
-		}
 		host := n.host.Public()
 		enforced := host == nil || (*engine.Host)(host).Gate().Unguarded() == nil
-		return nil, n.announced.SetAddressGuard(hasRange && enforced && len(earlier) == 0)
+		return nil, n.announced.SetAddressGuard(hasRange && enforced && !n.unguarded.any(isExempt))
 	}
 	n.host.Maintain("announcement of the address guard", announce)
 	_, err := announce(context.Background())
 	return err
+}
+
+// unguardedIDs lists the workloads that may lack the default guards, so that a repair pass need not look at all
+// workloads. It is safe for concurrent use.
+type unguardedIDs struct {
+	mu  sync.Mutex
+	ids []string
+}
+
+func (u *unguardedIDs) note(att workload.Record) {
+	if att.Guarded || att.IsHost() {
+		return
+	}
+
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if !slices.Contains(u.ids, att.ID) {
+		u.ids = append(u.ids, att.ID)
+	}
+}
+
+// any reports whether a listed workload is still exempt. It forgets the workloads that it finds not to be.
+func (u *unguardedIDs) any(isExempt func(id string) bool) bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+
+	for len(u.ids) > 0 && !isExempt(u.ids[0]) {
+		u.ids = u.ids[1:]
+	}
+	return len(u.ids) > 0
 }

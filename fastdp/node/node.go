@@ -62,6 +62,7 @@ type Node struct {
 	changes      settings.Changes
 	hosts        *hosts.Tracker
 	announced    *settings.Peers
+	unguarded    unguardedIDs
 	terms        nodeext.Terms
 	lab          bool // a missing password is no problem
 	supervised   bool // see nodeext.Options

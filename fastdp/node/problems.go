@@ -2,7 +2,6 @@ package node
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
@@ -69,28 +68,6 @@ func (n *Node) extraAddressProblems(st *Status) (list []problem.Problem) {
 	for _, c := range st.Conflicts {
 		p := diagnose.Conflict(problem.AddressConflict, c.Addr.String(), c.Workload+" on "+n.settings.Mesh.Nickname, c.Owner)
 		p.Remedy = c.Workload + " added the address to its interface by itself; remove it there"
-		list = append(list, p)
-	}
-	return list
-}
-
-// undeclaredAddresses returns a problem for each container that has taken an address of the range.
-func (n *Node) undeclaredAddresses(conflicts []Conflict) (list []problem.Problem) {
-	for _, u := range n.attachments.Extras.Undeclared() {
-		att := u.Workload
-		effect := "so the host drops those packets"
-		if !att.Guarded {
-			effect = "and can use it only until it restarts"
-		}
-
-		addresses := diagnose.AndMore(u.Addrs[0].String(), len(u.Addrs))
-		p := problem.AddressUndeclared.New(att.ID, "%s has the undeclared address %s, %s", n.describeOwner(att.ID), addresses, effect)
-		p.Warning = !att.Guarded
-
-		// A declaration would let the container pose as the owner.
-		if i := slices.IndexFunc(conflicts, func(c Conflict) bool { return c.Workload == att.ID && slices.Contains(u.Addrs, c.Addr) }); i >= 0 {
-			p.Remedy = fmt.Sprintf("remove %s, which belongs to %s", conflicts[i].Addr, conflicts[i].Owner)
-		}
 		list = append(list, p)
 	}
 	return list

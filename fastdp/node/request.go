@@ -150,6 +150,8 @@ type Request struct {
 	AllowAddresses []netip.Prefix
 	// Router lets the workload send from any address, and send IPv6 router advertisements.
 	Router bool
+	// NoRouter takes Router back from a known workload.
+	NoRouter bool
 }
 
 const (
@@ -227,6 +229,7 @@ func (r Request) convert() workload.Request {
 		DefaultDHCP: r.DefaultDHCP && r.TAP,
 		NoDHCP:      r.NoDHCP,
 		NoOwner:     r.NoOwner,
+		NoRouter:    r.NoRouter,
 
 		Subnet:           r.Subnet,
 		NoAddress:        r.NoAddress,
@@ -251,6 +254,8 @@ func checkKind(r workload.Request) error {
 		return errors.New("an existing device must be the TAP device of a virtual machine")
 	case r.DHCP && r.NoDHCP:
 		return errors.New("a request cannot turn DHCP both on and off")
+	case r.Router && r.NoRouter:
+		return errors.New("a request cannot both grant and revoke the role of a router")
 	case r.Owner != 0 && r.NoOwner:
 		return errors.New("a request cannot both set and reset the owner")
 	}

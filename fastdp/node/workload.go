@@ -188,6 +188,7 @@ func (n *Node) Attach(ctx context.Context, r Request) (w Workload, err error) {
 		att, err := n.attachments.Attach(ctx, req)
 		if err == nil {
 			w = n.describe(att, true)
+			n.unguarded.note(att) // a guest may come from a host of an earlier release
 			n.dns.Rebind()
 		}
 		return err

@@ -109,8 +109,9 @@ type AttachRequest struct {
 	// address. If it is nil, an existing attachment keeps its list.
 	AllowAddresses []netip.Prefix `json:"allowAddresses,omitzero"`
 	// Router lets the namespace send from any address, and send IPv6 router advertisements. It lasts until the
-	// namespace is detached.
-	Router bool `json:"router,omitempty"`
+	// namespace is detached, or until a request sets NoRouter.
+	Router   bool `json:"router,omitempty"`
+	NoRouter bool `json:"noRouter,omitempty"`
 	// Names are the DNS names to register for the addresses, with or without the domain.
 	Names []string `json:"names,omitempty"`
 	// Service makes the namespace a backend of the service with this DNS name. The name gets one virtual

@@ -10,6 +10,9 @@ import (
 
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/internal/compose/nodeext"
 )
 
 var (
@@ -58,5 +61,53 @@ func TestAllowedAddressesAreChecked(t *testing.T) {
 			require.ErrorContains(t, err, cause)
 			require.Empty(t, c.Host("a").Interfaces("job")[0].AllowAddresses)
 		}
+	})
+}
+
+// dropGuards turns the records of a stopped node into records of release 0.9.
+func dropGuards(t *testing.T, dir string) {
+	s, err := store.Open(nodeext.Prefix(dir + "/"))
+	require.NoError(t, err)
+	defer s.Close()
+
+	attachments, err := s.Attachments()
+	require.NoError(t, err)
+	for _, att := range attachments {
+		att.Guarded = false
+		require.NoError(t, s.PutAttachments(att))
+	}
+}
+
+// TestGuestKeepsItsGuardsUntilItRestarts drains a hypervisor, as a rolling upgrade does.
+func TestGuestKeepsItsGuardsUntilItRestarts(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		guarded := func(host string) bool {
+			devices := c.Host(host).Interfaces("")
+			require.Len(t, devices, 1)
+			return !devices[0].NoDefaultGuards
+		}
+		warns := func() bool {
+			synctest.Sleep(time.Minute)
+			return len(c.subjects("c", problem.RulesSpoofable)) > 0
+		}
+		c.attach("c", node.Request{ID: "db", AllowFrom: mustParse(t, "vm")})
+		c.attach("a", node.Request{ID: "vm", TAP: true, Movable: true, Names: []string{"vm"}})
+
+		c.Host("a").Crash()
+		dropGuards(t, c.Host("a").Dir())
+		c.join("a")
+		require.True(t, warns())
+
+		c.migrate("vm", "b")
+		require.False(t, guarded("b"))
+		require.True(t, warns())
+
+		require.NoError(t, c.nodes["b"].Unplug(t.Context(), "vm"))
+		c.attach("b", node.Request{ID: "vm", TAP: true, Resume: true})
+		require.True(t, guarded("b"))
+
+		c.migrate("vm", "a")
+		require.True(t, guarded("a"))
+		require.False(t, warns())
 	})
 }

@@ -122,3 +122,6 @@ func (h *Host) AddExit(name string) {
 
 // TCP returns the host's access to the underlay, for a peer that is no node.
 func (h *Host) TCP() mesh.Network { return h.network.underlay.Host(h.name).TCP }
+
+// Dir returns the default directory of the host's node.
+func (h *Host) Dir() string { return h.dir(node.Config{}) }

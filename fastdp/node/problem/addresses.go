@@ -29,7 +29,7 @@ var addressKinds = []Kind{{
 }, {
 	Code:    AddressUndeclared,
 	Meaning: "A container has added an address of the range to its interface, and that address was not declared for it",
-	Remedy:  "remove the address, or declare it with Request.AllowAddresses",
+	Remedy:  "remove the address, or declare it in the way that the workload was attached",
 }, {
 	Code:    MACChanged,
 	Meaning: "A container has changed its MAC address, so the spoof guard drops its frames",

@@ -33,7 +33,7 @@ const (
 	TermMovable        Term = "Request.Movable"
 	TermIncoming       Term = "Request.Incoming"
 	TermForce          Term = "Request.Force"
-	TermAllowAddresses Term = "Request.AllowAddresses"
+	TermAllowAddresses Term = "attach the workload again with Request.AllowAddresses set to"
 	TermBackupHost     Term = "backup.Options.Host"
 	TermAlone          Term = "backup.Options.Alone"
 	TermRenumber       Term = "backup.Options.RenumberIPv6"

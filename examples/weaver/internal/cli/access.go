@@ -36,10 +36,11 @@ func addAccessFlags(flags *userinput.FlagSet, r *api.AttachRequest) {
 
 // addGuardFlags defines the flags that exempt a workload from the guards of its port.
 func addGuardFlags(flags *userinput.FlagSet, r *api.AttachRequest) {
-	flags.BoolVar(&r.Router, "router", false, "let the container send from any address, and send IPv6 router advertisements")
+	flags.BoolVar(&r.Router, "router", false, "let the container send from any address, and send IPv6 router advertisements; --router=false takes that back")
 
 	values := flags.StringArray("allow-address", nil, "further addresses or subnets from which the container may send, such as a floating address; none empties the list")
 	flags.OnRead(func() (err error) {
+		r.NoRouter = flags.Changed("router") && !r.Router
 		r.AllowAddresses, err = input.AllowedAddresses(strings.Join(*values, " "))
 		if err != nil {
 			return fmt.Errorf("--allow-address: %w", err)

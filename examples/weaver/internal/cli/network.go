@@ -36,13 +36,13 @@ Its containers exchange no traffic with the containers of other networks.`,
 			func(cmd *cobra.Command, client *api.Client, args []string) error {
 				return client.RemoveNetwork(cmd.Context(), args[0])
 			}, "rm"),
-		networkCommand("expose NETWORK", "Give this host an address in a network, and open its ports to that network", cobra.ExactArgs(1),
+		networkCommand("expose NETWORK", "Join a network, and open this host's ports to it", cobra.ExactArgs(1),
 			func(cmd *cobra.Command, client *api.Client, args []string) error {
 				addrs, err := client.ExposeNetwork(cmd.Context(), args[0])
 				printLines(cmd, addrs...)
 				return err
 			}),
-		networkCommand("hide NETWORK", "Remove this host's address from a network, or only close its ports if it is still a gateway there", cobra.ExactArgs(1),
+		networkCommand("hide NETWORK", "Close this host's ports, and leave the network if possible", cobra.ExactArgs(1),
 			func(cmd *cobra.Command, client *api.Client, args []string) error {
 				return client.HideNetwork(cmd.Context(), args[0])
 			}),

@@ -121,7 +121,7 @@ func (a Attachments) Attach(ctx context.Context, r api.AttachRequest) (api.Attac
 		Network: r.Network, Subnet: r.Subnet, Addresses: r.Addresses, AllowNetworkAddress: r.AllowNetworkAddress, NoAddress: r.NoAddress,
 		Names: r.Names, Service: r.Service, Routes: node.RouteMode(strings.ToLower(input.Trim(r.Routes))), Labels: PodLabels(r.Pod),
 		DefaultRoute: r.DefaultRoute, NoResolver: !r.Resolver, NoMulticastRoute: r.NoMulticastRoute, Hairpin: r.Hairpin,
-		AllowAddresses: r.AllowAddresses, Router: r.Router,
+		AllowAddresses: r.AllowAddresses, Router: r.Router, NoRouter: r.NoRouter,
 		IngressQdisc: strings.HasPrefix(r.ID, overlayip.CNIPrefix), // a plugin cannot see whether "bandwidth" follows it
 	})
 	att := a.Describe(w)

@@ -49,7 +49,7 @@ func TestFloatingAddressNeedsDeclaration(t *testing.T) {
 
 	p := h.awaitUndeclared("lb")
 	require.Contains(t, p.Text, "10.47.0.9, so the host drops")
-	require.Contains(t, p.Remedy, "weaver attach --allow-address")
+	require.Contains(t, p.Remedy, "`weaver attach` with --allow-address \"10.47.0.9\"")
 	require.False(t, p.Warning)
 	require.Contains(t, h.awaitUndeclared("thief").Remedy, "which belongs to client on a")
 	for _, id := range []string{"router", "client"} {
@@ -68,6 +68,11 @@ func TestFloatingAddressNeedsDeclaration(t *testing.T) {
 
 	h.says("attach", "--allow-address", "none", lb.Path())
 	require.False(t, lb.reaches(client, claim))
+
+	claim = router.arp(everyone, 2, floating, floating)
+	require.True(t, router.reaches(client, claim))
+	h.says("attach", "--router=false", router.Path())
+	require.False(t, router.reaches(client, claim))
 }
 
 // TestUpgradeKeepsFloatingAddress checks that a container of the last release keeps its address, and that the

@@ -25,7 +25,7 @@ var Terms = nodeext.Terms{
 	nodeext.TermMovable:        "--movable",
 	nodeext.TermIncoming:       "--incoming",
 	nodeext.TermForce:          "--force",
-	nodeext.TermAllowAddresses: "`weaver attach --allow-address`, or with the runtime's option allow-address",
+	nodeext.TermAllowAddresses: "repeat its `weaver attach` with --allow-address",
 	nodeext.TermBackupHost:     "--as",
 	nodeext.TermAlone:          "--alone",
 	nodeext.TermRenumber:       "--renumber-ipv6",

@@ -53,7 +53,7 @@ func (m *Manager) commit(ctx context.Context, c *change) (workload.Record, error
 	c.m = m
 	c.next = next
 	c.creating = c.createsDevice()
-	c.next.Guarded = next.Guarded || c.turnsGuardsOn()
+	c.next.Guarded = c.hasDefaultGuards()
 	c.rulesLost = m.cfg.Rules.IsLost(next.Port)
 	c.held = m.cfg.Pools.Addresses(next.ID)
 	if !c.isFact() {

@@ -117,11 +117,17 @@ func (c *change) createsDevice() bool {
 	return c.next.Phase.Forwards() && !exists && !c.isFact()
 }
 
-// turnsGuardsOn reports whether the next record's device gets the default guards. That includes a guest that has
-// outlasted its record, because nothing shows that it was attached without them.
-func (c *change) turnsGuardsOn() bool {
+// hasDefaultGuards reports whether the next record's device has the default guards.
+func (c *change) hasDefaultGuards() bool {
+	// A guest keeps running in a live migration, so it keeps its guards too.
+	if a, ok := c.request(); ok && c.creating && a.Incoming && a.Source != nil {
+		return a.Source.Guarded
+	}
+
+	// If a guest has outlasted its record, nothing shows that it was attached without them.
 	unrecorded := c.found() && !c.prev.Phase.Exists()
-	return (c.creating || unrecorded) && !c.next.IsHost()
+	isNew := c.creating || unrecorded
+	return c.next.Guarded || (isNew && !c.next.IsHost())
 }
 
 func (c *change) isFact() bool {

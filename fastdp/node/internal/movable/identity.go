@@ -24,8 +24,9 @@ type Identity struct {
 
 // deviceOptions are the options of a guest's device on its current host.
 type deviceOptions struct {
-	DHCP   bool `json:"dhcp,omitempty"`
-	Queues int  `json:"queues,omitempty"`
+	DHCP    bool `json:"dhcp,omitempty"`
+	Queues  int  `json:"queues,omitempty"`
+	Guarded bool `json:"guarded,omitempty"`
 }
 
 // IdentityOf returns the identity in a workload's record.
@@ -39,7 +40,7 @@ func IdentityOf(att workload.Record) Identity {
 	i.Identity.AllowTo = nil
 
 	if att.TAP && !att.Undecided {
-		i.Device = &deviceOptions{DHCP: att.DHCP, Queues: att.Queues}
+		i.Device = &deviceOptions{DHCP: att.DHCP, Queues: att.Queues, Guarded: att.Guarded}
 	}
 	return i
 }
@@ -74,6 +75,7 @@ func (r Record) Workload() (workload.Record, error) {
 	if r.Device != nil {
 		att.DHCP = r.Device.DHCP
 		att.Queues = r.Device.Queues
+		att.Guarded = r.Device.Guarded
 	}
 	return att, err
 }

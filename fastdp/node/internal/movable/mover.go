@@ -123,5 +123,5 @@ func (v *Mover) source(r Record) (workload.Source, error) {
 	att, err := r.Workload()
 	att.Base = IdentityOf(att).Encode()
 
-	return workload.Source{Identity: att.Identity, Lifetime: att.Lifetime, GuestOptions: att.GuestOptions}, err
+	return workload.Source{Identity: att.Identity, Lifetime: att.Lifetime, GuestOptions: att.GuestOptions, Guarded: att.Guarded}, err
 }

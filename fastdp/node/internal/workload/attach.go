@@ -224,7 +224,7 @@ func (a Attach) mergeIdentity(r Record) Identity {
 	next.Routes = cmp.Or(a.Routes, r.Routes)
 	next.Exposed = a.Exposed // the host's requests state the whole membership
 	next.Hairpin = a.Hairpin || r.Hairpin
-	next.Router = a.Router || r.Router
+	next.Router = (a.Router || r.Router) && !a.NoRouter
 	next.Service = cmp.Or(a.Service, r.Service)
 	next.AllowFrom = cmp.Or(a.AllowFrom, r.AllowFrom)
 	next.AllowTo = cmp.Or(a.AllowTo, r.AllowTo)

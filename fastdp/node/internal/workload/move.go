@@ -12,6 +12,8 @@ type Source struct {
 	Identity
 	Lifetime
 	GuestOptions
+	// Guarded is the field of the guest's device on its current host.
+	Guarded bool
 }
 
 // record returns the record of the source on a host that has r for the same ID.

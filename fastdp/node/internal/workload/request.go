@@ -22,6 +22,7 @@ type Request struct {
 	DefaultDHCP bool
 	NoDHCP      bool
 	NoOwner     bool
+	NoRouter    bool
 
 	// These fields affect only the request, and are not recorded.
 	IDOrigin         IDOrigin
