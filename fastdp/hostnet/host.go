@@ -147,6 +147,8 @@ type FirewallStatus struct {
 	Repairs int            `json:"repairs"`           // how often the rules were restored since Open
 	// Restricted says that the host forwards only for its own workloads, published ports and routes; see [Restrictions].
 	Restricted bool `json:"restricted,omitempty"`
+	// Inbound is an exception to Restricted: the host routes from any machine into the default network.
+	Inbound bool `json:"inbound,omitempty"`
 	// Refused lists some of the clients whose connections the host has refused in the last hour, and would have
 	// forwarded with [Restrictions.Lifted]. It lags by up to 10 seconds.
 	Refused []netip.Addr `json:"refused,omitempty"`
@@ -181,6 +183,7 @@ func (h *Host) Status() Status {
 			Exposed:    slices.Clone(rules.Exposed),
 			Repairs:    rules.Repairs,
 			Restricted: rules.Restricted,
+			Inbound:    rules.Inbound,
 			Refused:    slices.Clone(rules.Refused),
 			Warnings:   firewall.Texts(rules.Trouble),
 

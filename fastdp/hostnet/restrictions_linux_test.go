@@ -86,6 +86,12 @@ func TestExposedHostIsNoRouter(t *testing.T) {
 		}
 	}
 
+	router.Restrictions.InboundOnly = true
+	require.NoError(t, x.Expose(router))
+	require.True(t, connects(x.lan, onOverlay[0]))
+	require.False(t, connects(x.remote, onLAN[0]))
+	require.True(t, x.Status().Firewall.Inbound)
+
 	require.NoError(t, x.Expose(masquerading))
 	for from, addrs := range paths {
 		for _, addr := range addrs {

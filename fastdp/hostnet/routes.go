@@ -36,6 +36,8 @@ type Restrictions struct {
 	// and the workloads of all hosts reach the host's other networks. The limits of a gateway stay in force
 	// while it has routes; see [Exposure.Routes].
 	Lifted bool
+	// InboundOnly limits Lifted to the connections into the exposed subnets.
+	InboundOnly bool
 	// NoExit lists, for each network, the subnets to which the host does not forward as that network's exit gateway.
 	// The key is [Route.Network].
 	NoExit map[netip.Prefix][]netip.Prefix
@@ -58,7 +60,7 @@ func firewallRestrictions(bridge string, r Restrictions) firewall.Restrictions {
 	for network, subnets := range r.NoExit {
 		noExit[hostInterface(bridge, network)] = slices.Clone(subnets)
 	}
-	return firewall.Restrictions{Lifted: r.Lifted, NoExit: noExit}
+	return firewall.Restrictions{Lifted: r.Lifted, InboundOnly: r.InboundOnly, NoExit: noExit}
 }
 
 // hostInterface returns the name of the host's interface in a network. The default network is zero.

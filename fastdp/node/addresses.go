@@ -281,7 +281,7 @@ func (b *builder) startRouting() {
 	if b.ipv6 {
 		b.machine.RaiseNeighbourLimits(allIPv6, b.log)
 	}
-	routing := hostaddr.Routing{Expose: b.host.Expose, Masquerade: !s.NoMasquerade, Lifted: b.isUnrestricted, Workloads: b.unattachedAddresses}
+	routing := hostaddr.Routing{Expose: b.host.Expose, Masquerade: !s.NoMasquerade, Lifted: b.lifted, Workloads: b.unattachedAddresses}
 	if b.machine.Underlay == nil { // a simulated host has no routing table
 		routing.Underlay = (&hostaddr.Underlay{
 			Bridge: s.Host.Bridge, Targets: b.targets.Current, Mesh: b.engines.Router.Status, ResolvConf: s.Resolver.ResolvConf,

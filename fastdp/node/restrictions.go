@@ -59,7 +59,7 @@ func (n *Node) Restrict(ctx context.Context) error {
 // setMark stores the host's mark, and puts it into effect.
 func (n *Node) setMark(mark routing.Mark) error {
 	if n.restrictions.Mark() != mark {
-		n.log.Info("routing for other machines changed", "restricted", mark == routing.Restricted)
+		n.log.Info("routing for other machines changed", "restricted", mark != routing.Unrestricted)
 	}
 
 	n.restrictions.SetMark(mark)
@@ -78,13 +78,20 @@ func (b *builder) keepRouting() error {
 	return b.store.Flush()
 }
 
-// isUnrestricted reports whether the user has asked the host to route. Whoever turns masquerading off has given other
-// networks a route to the overlay, and so asks for that too.
-func (n *Node) isUnrestricted(unmasqueraded bool) bool {
-	if mark := n.restrictions.Mark(); mark != routing.Unmarked {
-		return mark == routing.Unrestricted
+// lifted reports whether the user has asked the host to route, and whether that is limited to inbound connections.
+// Whoever turns masquerading off has given other networks a route to the overlay, and so asks for routing too.
+func (n *Node) lifted(unmasqueraded bool) (lifted, inboundOnly bool) {
+	asked := unmasqueraded || n.settings.Unrestricted
+
+	switch n.restrictions.Mark() {
+	case routing.Unrestricted:
+		return true, false
+	case routing.Unmarked:
+		return asked, false
+	case routing.ClosedOutbound:
+		return asked, asked
 	}
-	return unmasqueraded || n.settings.Unrestricted
+	return false, false
 }
 
 // unattachedAddresses returns the addresses of this host's containers that the node has not attached: those that

@@ -76,9 +76,8 @@ func (n *Node) AddRoute(ctx context.Context, r Route) (offer network.Offer, err 
 // RemoveRoute reverses [Node.AddRoute] for r.Prefix and r.Network. When the last gateway has removed a route,
 // the workloads lose the route.
 //
-// The host keeps its address, and still forwards only for its remaining routes, its own workloads and
-// published ports, as after [Node.Restrict]. Only a host on which [Node.Unrestrict] was called becomes
-// a router when its last route ends.
+// The host keeps its address, and still refuses the connections that it has refused as a gateway. Only a
+// host on which [Node.Unrestrict] was called becomes a router when its last route ends.
 func (n *Node) RemoveRoute(ctx context.Context, r Route) error {
 	return n.do(ctx, func(ctx context.Context) error {
 		offer, err := n.offerFor(ctx, r)

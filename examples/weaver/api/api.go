@@ -305,6 +305,7 @@ type FirewallStatus struct {
 	Exposed    []netip.Prefix `json:",omitempty"` // subnets of the overlay that the host routes to other networks
 	Masquerade bool           // the host masquerades traffic between these subnets and other networks
 	Restricted bool           `json:",omitempty"` // the host forwards only for its own containers, published ports and routes
+	Inbound    bool           `json:",omitempty"` // despite Restricted, the host routes from any machine into the default network
 	Repairs    int            // number of times that missing rules were restored
 	Trouble    []string       `json:",omitempty"` // descriptions of rules and settings that may block the overlay's traffic
 	Warnings   []string       `json:",omitempty"` // like Trouble, but no container is known to be affected

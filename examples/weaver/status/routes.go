@@ -86,6 +86,9 @@ func isHostInterface(att api.Attachment) bool {
 
 // forwardsFor says whose connections an exposed host forwards between the overlay and other networks.
 func forwardsFor(f api.FirewallStatus) string {
+	if f.Inbound {
+		return "for any machine into the default network; `weaver route restrict` ends that"
+	}
 	if f.Restricted {
 		return "only for this host's containers, published ports and routes"
 	}

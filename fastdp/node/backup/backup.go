@@ -55,7 +55,10 @@ type Host struct {
 
 	// Unrestricted says that the host routes for other machines; see node.Node.Unrestrict.
 	Unrestricted bool `json:"unrestricted,omitempty"`
-	// RestrictOutbound and RestrictInbound each say that it does not, whatever its settings are; see node.Node.Restrict.
+	// Restricted says that it does not, whatever its settings are; see node.Node.Restrict.
+	Restricted bool `json:"restricted,omitempty"`
+	// RestrictOutbound and RestrictInbound are the directions that stay closed after a gateway's routes have ended.
+	// RestrictInbound implies RestrictOutbound.
 	RestrictOutbound bool `json:"restrictOutbound,omitempty"`
 	RestrictInbound  bool `json:"restrictInbound,omitempty"`
 

@@ -143,6 +143,7 @@ func testLostCluster(t *testing.T, generation int) {
 	require.Equal(t, saved, restored)
 	require.True(t, restored.Hosts[1].Unrestricted)
 	require.True(t, restored.Hosts[2].RestrictInbound, "a former gateway")
+	require.False(t, restored.Hosts[2].Restricted, "nobody has turned its warning off")
 	require.Contains(t, restored.Hosts[0].Routes[0].Closed, officeLAN, "a removed route stays closed")
 
 	kept := func(w node.Workload) string {

@@ -248,6 +248,16 @@ func TestSettingsThatMakeARouter(t *testing.T) {
 				require.False(t, routesWith(nil), "a setting is not stored")
 
 				c.start("a", node.Config{Tune: tune})
+				_, err := c.nodes["a"].Parts().Networks.Create(t.Context(), network.Network{Name: "shop"})
+				require.NoError(t, err)
+				c.addRoute("a", node.Route{Prefix: officeLAN, Network: "shop"})
+				c.removeRoute("a", node.Route{Prefix: officeLAN, Network: "shop"})
+				require.Equal(t, hostnet.Restrictions{Lifted: true, InboundOnly: true}, c.Host("a").Restrictions())
+				c.Host("a").Crash()
+				require.True(t, routesWith(tune), "a named network's route has never closed the way into the default network")
+				require.False(t, routesWith(nil))
+
+				c.start("a", node.Config{Tune: tune})
 				c.addRoute("a", node.Route{Prefix: officeLAN})
 				c.removeRoute("a", node.Route{Prefix: officeLAN})
 				c.Host("a").Crash()

@@ -275,6 +275,7 @@ type Status struct {
 	Exposed    []netip.Prefix // subnets for which the rules were last applied
 	Subnets    []netip.Prefix // those subnets, and the subnets of this host's containers
 	Restricted bool           // those rules include the filter of a gateway
+	Inbound    bool           // that filter admits any machine to the default network
 	Refused    []netip.Addr   // some recent clients whose connections Restrictions.Lifted would have let through
 	Repairs    int            // how often missing rules were restored
 	Trouble    []Trouble      // rules and settings that may block the overlay's traffic

@@ -333,6 +333,7 @@ func (k *Keeper) report(done Result, err error) {
 		return
 	}
 	k.status.Exposed, k.status.Restricted = k.rules.Exposed, k.rules.restricted()
+	k.status.Inbound = k.rules.restricted() && k.rules.admitsAnyone()
 	switch added := strings.Join(done.Added, ", "); {
 	case repaired:
 		k.status.Repairs++

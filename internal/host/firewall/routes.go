@@ -19,12 +19,12 @@ type SubnetRoute struct {
 
 // Restrictions has the fields of hostnet.Restrictions, which documents them.
 type Restrictions struct {
-	Lifted bool
-	NoExit map[string][]netip.Prefix // by SubnetRoute.Device
+	Lifted, InboundOnly bool
+	NoExit              map[string][]netip.Prefix // by SubnetRoute.Device
 }
 
 func (r Restrictions) equal(other Restrictions) bool {
-	return r.Lifted == other.Lifted && maps.EqualFunc(r.NoExit, other.NoExit, slices.Equal)
+	return r.Lifted == other.Lifted && r.InboundOnly == other.InboundOnly && maps.EqualFunc(r.NoExit, other.NoExit, slices.Equal)
 }
 
 func (f Rules) isGateway() bool {
@@ -35,10 +35,16 @@ func (f Rules) isDefaultNetworkGateway() bool {
 	return slices.ContainsFunc(f.Routes, func(r SubnetRoute) bool { return r.Gateway && r.Device == f.Bridge })
 }
 
-// awaitsRequest reports whether the host is restricted because nobody has asked it to route. The filter turns on
-// connection tracking, so a host does without it while it has no address on the overlay.
+// awaitsRequest reports whether the host refuses a direction because nobody has asked it to route. The filter
+// turns on connection tracking, so a host does without it while it has no address on the overlay.
 func (f Rules) awaitsRequest() bool {
-	return !f.Restrictions.Lifted && len(f.Exposed)+len(f.Networks) > 0
+	routesBothWays := f.Restrictions.Lifted && !f.Restrictions.InboundOnly
+	return !routesBothWays && len(f.Exposed)+len(f.Networks) > 0
+}
+
+// admitsAnyone reports whether the host routes from any machine into the default network.
+func (f Rules) admitsAnyone() bool {
+	return f.Restrictions.Lifted && len(f.Exposed) > 0 && !f.isDefaultNetworkGateway()
 }
 
 // restricted reports whether the host needs the filter of a gateway.
@@ -162,7 +168,7 @@ func (f Rules) entering(routes []SubnetRoute) (rules []rule) {
 	if f.isDefaultNetworkGateway() {
 		return append(rules, rule{out: bridge, verdict: drop})
 	}
-	if !f.awaitsRequest() {
+	if f.Restrictions.Lifted || !f.awaitsRequest() {
 		return nil
 	}
 

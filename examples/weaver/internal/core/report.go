@@ -82,6 +82,7 @@ func bridgeStatus(st node.Status, masquerade bool) api.BridgeStatus {
 		Firewall: api.FirewallStatus{
 			Exposed: h.Firewall.Exposed, Masquerade: masquerade, Repairs: h.Firewall.Repairs, Trouble: h.Firewall.Warnings, Warnings: warnings,
 			Restricted: h.Firewall.Restricted,
+			Inbound:    h.Firewall.Inbound,
 		},
 	}
 }

@@ -18,8 +18,12 @@ import (
 // markOf returns the mark that a part of a backup declares.
 func markOf(h backup.Host) routing.Mark {
 	switch {
-	case h.RestrictOutbound || h.RestrictInbound:
+	case h.Restricted:
 		return routing.Restricted
+	case h.RestrictInbound:
+		return routing.Closed
+	case h.RestrictOutbound:
+		return routing.ClosedOutbound
 	case h.Unrestricted:
 		return routing.Unrestricted
 	}
@@ -35,23 +39,24 @@ func (r *run) applyRestrictions(ctx context.Context, saved, present backup.Host)
 	}
 
 	item := "routing for other machines"
-	if want == routing.Restricted {
+	closes := want != routing.Unrestricted
+	if closes {
 		item = "gateway restrictions"
 	}
 
-	// Like any other declaration, the host's own mark is not replaced.
+	// Like any other declaration, the host's own mark is not replaced, unless that only closes more.
 	applied := false
-	switch have {
-	case want:
+	switch {
+	case have == want, closes && have > want:
 		r.report(item, backup.Unchanged, "")
 		applied = true
-	case routing.Unmarked:
+	case have == routing.Unmarked, closes && have != routing.Unrestricted:
 		applied = r.create(ctx, creation{item: item}, func(context.Context) error { return r.cfg.SetMark(want) })
 	default:
 		r.report(item, backup.Differs, difference("unrestricted", present.Unrestricted, saved.Unrestricted))
 	}
 
-	if want == routing.Restricted && !applied {
+	if closes && !applied {
 		r.unrestricted = errors.New("the host lacks its gateway restrictions")
 	}
 }

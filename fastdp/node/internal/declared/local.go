@@ -24,8 +24,9 @@ const externOwner = "weave:extern"
 func (m *Manager) local() (h backup.Host, err error) {
 	mark := m.cfg.Restrictions.Mark()
 	h.Unrestricted = mark == routing.Unrestricted
-	h.RestrictOutbound = mark == routing.Restricted
-	h.RestrictInbound = mark == routing.Restricted
+	h.Restricted = mark == routing.Restricted
+	h.RestrictOutbound = mark >= routing.ClosedOutbound
+	h.RestrictInbound = mark >= routing.Closed
 
 	if m.cfg.Routes != nil {
 		h.Routes = m.cfg.Routes.Declared()

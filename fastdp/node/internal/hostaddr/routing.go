@@ -21,9 +21,9 @@ type Routing struct {
 	Local      func() []netip.Addr                            // see hostnet.Exposure; may be nil
 	Routes     func() ([]hostnet.Route, hostnet.Restrictions) // likewise
 	Workloads  func() []netip.Addr                            // likewise
-	// Lifted returns hostnet.Restrictions.Lifted. Unmasqueraded says that the user has turned masquerading off for
-	// the host, or for one of its addresses. Lifted may be nil.
-	Lifted func(unmasqueraded bool) bool
+	// Lifted returns those fields of hostnet.Restrictions. Unmasqueraded says that the user has turned masquerading
+	// off for the host, or for one of its addresses. Lifted may be nil.
+	Lifted func(unmasqueraded bool) (lifted, inboundOnly bool)
 	// Underlay is [Underlay.Find]. The Set makes one call at a time. It may be nil.
 	Underlay func(context.Context, []netip.Prefix) []netip.Addr
 }
@@ -127,7 +127,7 @@ func (e *Set) expose() error {
 		want.Routes, want.Restrictions = r.Routes()
 	}
 	if r.Lifted != nil {
-		want.Restrictions.Lifted = r.Lifted(!want.Masquerade || len(want.Routed) > 0)
+		want.Restrictions.Lifted, want.Restrictions.InboundOnly = r.Lifted(!want.Masquerade || len(want.Routed) > 0)
 	}
 	if r.Workloads != nil {
 		want.Workloads = r.Workloads()

@@ -11,15 +11,21 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 )
 
-// A Mark is the user's choice of whether the host routes between the overlay and other networks for other machines.
-type Mark uint8
+// A Mark says whether the host routes between the overlay and other networks for other machines. It is the user's
+// choice, or remains from a route. The marks are ordered: each one closes more than the one before.
+type Mark int8
 
 const (
-	// Unmarked leaves the choice to the settings. By default, the host does not route.
-	Unmarked Mark = iota
 	// Unrestricted lets the host route, unless it is a gateway.
-	Unrestricted
-	// Restricted keeps the host from routing, whatever its settings are.
+	Unrestricted Mark = iota - 1
+	// Unmarked leaves the choice to the settings. By default, the host does not route.
+	Unmarked
+	// ClosedOutbound remains from a named network's route. The workloads of other hosts cannot leave the overlay
+	// via the host, and the settings decide about the connections into the default network.
+	ClosedOutbound
+	// Closed remains from a route of the default network. The host does not route, whatever its settings are.
+	Closed
+	// Restricted is like Closed, but the user has chosen it.
 	Restricted
 )
 
@@ -35,7 +41,8 @@ type restrictions struct {
 // storedRestrictions is the stored form of restrictions.
 type storedRestrictions struct {
 	Unrestricted bool `json:"unrestricted,omitempty"`
-	// Outbound and Inbound both stand for Restricted. Release 0.9 sets them for a gateway, and obeys them.
+	Restricted   bool `json:"restricted,omitempty"`
+	// Outbound and Inbound are the closed directions. Release 0.9 knows only these flags, and sets them for a gateway.
 	Outbound bool                      `json:"outbound,omitempty"`
 	Inbound  bool                      `json:"inbound,omitempty"`
 	Closed   map[string][]netip.Prefix `json:"closed,omitempty"`
@@ -58,9 +65,14 @@ func OpenRestrictions(s *store.Store) (*Restrictions, error) {
 	}
 
 	now := restrictions{closed: stored.Closed}
-	if stored.Outbound || stored.Inbound {
+	switch {
+	case stored.Restricted:
 		now.mark = Restricted
-	} else if stored.Unrestricted {
+	case stored.Inbound:
+		now.mark = Closed
+	case stored.Outbound:
+		now.mark = ClosedOutbound
+	case stored.Unrestricted:
 		now.mark = Unrestricted
 	}
 
@@ -77,11 +89,16 @@ func (r *Restrictions) SetMark(mark Mark) {
 	r.change(func(next *restrictions) { next.mark = mark })
 }
 
-// restrictUnlessMarked restricts a host that routes at most because of its settings.
-func (r *Restrictions) restrictUnlessMarked() {
+// keepClosed preserves the directions that a route of a network has closed, unless the user has asked the host to route.
+func (r *Restrictions) keepClosed(networkID string) {
+	mark := ClosedOutbound
+	if networkID == "" {
+		mark = Closed
+	}
+
 	r.change(func(next *restrictions) {
-		if next.mark == Unmarked {
-			next.mark = Restricted
+		if next.mark != Unrestricted {
+			next.mark = max(next.mark, mark)
 		}
 	})
 }
@@ -106,8 +123,9 @@ func (r *Restrictions) change(edit func(next *restrictions)) {
 	r.now.Store(&next)
 	r.store.SetLater(store.KeyRestrictions, storedRestrictions{
 		Unrestricted: next.mark == Unrestricted,
-		Outbound:     next.mark == Restricted,
-		Inbound:      next.mark == Restricted,
+		Restricted:   next.mark == Restricted,
+		Outbound:     next.mark >= ClosedOutbound,
+		Inbound:      next.mark >= Closed,
 		Closed:       next.closed,
 	})
 }

@@ -214,8 +214,10 @@ func (m *Manager) replace(records []record) error {
 func (m *Manager) setRecords(records []record) {
 	// The end of a route opens nothing, whatever its cause. The host keeps the address that the route has given
 	// it, and a setting such as NoMasquerade would otherwise make it a router.
-	if len(records) < len(m.records) {
-		m.cfg.Restrictions.restrictUnlessMarked()
+	for _, old := range m.records {
+		if !slices.ContainsFunc(records, func(r record) bool { return sameRoute(r.Offer, old.Offer) }) {
+			m.cfg.Restrictions.keepClosed(old.NetworkID)
+		}
 	}
 
 	if !slices.Equal(records, m.records) {
