@@ -57,6 +57,7 @@ func keyOfSubnet(p netip.Prefix) sourceKey {
 	return sourceKey{kind, string(p.Masked().Addr().AsSlice())}
 }
 
+// keys returns the elements for a workload, in an order that does not depend on the order of its sources.
 func (w Workload) keys() (list []sourceKey) {
 	for _, p := range w.Sources {
 		if p.IsValid() {
@@ -66,6 +67,8 @@ func (w Workload) keys() (list []sourceKey) {
 	if len(w.MAC) == 6 {
 		list = append(list, sourceKey{macSources, string(w.MAC)})
 	}
+
+	slices.SortFunc(list, func(a, b sourceKey) int { return cmp.Or(cmp.Compare(a.key, b.key), a.kind.bits-b.kind.bits) })
 	return list
 }
 
@@ -73,7 +76,7 @@ func (w Workload) keys() (list []sourceKey) {
 // others exist. The zero value is empty, and it is safe for concurrent use.
 type workloadIndex struct {
 	mu      sync.Mutex
-	pending map[string]Workload // changes that settle has not seen yet
+	pending map[string][]sourceKey // changes that settle has not seen yet
 	byName  map[string][]sourceKey
 	users   map[sourceKind]map[string]int // a kind stays after its last key has gone
 }
@@ -84,15 +87,22 @@ type workloadChange struct {
 	newKind        bool // a further set is needed
 }
 
-// put replaces a workload at the next call of settle. The zero Workload removes it.
-func (x *workloadIndex) put(name string, w Workload) {
+// put replaces a workload at the next call of settle, and reports whether that call is needed. The zero Workload
+// removes it.
+func (x *workloadIndex) put(name string, w Workload) (pending bool) {
+	keys := w.keys()
+
 	x.mu.Lock()
 	defer x.mu.Unlock()
 
-	if x.pending == nil {
-		x.pending = map[string]Workload{}
+	if _, pending := x.pending[name]; !pending && slices.Equal(keys, x.byName[name]) {
+		return false
 	}
-	x.pending[name] = w
+	if x.pending == nil {
+		x.pending = map[string][]sourceKey{}
+	}
+	x.pending[name] = keys
+	return true
 }
 
 // settle applies the pending changes.
@@ -108,8 +118,7 @@ func (x *workloadIndex) settle() (c workloadChange) {
 	// Several workloads may have the same source, such as a floating address. All additions come first, so
 	// that a source which stays in use never leaves its set.
 	var former []sourceKey
-	for name, w := range x.pending {
-		keys := w.keys()
+	for name, keys := range x.pending {
 		for _, k := range keys {
 			x.addUser(k, &c)
 		}

@@ -16,11 +16,11 @@ import (
 // SetWorkload replaces the workload with a name, such as that of its port. The zero Workload removes it. The rules
 // change at once, but not before the first Check. Errors appear in Status, and the loop retries.
 func (k *Keeper) SetWorkload(name string, w Workload) {
-	k.workloads.put(name, w)
+	pending := k.workloads.put(name, w)
 
 	// Reading a large ruleset of another program holds mu for seconds. A host that routes for everybody need
 	// not wait for that, and its next inspection settles the index.
-	if !k.restricts.Load() {
+	if !pending || !k.restricts.Load() {
 		return
 	}
 
