@@ -29,7 +29,7 @@ type remoteAccess struct {
 	server, other *machine
 	laptop, phone *machine
 
-	exposed netip.Prefix // the server's address in the network shop
+	resolver netip.Prefix // the server's address in the network shop
 }
 
 // TestDockerRemoteAccess follows the guide on remote access with the real WireGuard tools, and checks what a
@@ -130,12 +130,6 @@ func (r *remoteAccess) startCluster() {
 }
 
 func (r *remoteAccess) setUpServer() {
-	// The address has a line of its own. On a busy machine, a progress message precedes it.
-	out := r.server.sh(r.commands("network expose"))
-	exposed, err := netip.ParsePrefix(regexp.MustCompile(`(?m)^[\d.]+/\d+$`).FindString(out))
-	require.NoError(r.t, err, out)
-	r.exposed = exposed
-
 	r.server.sh(r.block("cat > server.conf"))
 
 	unit := r.block("[Unit]")
@@ -148,12 +142,17 @@ func (r *remoteAccess) setUpServer() {
 	r.server.writeFile(remoteUnit, unit)
 
 	r.server.sh(r.commands("enable --now"))
+
+	out := r.server.sh(r.commands("grep nameserver"))
+	found := regexp.MustCompile(`(?s)nameserver ([\d.]+).*\nshop +\S+ +[\d.]+(/\d+)`).FindStringSubmatch(out)
+	require.NotNil(r.t, found, out)
+	r.resolver = netip.MustParsePrefix(found[1] + found[2])
 }
 
 // addClient creates a configuration on the server, and activates it on the client.
 func (r *remoteAccess) addClient(client *machine, name, address string) {
 	// Each cluster chooses its own subnet, so only the guide's endpoint stays.
-	own := fmt.Sprintf("NAME=%s ADDRESS=%s DNS=%s SUBNET=%s\n", name, address, r.exposed.Addr(), r.exposed.Masked())
+	own := fmt.Sprintf("NAME=%s ADDRESS=%s DNS=%s SUBNET=%s\n", name, address, r.resolver.Addr(), r.resolver.Masked())
 	r.server.sh(r.block("NAME=alice") + own + r.block("cat > client-"))
 
 	config := r.server.sh("cat shop.conf; rm shop.conf")
@@ -212,28 +211,26 @@ func (r *remoteAccess) checkClientsAreApart() {
 func (r *remoteAccess) checkLimits() {
 	web := r.webAddr()
 	vault := r.containerAddr("vault")
-	denied := []string{
-		web + ":81",
-		r.containerAddr("db"),
-		r.exposed.Addr().String(),
-		r.server.addr.Addr().String(),
-		r.other.addr.Addr().String(),
-	}
+	host := []string{r.resolver.Addr().String(), r.server.addr.Addr().String()}
+	denied := append([]string{web + ":81", r.containerAddr("db"), r.other.addr.Addr().String()}, host...)
 
 	r.laptop.await(viaTunnel(web))
 	r.requireClosed(denied...)
 	r.requireClosed(vault)
 
 	// The list must suffice, also for the addresses to which the namespace had no route.
-	addRoute := "ip -n remote route add default via " + r.exposed.Addr().String()
+	addRoute := "ip -n remote route add default via " + r.resolver.Addr().String()
 	r.server.sh(addRoute)
 	r.requireClosed(denied...)
 	r.requireClosed(vault)
 	r.laptop.await(viaTunnel(web))
 
-	// Without the list, the same probes succeed.
+	// Without the list, the host's ports stay closed. Once the host is exposed too, the same probes succeed.
 	r.server.sh("sed -i 's/--allow-to [^ ]*/--allow-to any/' " + remoteUnit)
 	r.server.sh(r.commands("daemon-reload") + addRoute)
+	r.laptop.await(viaTunnel(web))
+	r.requireClosed(host...)
+	r.server.sh("weaver network expose shop")
 	for _, target := range denied {
 		r.laptop.await(viaTunnel(target))
 	}
