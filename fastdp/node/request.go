@@ -124,6 +124,9 @@ type Request struct {
 	// enforces the lists from the workload's first packet, and Attach fails if it cannot. AllowTo is refused if the
 	// namespace has another way out, such as Docker's eth0.
 	AllowFrom, AllowTo *allow.List
+	// StoredLists accepts a rule that can never match, which is otherwise refused unless the workload has it already.
+	// Set it if a container runtime has stored the lists and repeats them at each start.
+	StoredLists bool
 
 	// DefaultRoute adds a default route via the host's address in the workload's network.
 	DefaultRoute bool
@@ -225,6 +228,8 @@ func (r Request) convert() workload.Request {
 		Incoming: r.Incoming,
 		Force:    r.Force,
 		Resume:   r.Resume,
+
+		StoredLists: r.StoredLists,
 
 		DefaultDHCP: r.DefaultDHCP && r.TAP,
 		NoDHCP:      r.NoDHCP,

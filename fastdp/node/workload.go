@@ -16,6 +16,7 @@ import (
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
+	"github.com/overweave/overweave/internal/engine/acl"
 )
 
 var (
@@ -205,6 +206,7 @@ func (n *Node) Attach(ctx context.Context, r Request) (w Workload, err error) {
 func (n *Node) Update(ctx context.Context, id string, edit func(*Workload) error) error {
 	return n.do(ctx, func(ctx context.Context) error {
 		return n.attachments.Edit(ctx, id, func(att *workload.Record) (err error) {
+			known := att.Identity
 			present := n.machine.Present(*att)
 			fixed, w := n.describe(*att, present), n.describe(*att, present)
 			w.Labels = maps.Collect(maps.All(w.Labels)) // never nil
@@ -230,6 +232,9 @@ func (n *Node) Update(ctx context.Context, id string, edit func(*Workload) error
 			}
 			if err == nil {
 				att.AllowFrom, att.AllowTo, err = checkLists(w.AllowFrom, w.AllowTo)
+			}
+			if err == nil {
+				err = acl.CheckNew(att.AllowFrom, att.AllowTo, known.AllowFrom, known.AllowTo)
 			}
 			att.Keep = w.Keep
 			att.Routes = string(w.Routes)

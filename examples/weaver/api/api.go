@@ -126,7 +126,8 @@ type AttachRequest struct {
 	AllowFrom string `json:"allowFrom,omitempty"`
 	AllowTo   string `json:"allowTo,omitempty"`
 	// StoredLists says that a container runtime has stored the lists, and repeats them at each start. The daemon then
-	// warns about a rule that can never match, instead of refusing the request.
+	// warns about a rule that can never match, instead of refusing the request. Release 0.9 rejects the
+	// field, so set it only if the lists have such a rule.
 	StoredLists bool `json:"storedLists,omitempty"`
 	// Pod is the Kubernetes pod that owns the namespace, or nil. Network policies apply only to
 	// pods.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/container"
 	"github.com/overweave/overweave/examples/weaver/internal/accesslabel"
+	"github.com/overweave/overweave/internal/engine/acl"
 )
 
 // Engine finds the containers of a Docker engine.
@@ -80,7 +81,7 @@ func describe(c dockercontainer.InspectResponse) container.Container {
 
 		// Labels cannot change, so a container that has run before must be able to run again.
 		finished, _ := time.Parse(time.RFC3339Nano, c.State.FinishedAt) // an invalid time counts as never
-		out.StoredLists = !finished.IsZero() && out.AllowFrom+out.AllowTo != ""
+		out.StoredLists = !finished.IsZero() && acl.CheckNewText(out.AllowFrom, out.AllowTo) != nil
 	}
 	if out.PID != 0 {
 		out.NetNS = fmt.Sprintf("/proc/%d/ns/net", out.PID)

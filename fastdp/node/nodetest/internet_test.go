@@ -12,7 +12,6 @@ import (
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/nodetest"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/host/gate"
 )
 
@@ -225,7 +224,9 @@ func TestRuleThatNeverMatches(t *testing.T) {
 		require.Empty(t, a.Workloads())
 
 		// A stored rule can be repeated on any host, and does not keep its list from changing.
-		_, err = a.Attach(nodeext.WithStoredLists(t.Context()), request)
+		stored := request
+		stored.StoredLists = true
+		_, err = a.Attach(t.Context(), stored)
 		require.NoError(t, err)
 		require.Equal(t, []string{"vm allow-to"}, c.subjects("a", problem.RulesDoubtful))
 		c.attach("a", request)

@@ -151,6 +151,9 @@ type Endpoints interface {
 	// Describe records the container, namespace and names of an endpoint. It reports false if the ID now
 	// belongs to another port.
 	Describe(ctx context.Context, id, port, container, netns string, names []string) (bool, error)
+	// SetLists gives a workload the lists that are not nil. They must come from allow.Parse, and must not be
+	// modified afterwards. Unlike node.Node.Update, it accepts rules that can never match.
+	SetLists(ctx context.Context, id string, from, to *allow.List) error
 	// InNamespace lists the endpoints in a namespace. It is cheap enough for every DNS query.
 	InNamespace(namespace.Identity) []Endpoint
 	// NetworkOf returns the named network of the endpoint with an ID, or "" for the default network. It is as cheap.

@@ -110,9 +110,6 @@ func (a Attachments) Attach(ctx context.Context, r api.AttachRequest) (api.Attac
 	if err != nil && r.MAC != "" {
 		return api.Attachment{}, err
 	}
-	if r.StoredLists {
-		ctx = nodeext.WithStoredLists(ctx)
-	}
 	w, err := a.attachWithLists(ctx, r.AllowFrom, r.AllowTo, node.Request{
 		ID: r.ID, NetNS: r.NetNS, NetNSFile: control.File(ctx), Interface: r.Interface, MAC: mac, FallbackRoute: r.FallbackRoute,
 		TAP: r.TAP, Device: r.Device, Owner: r.Owner, NoOwner: r.NoOwner, Queues: r.Queues,
@@ -121,7 +118,7 @@ func (a Attachments) Attach(ctx context.Context, r api.AttachRequest) (api.Attac
 		Network: r.Network, Subnet: r.Subnet, Addresses: r.Addresses, AllowNetworkAddress: r.AllowNetworkAddress, NoAddress: r.NoAddress,
 		Names: r.Names, Service: r.Service, Routes: node.RouteMode(strings.ToLower(input.Trim(r.Routes))), Labels: PodLabels(r.Pod),
 		DefaultRoute: r.DefaultRoute, NoResolver: !r.Resolver, NoMulticastRoute: r.NoMulticastRoute, Hairpin: r.Hairpin,
-		AllowAddresses: r.AllowAddresses, Router: r.Router, NoRouter: r.NoRouter,
+		AllowAddresses: r.AllowAddresses, Router: r.Router, NoRouter: r.NoRouter, StoredLists: r.StoredLists,
 		IngressQdisc: strings.HasPrefix(r.ID, overlayip.CNIPrefix), // a plugin cannot see whether "bandwidth" follows it
 	})
 	att := a.Describe(w)

@@ -10,6 +10,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/ipam/network"
@@ -65,8 +66,10 @@ func (m *Manager) attach(ctx context.Context, att workload.Record, req workload.
 	if move.Source != nil {
 		known = move.Source.Identity
 	}
-	if err := checkNewRules(ctx, known, req.Identity); err != nil {
-		return att, err
+	if !req.StoredLists {
+		if err := acl.CheckNew(req.AllowFrom, req.AllowTo, known.AllowFrom, known.AllowTo); err != nil {
+			return att, err
+		}
 	}
 
 	intent := workload.Attach{

@@ -20,9 +20,6 @@ func (m *Manager) Edit(ctx context.Context, id string, edit func(*workload.Recor
 		if err := edit(&edited); err != nil {
 			return err
 		}
-		if err := checkNewRules(ctx, att.Identity, edited.Identity); err != nil {
-			return err
-		}
 
 		if edited.Service != att.Service {
 			edited.Service, err = m.Names.ServiceName(att.Network, edited.Service)

@@ -1,6 +1,7 @@
 package attach
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -8,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/host/device"
@@ -112,6 +114,14 @@ func (m Endpoints) Describe(ctx context.Context, id, port, container, netns stri
 		return errors.Join(errLocate, errDescribe, m.cfg.Store.Flush())
 	})
 	return found, err
+}
+
+func (m Endpoints) SetLists(ctx context.Context, id string, from, to *allow.List) error {
+	return m.Edit(ctx, id, func(att *workload.Record) error {
+		att.AllowFrom = cmp.Or(from, att.AllowFrom)
+		att.AllowTo = cmp.Or(to, att.AllowTo)
+		return nil
+	})
 }
 
 func (m Endpoints) NetworkOf(id string) (network string, known bool) {

@@ -19,6 +19,8 @@ type Request struct {
 	Force    bool
 	Resume   bool
 
+	StoredLists bool
+
 	DefaultDHCP bool
 	NoDHCP      bool
 	NoOwner     bool

@@ -20,7 +20,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/node"
-	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/host/namespace"
@@ -82,8 +81,10 @@ func (a *access) Restrict(ctx context.Context, j accesslabel.Join) (routing acce
 	}
 
 	// Labels cannot change, so a container that has run before must be able to run again.
-	if c.State != container.StateCreated {
-		ctx = nodeext.WithStoredLists(ctx)
+	if c.State == container.StateCreated {
+		if err := acl.CheckNew(lists.From, lists.To, nil, nil); err != nil {
+			return routing, fmt.Errorf("apply the container's access rules: %w", err)
+		}
 	}
 	if err := a.apply(ctx, id, lists); err != nil || lists.To == nil {
 		return routing, err
@@ -96,16 +97,7 @@ func (a *access) Restrict(ctx context.Context, j accesslabel.Join) (routing acce
 
 // apply gives a workload the lists that are not nil.
 func (a *access) apply(ctx context.Context, id string, lists accesslabel.Lists) error {
-	err := a.core.Update(ctx, id, func(w *node.Workload) error {
-		if lists.From != nil {
-			w.AllowFrom = lists.From
-		}
-		if lists.To != nil {
-			w.AllowTo = lists.To
-		}
-		return nil
-	})
-	if err != nil {
+	if err := a.core.Ext().Endpoints.SetLists(ctx, id, lists.From, lists.To); err != nil {
 		return fmt.Errorf("apply the container's access rules: %w", core.Reword(err))
 	}
 	return nil

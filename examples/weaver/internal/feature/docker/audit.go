@@ -110,8 +110,6 @@ func (a *access) enforce(ctx context.Context, c container.InspectResponse, ns na
 		return nil
 	}
 
-	// The container is running, and a refused list would leave it open.
-	ctx = nodeext.WithStoredLists(ctx)
 	for _, e := range interfaces { // each list by itself, because Docker's bridge rules out only the outbound list
 		if differs(lists.From, e.AllowFrom) {
 			err = errors.Join(err, a.apply(ctx, e.ID, accesslabel.Lists{From: lists.From}))
