@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/accesskey"
 	"github.com/overweave/overweave/fastdp/allow"
+	"github.com/overweave/overweave/internal/engine/acl"
 )
 
 // The names of the lists in the configuration, and in CNI_ARGS.
@@ -21,12 +22,16 @@ const (
 )
 
 // accessRules returns the lists for a request. data is the configuration that c was parsed from, and args is CNI_ARGS,
-// whose lists replace the network's lists.
+// whose lists replace the network's lists. Only the network's lists may have rules that can never match.
 func (c *config) accessRules(data []byte, args string) (from, to string, err error) {
 	if err := cmp.Or(checkListKeys(data), checkListArgs(args)); err != nil {
 		return "", "", invalid("%v", err)
 	}
 	values := parseArgs(args)
+	if err := acl.CheckNewText(values[fromArg], values[toArg]); err != nil {
+		return "", "", invalid("CNI_ARGS: %v", err)
+	}
+
 	choose := func(key string, text *string, arg string) (string, error) {
 		if value, given := values[arg]; given {
 			key, text = arg, &value

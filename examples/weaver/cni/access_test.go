@@ -15,6 +15,7 @@ func TestAccessRules(t *testing.T) {
 		return to, err
 	}
 	for input, want := range map[[2]string]string{
+		{`,"allowTo":"db:53/tcp,udp"`, ""}:                                                          "db:53/tcp,udp",
 		{`,"allowto":"none"`, "IgnoreUnknown=1;"}:                                                   "none",
 		{`,"allowTo":"none"`, "WEAVE_ALLOW_TO=@internet:443,@refuse;A=b"}:                           "@internet:443,@refuse",
 		{`,"runtimeConfig":{"io.kubernetes.cri.pod-annotations":{"example.com/allow-to":"x"}}`, ""}: "",
@@ -34,6 +35,7 @@ func TestAccessRules(t *testing.T) {
 		{"", "WEAVE_ALLOWTO=none"}:                                                                `unknown argument "WEAVE_ALLOWTO"`,
 		{"", "A=b; WEAVE_ALLOW_TO=none"}:                                                          `unknown argument " WEAVE_ALLOW_TO"`,
 		{"", "allowTo=none"}:                                                                      `unknown argument "allowTo"`,
+		{"", "WEAVE_ALLOW_TO=db:53/tcp,udp"}:                                                      "it can never match",
 		{"", "WEAVE_ALLOW_TO"}:                                                                    "empty list",
 		{"", "WEAVE_ALLOW_TO=db:5432;web:80"}:                                                     `semicolon ends the list before "web:80"`,
 		{"", "WEAVE_ALLOW_TO=none;WEAVE_ALLOW_TO=any"}:                                            "more than once",

@@ -29,6 +29,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/examples/weaver/internal/cninode"
+	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/internal/format/textfile"
 )
 
@@ -143,6 +144,10 @@ func add(ctx context.Context, args *skel.CmdArgs) error {
 	if r.AllowFrom, r.AllowTo, err = c.accessRules(args.StdinData, args.Args); err != nil {
 		return err
 	}
+
+	// A runtime does not tell a first start from a restart, and an earlier release has accepted such a configuration.
+	r.StoredLists = acl.CheckNewText(r.AllowFrom, r.AllowTo) != nil
+
 	exempt, err := exemptions(args.StdinData, args.Args)
 	if err != nil {
 		return err

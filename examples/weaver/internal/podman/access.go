@@ -2,7 +2,6 @@ package podman
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 
 	"github.com/overweave/overweave/examples/weaver/internal/accesskey"
@@ -34,23 +33,6 @@ func (c container) exemptions() (exemption.Settings, error) {
 func checkMisplacedLists(n network) error {
 	const remedy = "use the option " + allowFrom + " or " + allowTo
 	return cmp.Or(accesskey.Check("label", maps.Keys(n.Labels), remedy), accesskey.Check("IPAM option", maps.Keys(n.IPAM), remedy))
-}
-
-// checkNewLists refuses the lists in some options if they have a rule that can never match.
-func checkNewLists(options map[string]string) error {
-	for _, option := range []string{allowFrom, allowTo} {
-		list, _ := allow.Parse(options[option]) // checkOptions refuses an invalid list
-		if err := list.CheckNew(nil); err != nil {
-			return fmt.Errorf("option %s: %w", option, err)
-		}
-	}
-	return nil
-}
-
-// hasStoredMistake reports whether the only rules that can never match are in the lists of the container's network.
-// An earlier release has created that network, whose options cannot change.
-func (c container) hasStoredMistake() bool {
-	return checkNewLists(c.Network.Options) != nil && checkNewLists(c.Endpoint.Options) == nil
 }
 
 // restricts reports whether text is a valid list other than "any".

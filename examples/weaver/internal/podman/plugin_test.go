@@ -45,6 +45,18 @@ func TestExemptions(t *testing.T) {
 	require.Equal(t, []netip.Prefix{netip.MustParsePrefix("10.40.0.9/32")}, r.AllowAddresses)
 }
 
+func TestContainerWithStoredMistakeStarts(t *testing.T) {
+	for list, want := range map[string]bool{"web:53": false, "web:53/tcp,udp": true, "224.0.0.0/4": true} {
+		c := container{ID: "1", Network: network{Name: "shop"}}
+		c.Endpoint.Interface = "eth0"
+		c.Endpoint.Options = map[string]string{allowFrom: list}
+
+		r, err := c.request("/run/netns/a")
+		require.NoError(t, err)
+		require.Equal(t, want, r.StoredLists, list)
+	}
+}
+
 var refusedNetworks = map[string]string{
 	`{"name":"a","options":{"allow_address":"web"}}`:      "option allow_address: invalid IP address",
 	`{"name":"a","options":{"allow-to":"none"}}`:          "unknown option",
