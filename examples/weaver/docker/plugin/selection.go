@@ -44,6 +44,7 @@ const (
 	// selectionRemedy shows how to select a network. It works with every version of Compose.
 	selectionRemedy = "run `" + createCommand + "NAME NAME`, " +
 		"or add `driver_opts: {" + driveropt.NetworkKey + ": NAME}` to the network in the Compose file; " +
+		"if the project runs on other hosts, take it down and up there too, or they stay in the default network and cannot reach this host's containers; " +
 		"to share the default network with all other projects, pass the driver option " + driveropt.DefaultKey + "=true"
 )
 

@@ -26,7 +26,7 @@ import (
 
 const (
 	// networksChannel carries a map from each peer's name to a JSON object, which has the names of that
-	// peer's Docker networks by isolated network.
+	// peer's Docker networks by isolated network. The key "" stands for the default network.
 	networksChannel = "overweave-docker-networks"
 	// listTimeout is how long the creation of a network waits for Docker's list of networks.
 	listTimeout = 5 * time.Second
@@ -139,7 +139,7 @@ func (k *knownNetworks) set(summaries []dockernetwork.Summary) {
 		for _, key := range n.keys() {
 			k.byKey[key] = append(k.byKey[key], n)
 		}
-		if n.isolated != "" {
+		if n.isolated != "" || n.name != engine.DefaultNetwork { // every host has that network
 			names[n.isolated] = append(names[n.isolated], n.name)
 		}
 	}
@@ -215,7 +215,8 @@ func (k *knownNetworks) deleted(id string) {
 
 // warnings describes the Docker networks of this host that share their isolated network with a Docker
 // network of another name. Compose creates only the networks that a host needs, so the other Docker
-// network may exist only on another host.
+// network may exist only on another host. It also describes the isolated Docker networks whose name means the
+// default network on another host.
 func (k *knownNetworks) warnings() (list []string) {
 	k.mu.Lock()
 	local := k.list
@@ -239,6 +240,11 @@ func (k *knownNetworks) warnings() (list []string) {
 	}
 	sharing := map[string][]string{}
 	for _, n := range local {
+		if host := elsewhere[""][n.name]; host != "" && n.isolated != "" {
+			list = append(list, fmt.Sprintf("Docker network %s is in the isolated network %s here, but in the default network on %s, "+
+				"so their containers cannot reach each other; create it with the same options on all hosts", n.name, n.isolated, host))
+		}
+
 		sharing[n.isolated] = append(sharing[n.isolated], n.name)
 		delete(elsewhere[n.isolated], n.name)
 	}
