@@ -42,7 +42,9 @@ func (c object) setExemptions(imageID string, imageLabels map[string]string) err
 	}
 
 	labels[exemption.RouterKey] = strconv.FormatBool(asked.Router)
-	labels[exemption.AllowAddressKey] = texts[exemption.AllowAddressKey]
+	if hasAddresses { // after a rollback, 0.9 would take even an empty label for a misspelled access rule
+		labels[exemption.AllowAddressKey] = texts[exemption.AllowAddressKey]
+	}
 	labels[imageLabel] = imageID
 	c.set("Labels", labels)
 	return nil

@@ -37,6 +37,10 @@ func TestExemptions(t *testing.T) {
 	router := created(t, `{"labels":{"overweave.router":"1","overweave.allow-address":"10.32.0.9"}}`, "sha256:1", nil)
 	require.Equal(t, "{true [10.32.0.9/32]}", exempt(router))
 
+	onlyRouter := created(t, `{"Labels":{"overweave.router":"true"}}`, "sha256:1", nil)
+	require.Equal(t, "{true []}", exempt(onlyRouter))
+	require.NotContains(t, onlyRouter.Config.Labels, exemption.AllowAddressKey)
+
 	committed := router.Config.Labels
 	heir := created(t, `{}`, "sha256:2", committed)
 	require.Equal(t, "{false []}", exempt(heir))
