@@ -25,6 +25,13 @@ func (w *Watcher) ListNetworks(ctx context.Context) ([]network.Summary, error) {
 	return listNetworks(ctx, w.API(), "driver", plugin.Name)
 }
 
+// CheckNetwork returns an error unless Docker has a network with an ID. The network may have any driver, because
+// Docker names our driver after its socket.
+func (w *Watcher) CheckNetwork(ctx context.Context, id string) error {
+	_, err := inspectNetwork(ctx, w.API(), id)
+	return err
+}
+
 // HasNetwork reports whether the last list of our driver's networks has a network with an ID.
 func (w *Watcher) HasNetwork(id string) bool {
 	w.mu.Lock()

@@ -10,6 +10,7 @@ import (
 	"net/http/httptest"
 	"net/netip"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -61,9 +62,13 @@ func (r *driverRig) listen() net.Listener {
 func (r *driverRig) serve(l net.Listener, networks ...dockernetwork.Summary) {
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
 		w.Header().Set("Api-Version", "1.44")
-		switch path := request.URL.Path; {
-		case strings.HasSuffix(path, "/networks"):
-			_ = json.NewEncoder(w).Encode(networks)
+		path := request.URL.Path
+		i := slices.IndexFunc(networks, func(n dockernetwork.Summary) bool { return strings.HasSuffix(path, "/networks/"+n.ID) })
+		switch {
+		case i >= 0:
+			_ = json.NewEncoder(w).Encode(networks[i])
+		case strings.HasSuffix(path, "/networks"): // the daemon lists only its own driver
+			_ = json.NewEncoder(w).Encode(slices.DeleteFunc(slices.Clone(networks), func(n dockernetwork.Summary) bool { return n.Driver != plugin.Name }))
 		case !strings.HasSuffix(path, "/_ping"):
 			http.NotFound(w, request)
 		}
@@ -214,7 +219,7 @@ func TestTicketLifetime(t *testing.T) {
 }
 
 func TestPostponeWithoutAPI(t *testing.T) {
-	ours := dockernetwork.Summary{Network: dockernetwork.Network{ID: "ours"}}
+	ours := dockernetwork.Summary{Network: dockernetwork.Network{ID: "ours", Driver: "other"}} // as with --plugin-mesh-socket
 	engines := map[string]func(*driverRig){
 		"wrong socket": func(*driverRig) {},
 		"starting":     func(r *driverRig) { r.listen() },

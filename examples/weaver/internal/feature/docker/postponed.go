@@ -10,7 +10,6 @@ import (
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
-	dockernetwork "github.com/moby/moby/api/types/network"
 
 	"github.com/overweave/overweave/examples/weaver/internal/accesslabel"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
@@ -92,8 +91,8 @@ func (a *access) Postpone(ctx context.Context, network string) error {
 
 // findNetwork returns an error unless the API responds, and belongs to the engine that has a network.
 func (a *access) findNetwork(ctx context.Context, id string) error {
-	list, err := a.watcher.ListNetworks(ctx)
-	if err == nil && !slices.ContainsFunc(list, func(n dockernetwork.Summary) bool { return n.ID == id }) {
+	err := a.watcher.CheckNetwork(ctx, id)
+	if errdefs.IsNotFound(err) {
 		return errOtherEngine
 	}
 	return err
