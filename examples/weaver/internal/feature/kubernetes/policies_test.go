@@ -91,7 +91,13 @@ func TestPoliciesOfAdoptedPods(t *testing.T) {
 	require.Error(t, f.takeover.check(f.requireCovered(withRules)))
 	require.ErrorContains(t, f.awaitsTakeover(withRules), "isolated pods: shop/db; delete those pods")
 
+	// The same holds for a leak and any running pod.
+	require.ErrorContains(t, f.requireNoLeak(withRules, "IPVS"), "could not start again: IPVS")
+	require.NoError(t, f.requireNoLeak(withRules, ""))
+	require.NoError(t, f.requireNoLeak(firewall.Status{Inspected: true}, "IPVS"))
+
 	policies.DeletePolicy(deny.NamespacedName)
+	require.NoError(t, f.requireNoLeak(withRules, "IPVS"))
 	require.NoError(t, f.takeover.check(f.requireCovered(withRules)))
 	policies.SetPolicy(deny)
 	require.NoError(t, f.takeover.check(f.requireCovered(withRules)))

@@ -29,7 +29,7 @@ func (f *Feature) replacePolicyController() error {
 	f.core.Host().Wake() // for labelAdopted
 
 	st := (*engine.Host)(f.core.Host()).Firewall().Status()
-	if err := f.takeover.check(f.requireCovered(st)); err != nil {
+	if err := f.takeover.check(cmp.Or(f.requireCovered(st), f.requireNoLeak(st, leakByIPVS()))); err != nil {
 		return err
 	}
 	return f.removePolicyController(st)
@@ -70,6 +70,24 @@ func (f *Feature) requireCovered(st firewall.Status) error {
 	}
 	return fmt.Errorf("the rules of Weave Net's policy controller stay, because the daemon cannot find these isolated pods: %s; "+
 		"delete those pods, so that they start again", strings.Join(selected, ", "))
+}
+
+// requireNoLeak returns an error if a leak would keep a running pod from starting again. A rollout from Weave Net
+// then stops at the first such node, instead of succeeding and leaving pods to fail later.
+func (f *Feature) requireNoLeak(st firewall.Status, leak string) (err error) {
+	rulesAbsent := st.Inspected && !st.WeaveNetPolicy
+	if leak == "" || rulesAbsent {
+		return nil
+	}
+
+	pods, adopted := f.runningEndpoints()
+	f.enforcer.View(func(s *policy.State) {
+		isSelected := func(e policy.Endpoint) bool { return slices.ContainsFunc(e.Addrs, s.Selected) }
+		if slices.ContainsFunc(append(pods, adopted...), isSelected) {
+			err = fmt.Errorf("the rules of Weave Net's policy controller stay, because isolated pods could not start again: %s", leak)
+		}
+	})
+	return err
 }
 
 // awaitsTakeover returns an error while Weave Net's rules still have to isolate the pods.
