@@ -62,8 +62,9 @@ func poolOf(options map[string]string) (p pool, err error) {
 			if p.needsRules, err = strconv.ParseBool(cmp.Or(input.Trim(value), "true")); err != nil {
 				return p, fmt.Errorf("IPAM option %s: invalid value %q (valid: true, false)", rulesOption, value)
 			}
+		case driveropt.IsSelection(key): // requestPool reads it
 		case !strings.Contains(key, "."): // Docker's own options have a domain
-			return p, fmt.Errorf("unknown IPAM option %q (valid: %s, %s)", key, NetworkOption, rulesOption)
+			return p, fmt.Errorf("unknown IPAM option %q (valid: %s, %s, %s)", key, NetworkOption, driveropt.DefaultKey, rulesOption)
 		}
 	}
 	return p, nil
@@ -136,9 +137,16 @@ func (d *driver) requestPool(ctx context.Context, r poolRequest) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if r.Pool == "" && r.SubPool == "" && p.network == "" && d.requiresSelection() {
+
+	// Only our network driver can bind a ticket, so another driver, such as macvlan, needs an IPAM option.
+	selection, err := driveropt.Select(r.Options)
+	if err != nil {
+		return nil, err
+	}
+	if r.Pool == "" && r.SubPool == "" && selection == (driveropt.Selection{}) && d.requiresSelection() {
 		return ticketPool(r.V6), nil
 	}
+
 	if r.Pool == "" && p.network == "" && d.offers.Add(1) > maxOffers {
 		d.offers.Store(0)
 		return nil, fmt.Errorf("the default subnet %s overlaps a route or a DNS server of this host; pass --subnet %[1]s to use it anyway", standard)

@@ -175,6 +175,22 @@ func TestNetworkSelection(t *testing.T) {
 	}
 }
 
+// TestPoolForAnotherDriver makes the calls for a network such as macvlan, which never reaches our network driver.
+func TestPoolForAnotherDriver(t *testing.T) {
+	s := newServices(t, daemontest.NewHost(t), core.Config{})
+	r := newDriverRig(t, s)
+	a, err := r.call("IpamDriver.RequestPool", map[string]any{"Options": optionMap{"default-network": "true"}})
+	require.NoError(t, err)
+	require.Equal(t, s.Config().DefaultSubnet.String(), a.Pool)
+
+	name, err := r.networkOf(a.PoolID)
+	require.NoError(t, err)
+	require.Empty(t, name)
+
+	_, err = r.call("IpamDriver.RequestPool", map[string]any{"Options": optionMap{"default-network": "true", "network": "shop"}})
+	require.ErrorContains(t, err, "remove one")
+}
+
 func TestExistingNetworksKeepTheirMeaning(t *testing.T) {
 	r := newDriverRig(t, newServices(t, daemontest.NewHost(t), core.Config{}))
 	for _, pool := range []string{"weavepool", "weave-10.32.0.0/28-10.32.0.0/28"} {
