@@ -5,9 +5,10 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/examples/weaver/docker/plugin"
+	"github.com/overweave/overweave/examples/weaver/internal/driveropt"
 )
 
-// Warnings describes the Docker networks of our driver that are not isolated, or that allocate
+// Warnings describes the Docker networks of our driver that select no network, or that allocate
 // conflicting addresses, a default network that does not suit the overlay, and the containers whose service
 // label has no effect.
 func (w *Watcher) Warnings() (list []string) {
@@ -23,11 +24,12 @@ func (w *Watcher) Warnings() (list []string) {
 	}
 	for _, n := range w.networks {
 		remedy := fmt.Sprintf("create it again with --ipam-driver %s --ipam-opt %s=NAME", plugin.Name, plugin.NetworkOption)
+		selection, _ := driveropt.Select(n.Options) // the driver has refused invalid options
 		switch {
 		case n.Driver != plugin.Name || IsolatedNetwork(n) != "":
 		case n.IPAM.Driver != plugin.Name:
 			list = append(list, fmt.Sprintf("Docker network %s does not use our IPAM driver, so hosts may allocate the same addresses; %s", n.Name, remedy))
-		case n.Name != DefaultNetwork:
+		case n.Name != DefaultNetwork && !selection.Default:
 			list = append(list, fmt.Sprintf("Docker network %s is not isolated, and shares its DNS names with other networks; %s, "+
 				"or with the driver option %s=NAME in Compose", n.Name, remedy, plugin.NetworkOption))
 		}

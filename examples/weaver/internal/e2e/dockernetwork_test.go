@@ -107,9 +107,8 @@ func TestDockerNetwork(t *testing.T) {
 		require.Error(t, err, "two containers with one address")
 		require.Contains(t, string(out), "already in use")
 
-		waitFor(t, func() bool { return len(h.report().NetworkWarnings) == 2 })
+		require.Empty(t, h.report().NetworkWarnings, "the networks have chosen the default network")
 		_, _, findings := h.findings()
-		require.Contains(t, findings, "Docker network own is not isolated")
 		require.Contains(t, findings, "subnet 10.41.0.0/16 is not isolated")
 
 		names := []string{"any.weave.local.", "fixed.weave.local.", "host.weave.local.", "multi.weave.local."}
