@@ -66,3 +66,7 @@ func (h *Host) Expose(e Exposure) error {
 		},
 	})
 }
+
+// AddWorkload makes the host forward for an address at once, at a cost that does not depend on the number of
+// workloads. Add the address to [Exposure.Workloads] too, because the effect ends with the second call of [Host.Expose].
+func (h *Host) AddWorkload(addr netip.Addr) { h.engine().AddWorkload(addr) }

@@ -163,6 +163,14 @@ func TestRestrictedHostKnowsItsWorkloads(t *testing.T) {
 	requireWayOut()
 	nfttest.Reload(t, nil)
 
+	// Another program has connected a container. The first Expose may have a list from before the allocation.
+	x.AddWorkload(netip.MustParseAddr("10.32.0.9"))
+	require.True(t, connects(x.remote, onLAN[0]))
+	for _, stays := range []bool{true, false} {
+		require.NoError(t, x.Expose(masquerading))
+		require.Equal(t, stays, connects(x.remote, onLAN[0]))
+	}
+
 	// The address moves to another host.
 	require.NoError(t, x.Detach(t.Context(), "plain"))
 	ip(t, x.remote, "addr add 10.32.0.2/24 dev eth0", "route replace default via 10.32.0.1 src 10.32.0.2")

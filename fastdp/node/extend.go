@@ -182,6 +182,7 @@ func (w weaveNet) Expose(addr netip.Prefix, masquerade bool) error {
 	return w.n.hostAddrs.Add(addr, masquerade)
 }
 func (w weaveNet) Unrestrict() error                { return w.n.Unrestrict(context.Background(), Route{}) }
+func (w weaveNet) AddWorkload(addr netip.Addr)      { w.n.host.AddWorkload(addr) }
 func (w weaveNet) Hide(addr netip.Prefix) error     { return w.n.hostAddrs.Remove(addr) }
 func (w weaveNet) ReserveInUse(ctx context.Context) { w.n.attachments.Extras.Reserve(ctx) }
 

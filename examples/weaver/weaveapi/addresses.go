@@ -123,8 +123,12 @@ func (s server) allocate(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// record calls Anonymous for an address without a known owner.
+// record passes a new address to Allocated, and to Anonymous if it has no known owner.
 func (s server) record(id string, addr netip.Addr) error {
+	if id != hostID && s.Allocated != nil {
+		s.Allocated(addr)
+	}
+
 	if id != ipam.Anonymous || s.Anonymous == nil {
 		return nil
 	}

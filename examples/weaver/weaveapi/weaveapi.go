@@ -34,6 +34,9 @@ type Config struct {
 	// Anonymous, if not nil, is called for each address allocated to the ID [ipam.Anonymous],
 	// before the response is sent.
 	Anonymous func(netip.Addr) error
+	// Allocated, if not nil, is called for each address that is allocated or claimed for a container, before the
+	// response is sent. The client may connect the container by itself.
+	Allocated func(netip.Addr)
 	// Unrestrict, if not nil, lets the host route for any machine. It is called when a client of Weave Net, or the
 	// weave command, exposes the host.
 	Unrestrict func() error

@@ -27,7 +27,9 @@ type noHost struct{ Host }
 func (noHost) Vacate(context.Context, netip.Addr) error { return nil }
 
 // newAPI returns the handler for one peer with the configuration of the recorded calls.
-func newAPI(t *testing.T) http.Handler {
+func newAPI(t *testing.T) http.Handler { return NewMux(newConfig(t)) }
+
+func newConfig(t *testing.T) Config {
 	self, other := peer.MustParse("01:00:00:00:02:00"), peer.MustParse("02:00:00:00:02:00")
 	bus := gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: self, UID: 1})
 	addresses, err := ipam.New(ipam.Config{Bus: bus, Universe: netip.MustParsePrefix("10.32.0.0/24"), Bootstrap: ipam.Seed(self, other), Store: new(ipam.MemStore)})
@@ -48,7 +50,24 @@ func newAPI(t *testing.T) http.Handler {
 			Version: "devel", IPAM: &st, DNS: &api.DNSStatus{Domain: names.Domain(), Address: "127.0.0.1:15353", Entries: names.Entries(), Table: names.Status()},
 		}
 	}
-	return NewMux(Config{Report: report, IPAM: addresses, Names: names, Host: noHost{}})
+	return Config{Report: report, IPAM: addresses, Names: names, Host: noHost{}}
+}
+
+func TestContainerAddressesAreReportedBeforeTheResponse(t *testing.T) {
+	var reported []string
+	c := newConfig(t)
+	c.Allocated = func(addr netip.Addr) { reported = append(reported, addr.String()+"/24") }
+	call := func(method, path string) string {
+		w := httptest.NewRecorder()
+		NewMux(c).ServeHTTP(w, httptest.NewRequest(method, path, nil))
+		return w.Body.String()
+	}
+
+	allocated := call(http.MethodPost, "/ip/web")
+	require.Empty(t, call(http.MethodPut, "/ip/db/10.32.0.77/24"))
+	require.Contains(t, call(http.MethodPut, "/ip/other/10.32.0.77/24"), "Unable to claim")
+	call(http.MethodPost, "/ip/"+hostID)
+	require.Equal(t, []string{allocated, "10.32.0.77/24"}, reported)
 }
 
 // TestRecordedCalls repeats calls that were recorded from Weave Net. The answers must be the same, byte for byte.

@@ -184,6 +184,9 @@ func (b *bridge) Expose(e hostnet.Exposure) error {
 	return nil
 }
 
+// AddWorkload does nothing, because a simulated host forwards no packets.
+func (*bridge) AddWorkload(netip.Addr) {}
+
 // ExposeNetwork equals JoinNetwork, because simulated workloads send no packets.
 func (b *bridge) ExposeNetwork(ctx context.Context, network netip.Prefix, addrs []netip.Prefix) (port, iface string, err error) {
 	return b.JoinNetwork(ctx, network, addrs)

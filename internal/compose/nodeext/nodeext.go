@@ -106,6 +106,8 @@ type WeaveNet interface {
 	Hide(addr netip.Prefix) error
 	// Unrestrict lets the host route for any machine, like a host that Weave Net has exposed.
 	Unrestrict() error
+	// AddWorkload makes a restricted host forward for a newly allocated address at once, and not only at its next poll.
+	AddWorkload(addr netip.Addr)
 	// AddName registers a DNS record, and stores it.
 	AddName(name, owner string, addr netip.Addr) error
 	// Vacate frees an address whose container has exited, without waiting for the grace period.

@@ -29,6 +29,7 @@ func (h *Host) Expose(e Exposure) error {
 		return err
 	}
 	h.firewall.SetWorkload(portlessWorkloads, workloadWith(e.Workloads))
+	h.ageNewcomers()
 
 	before := h.exposure.current().Addresses
 	err := h.exposure.set(e)

@@ -68,6 +68,7 @@ type Host struct {
 	routingMu  sync.Mutex // held by applyRouting and followPeerGuard
 	ports      portTable
 	exposure   exposure
+	newcomers  newcomers
 	devices    *repair.Group // the repair tasks of the ports, by device name
 	uplinks    bridgedUplinks
 	lanPort    atomic.Pointer[string] // see findLANPort

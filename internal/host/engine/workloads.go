@@ -3,6 +3,7 @@ package engine
 import (
 	"net/netip"
 	"slices"
+	"sync"
 
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/firewall"
@@ -13,6 +14,43 @@ import (
 
 // portlessWorkloads is the firewall's name for Exposure.Workloads. No port has that name.
 const portlessWorkloads = ""
+
+// newcomers holds the addresses of AddWorkload until Exposure.Workloads can be expected to list them.
+type newcomers struct {
+	mu   sync.Mutex
+	aged map[netip.Addr]bool // true after one call of Expose
+}
+
+// newcomerName returns the firewall's name for a newcomer. No port has a slash in its name.
+func newcomerName(addr netip.Addr) string { return "new/" + addr.String() }
+
+// AddWorkload is like hostnet.Host.AddWorkload.
+func (h *Host) AddWorkload(addr netip.Addr) {
+	n := &h.newcomers
+	n.mu.Lock()
+	defer n.mu.Unlock()
+
+	if n.aged == nil {
+		n.aged = map[netip.Addr]bool{}
+	}
+	n.aged[addr] = false
+	h.firewall.SetWorkload(newcomerName(addr), workloadWith([]netip.Addr{addr}))
+}
+
+// ageNewcomers counts a call of Expose. A newcomer outlasts the first call, whose list may be older than the newcomer.
+func (h *Host) ageNewcomers() {
+	n := &h.newcomers
+	n.mu.Lock()
+	defer n.mu.Unlock()
+
+	for addr, aged := range n.aged {
+		n.aged[addr] = true
+		if aged {
+			delete(n.aged, addr)
+			h.firewall.SetWorkload(newcomerName(addr), firewall.Workload{})
+		}
+	}
+}
 
 // knownByMAC reports whether the record of a port does not show the addresses from which the workload sends.
 func knownByMAC(p gate.Port) bool {

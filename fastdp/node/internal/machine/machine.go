@@ -42,6 +42,7 @@ type Host interface {
 	ObserveDevices(changed func(name string))
 
 	Expose(hostnet.Exposure) error
+	AddWorkload(netip.Addr)
 	JoinNetwork(ctx context.Context, network netip.Prefix, addrs []netip.Prefix) (port, iface string, err error)
 	ExposeNetwork(ctx context.Context, network netip.Prefix, addrs []netip.Prefix) (port, iface string, err error)
 	Network(port string) netip.Prefix

@@ -101,6 +101,7 @@ func (f *Feature) Init(s Daemon) error {
 		Report: s.Report, IPAM: s.IPAM(), IPv6: s.IPAM6(), Names: s.Names(), AddName: s.Ext().WeaveNet.AddName,
 		Host: apiHost{s.Ext().WeaveNet, s}, ProxyAddresses: f.proxyAddresses, Log: s.Log(),
 		Unrestrict: s.Ext().WeaveNet.Unrestrict,
+		Allocated:  s.Ext().WeaveNet.AddWorkload,
 		Anonymous:  func(addr netip.Addr) error { return s.Owners().SetExternal(addr, true) },
 	})
 	s.Hooks().Control = append(s.Hooks().Control, f.withAPI)
