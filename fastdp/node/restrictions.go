@@ -132,6 +132,28 @@ func (n *Node) refusalProblems(st *Status) []problem.Problem {
 	if len(clients) > maxNamed {
 		clients = slices.Replace(clients, maxNamed, len(clients), "and others")
 	}
-	return []problem.Problem{problem.RoutingRefused.New("",
-		"this host routes only for its own workloads, and has refused connections from %s", strings.Join(clients, ", "))}
+
+	p := problem.RoutingRefused.New("",
+		"this host routes only for its own workloads, and has refused connections from %s", strings.Join(clients, ", "))
+	p.Remedy = routingRemedy(refused, append(n.hostAddrs.Addresses(), n.settings.IPAM.Universe, n.pools.Range6()))
+	return []problem.Problem{p}
+}
+
+// routingRemedy names the routes that open the directions in which clients were refused.
+func routingRemedy(clients []netip.Addr, overlay []netip.Prefix) string {
+	var inbound, outbound bool
+	for _, client := range clients {
+		isWorkload := slices.ContainsFunc(overlay, func(p netip.Prefix) bool { return p.Contains(client) })
+		outbound = outbound || isWorkload
+		inbound = inbound || !isWorkload
+	}
+
+	var remedy string
+	if inbound {
+		remedy += "to let a subnet call workloads, use Node.AddRoute with NoMasquerade and Inbound; "
+	}
+	if outbound {
+		remedy += "to let workloads call a subnet, use Node.AddRoute; "
+	}
+	return remedy + "to route for anybody, use Node.Unrestrict; to keep refusing without this warning, use Node.Restrict"
 }

@@ -37,6 +37,7 @@ var routeKinds = []Kind{{
 }, {
 	Code:    RoutingRefused,
 	Meaning: "In the last hour, a machine outside the overlay or a workload of another host has tried to use this host as a router",
-	Remedy:  "to route for all of them, use Node.Unrestrict; for one subnet, use Node.AddRoute; to keep refusing without this warning, use Node.Restrict",
+	Remedy: "to let a subnet call workloads, use Node.AddRoute with NoMasquerade and Inbound; to let workloads call a subnet, use Node.AddRoute; " +
+		"to route for anybody, use Node.Unrestrict; to keep refusing without this warning, use Node.Restrict",
 	Warning: true,
 }}

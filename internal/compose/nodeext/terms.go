@@ -49,6 +49,7 @@ const (
 	TermRemoveNetwork  Term = "Parts.Networks.Remove"
 	TermSpoofGuard     Term = "Settings.Host.SpoofGuard"
 	TermAddRoute       Term = "Node.AddRoute"
+	TermAddInbound     Term = "Node.AddRoute with NoMasquerade and Inbound"
 	TermRestrict       Term = "Node.Restrict"
 	TermUnrestrict     Term = "Node.Unrestrict"
 	TermShortcut       Term = "Settings.Shortcut"

@@ -96,7 +96,11 @@ func newRouteUnrestrict() *cobra.Command {
 					return err
 				}
 			}
-			return client.Unrestrict(cmd.Context(), r)
+			err = client.Unrestrict(cmd.Context(), r)
+			if err != nil || len(args) > 0 {
+				return err
+			}
+			return warnOfGateway(cmd, client)
 		})
 	cmd.Long = `Let this host route between the overlay and its other networks for anybody. Any machine that sends
 packets via this host then reaches all containers of the default network, without a password, and the
@@ -109,6 +113,21 @@ instead.`
   weaver route unrestrict --network shop 0.0.0.0/0`
 	cmd.Flags().StringVar(&r.Network, "network", "", "the named network that has the exit route")
 	return cmd
+}
+
+// warnOfGateway says which restrictions have outlasted "route unrestrict" because the host has routes.
+func warnOfGateway(cmd *cobra.Command, client *api.Client) error {
+	report, err := client.Report(cmd.Context())
+	if err != nil || !report.Bridge.Firewall.Restricted {
+		return err
+	}
+
+	effect := "the choice takes effect"
+	if report.Bridge.Firewall.Inbound {
+		effect = "it forwards for any container of other hosts"
+	}
+	fmt.Fprintf(cmd.ErrOrStderr(), "WARNING: this host is a gateway, so %s only after its last route is removed; see `weaver route list`\n", effect)
+	return nil
 }
 
 // parseRoute parses a subnet or a single address. It does not clear host bits, because a mistyped prefix

@@ -73,6 +73,9 @@ func TestExposedHostRoutesOnRequest(t *testing.T) {
 	problems := func() string { out, _, _ := office.weaver("status", "problems"); return out }
 	waitFor(t, func() bool { return strings.Contains(problems(), "routing-refused") })
 	require.Contains(t, problems(), "`weaver route unrestrict`")
+	waitFor(t, func() bool {
+		return strings.Contains(problems(), "`weaver route add --no-masquerade --inbound SUBNET`")
+	})
 	_, explanation, _ := s.cloud.weaver("trace", "web", printer)
 	require.Contains(t, explanation, "'weaver route unrestrict' there")
 
@@ -96,4 +99,10 @@ func TestExposedHostRoutesOnRequest(t *testing.T) {
 	_, err = office.client().WeaveNet(t.Context(), http.MethodPost, "/expose/"+exposed[0]+"?route=true")
 	require.NoError(t, err)
 	requireRouter()
+
+	_, warning, _ := office.weaver("route", "unrestrict")
+	require.Empty(t, warning)
+	office.says("route", "add", officeLAN)
+	_, warning, _ = office.weaver("route", "unrestrict")
+	require.Contains(t, warning, "only after its last route is removed")
 }

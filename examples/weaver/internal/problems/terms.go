@@ -41,6 +41,7 @@ var Terms = nodeext.Terms{
 	nodeext.TermRemoveNetwork:  "`weaver network remove`",
 	nodeext.TermSpoofGuard:     "--spoof-guard",
 	nodeext.TermAddRoute:       "`weaver route add`",
+	nodeext.TermAddInbound:     "`weaver route add --no-masquerade --inbound SUBNET`",
 	nodeext.TermRestrict:       "`weaver route restrict`",
 	nodeext.TermUnrestrict:     "`weaver route unrestrict`",
 	nodeext.TermShortcut:       "--shortcut",
