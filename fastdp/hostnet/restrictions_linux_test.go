@@ -133,7 +133,8 @@ func TestRestrictedHostKnowsItsWorkloads(t *testing.T) {
 		{Port: "nested", Addresses: prefixes("10.32.0.5/24"), AllowAddresses: prefixes("10.32.0.128/26", "fd00:32::100/120")},
 		{Port: "bare"},
 	}
-	sources := map[string]string{"router": "10.32.0.30", "floating": "10.32.0.40", "nested": "10.32.0.130", "bare": "10.32.0.60"}
+	sources := map[string]string{"router": "172.30.0.2", "floating": "10.32.0.40", "nested": "10.32.0.130", "bare": "10.32.0.60"}
+	ip(t, nil, "route add 172.30.0.0/24 via 10.32.0.3")
 	workloads := map[string]*lab.Namespace{}
 	for _, a := range attachments {
 		ns := x.plugIn(t, a)
@@ -162,6 +163,18 @@ func TestRestrictedHostKnowsItsWorkloads(t *testing.T) {
 	x.run(t, hostnet.Config{Attached: attachments})
 	requireWayOut()
 	nfttest.Reload(t, nil)
+
+	// A container of another host is inside a declared subnet, and then takes the router's MAC address.
+	x.plugIn(t, hostnet.Attachment{Port: "broad", Addresses: prefixes("10.32.0.7/24"), AllowAddresses: prefixes("10.32.0.0/24")})
+	require.False(t, connects(x.remote, onLAN[0]))
+	require.NoError(t, x.Detach(t.Context(), "broad"))
+	mac, err := device.PeerMAC("router")
+	require.NoError(t, err)
+	ip(t, workloads["router"], "link set ethwe down")
+	ip(t, x.remote, "link set eth0 address "+mac.String())
+	ip(t, nil, "neigh flush dev weave")
+	eventually(t, "the host follows the new MAC address", func() bool { return connects(nil, onOverlay[0]) })
+	require.False(t, connects(x.remote, onLAN[0]))
 
 	// Another program has connected a container. The first Expose may have a list from before the allocation.
 	x.AddWorkload(netip.MustParseAddr("10.32.0.9"))

@@ -29,8 +29,9 @@ type Route struct {
 // for published ports, inbound routes and [Config.AllowDockerBridge].
 //
 // The host's own workloads are those that it has attached, and [Exposure.Workloads]. The firewall recognizes them
-// by [Attachment.Addresses] and [Attachment.AllowAddresses]. It recognizes a router, and a workload without
-// addresses, by its MAC address.
+// by [Attachment.Addresses] and the single addresses in [Attachment.AllowAddresses]. A packet from a larger subnet
+// in that list, or a router's packet from outside the overlay, must have the workload's MAC address. So must any packet
+// of a workload that has neither kind of address.
 type Restrictions struct {
 	// Lifted makes the host a router: any machine that sends packets via the host reaches the exposed subnets,
 	// and the workloads of all hosts reach the host's other networks. The limits of a gateway stay in force

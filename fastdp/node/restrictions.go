@@ -154,6 +154,7 @@ func routingRemedy(clients []netip.Addr, overlay []netip.Prefix) string {
 	}
 	if outbound {
 		remedy += "to let workloads call a subnet, use Node.AddRoute; "
+		remedy += "if a workload of this host forwards for the client, attach the workload again with Request.AllowAddresses set to the client's address; "
 	}
 	return remedy + "to route for anybody, use Node.Unrestrict; to keep refusing without this warning, use Node.Restrict"
 }

@@ -38,6 +38,7 @@ var routeKinds = []Kind{{
 	Code:    RoutingRefused,
 	Meaning: "In the last hour, a machine outside the overlay or a workload of another host has tried to use this host as a router",
 	Remedy: "to let a subnet call workloads, use Node.AddRoute with NoMasquerade and Inbound; to let workloads call a subnet, use Node.AddRoute; " +
+		"if a workload of this host forwards for the client, attach the workload again with Request.AllowAddresses set to the client's address; " +
 		"to route for anybody, use Node.Unrestrict; to keep refusing without this warning, use Node.Restrict",
 	Warning: true,
 }}

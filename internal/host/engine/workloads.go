@@ -52,9 +52,10 @@ func (h *Host) ageNewcomers() {
 	}
 }
 
-// knownByMAC reports whether the record of a port does not show the addresses from which the workload sends.
+// knownByMAC reports whether the record of a port does not list each address from which the workload sends.
 func knownByMAC(p gate.Port) bool {
-	return p.Attached && (p.Router || len(p.Addresses) == 0)
+	hasSubnets := slices.ContainsFunc(p.AllowAddresses, func(subnet netip.Prefix) bool { return !subnet.IsSingleIP() })
+	return p.Attached && (p.Router || hasSubnets || len(p.Addresses) == 0)
 }
 
 // adoptWorkloads passes on the ports of previous runs. It must precede the first check of the firewall, which would
@@ -80,6 +81,7 @@ func workloadOf(p gate.Port) firewall.Workload {
 	}
 	if knownByMAC(p) {
 		w.MAC = p.MAC
+		w.AnySource = len(w.Sources) == 0
 	}
 	return w
 }

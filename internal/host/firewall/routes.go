@@ -136,14 +136,18 @@ func (f Rules) gatewayTable(first ...rule) table {
 	}
 
 	// Each network has its own chain, so that other packets need only one test for it.
-	devices := []string{f.Bridge}
+	devices, subnets := []string{f.Bridge}, [][]netip.Prefix{f.subnets()}
 	for _, n := range f.Networks {
 		devices = append(devices, n.Interface)
+		subnets = append(subnets, n.subnets())
 	}
 	var chains []chain
 	for i, device := range devices {
-		name := fmt.Sprint("leaving-", i)
-		chains = append(chains, chain{name, noHook, f.leaving(device, routes, workloads)})
+		name, routed := fmt.Sprint("leaving-", i), fmt.Sprint("from-routers-", i)
+		chains = append(chains,
+			chain{routed, noHook, fromRouters(workloads, subnets[i])},
+			chain{name, noHook, append(fromWorkloads(device, workloads, routed), f.leaving(device, routes)...)},
+		)
 		rules = append(rules, rule{in: named(device), verdict: goTo, chain: name})
 	}
 
@@ -179,12 +183,36 @@ func (f Rules) entering(routes []SubnetRoute) (rules []rule) {
 	return rules
 }
 
-// leaving returns the rules for the connections that come from the network behind a device.
-func (f Rules) leaving(device string, routes []SubnetRoute, workloads []workloadSet) (rules []rule) {
-	in := named(device)
+// fromWorkloads returns the rules that admit the host's own workloads. routed is the chain with [fromRouters].
+func fromWorkloads(device string, workloads []workloadSet, routed string) (rules []rule) {
 	for _, set := range workloads {
-		rules = append(rules, rule{in: in, fromWorkload: set, verdict: goBack})
+		switch {
+		case set.sourceKind == routerMACs:
+			rules = append(rules, rule{in: named(device), fromWorkload: set, verdict: jump, chain: routed})
+		case !set.isSubnet():
+			rules = append(rules, rule{in: named(device), fromWorkload: set, verdict: goBack})
+		}
 	}
+	return rules
+}
+
+// fromRouters returns the rules for the packets with a [Workload.MAC]. They accept the declared subnets, and
+// any source outside the subnets of the overlay.
+func fromRouters(workloads []workloadSet, overlay []netip.Prefix) (rules []rule) {
+	for _, set := range workloads {
+		if set.isSubnet() {
+			rules = append(rules, rule{fromWorkload: set, verdict: accept})
+		}
+	}
+	for _, p := range overlay {
+		rules = append(rules, rule{from: inside(p), verdict: goBack})
+	}
+	return append(rules, rule{verdict: accept})
+}
+
+// leaving returns the rules for the other connections that come from the network behind a device.
+func (f Rules) leaving(device string, routes []SubnetRoute) (rules []rule) {
+	in := named(device)
 	if !f.isGateway() {
 		return append(rules, f.refusals(device)...)
 	}

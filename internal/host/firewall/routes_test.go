@@ -43,7 +43,7 @@ func TestRestrictionsWithoutRoutes(t *testing.T) {
 		Bridge: "weave", PeerPort: 6783, Exposed: []netip.Prefix{netip.MustParsePrefix("10.32.0.0/12")}, Networks: []Network{{Interface: "shop"}},
 		Isolated: "docker0", workloads: new(workloadIndex),
 	}
-	host.workloads.put("web", Workload{Sources: []netip.Prefix{netip.MustParsePrefix("10.32.0.7/32"), netip.MustParsePrefix("10.33.0.0/28")}})
+	host.workloads.put("web", Workload{Sources: []netip.Prefix{netip.MustParsePrefix("10.32.0.7/32")}})
 	host.workloads.settle()
 
 	shared, router, admitting := host, host, host
@@ -61,11 +61,17 @@ func TestRestrictionsWithoutRoutes(t *testing.T) {
 		flowOf("docker0", "172.17.0.2", "weave", "10.32.0.1"):    {drop, drop, drop, accept},
 		flowOf("virbr0", "192.168.122.2", "weave", "192.0.2.1"):  {accept, accept, accept, accept},
 		flowOf("weave", "10.32.0.7", "eth0", "192.168.7.5"):      {accept, accept, accept, accept},
-		flowOf("weave", "10.33.0.9", "eth0", "192.168.7.5"):      {accept, accept, accept, accept},
 	} {
 		for i, rules := range []Rules{host, shared, router, admitting} {
 			require.Equal(t, want[i], rules.filterTable().judge(forwardHook, f), "%v on host %d", f, i)
 		}
+	}
+
+	// A review of the open connections does not know their MAC addresses.
+	host.workloads.put("nested", Workload{Sources: []netip.Prefix{netip.MustParsePrefix("10.33.0.0/28")}, MAC: []byte{2, 0, 0, 0, 0, 1}})
+	host.workloads.settle()
+	for from, want := range map[string]verdict{"10.33.0.9": accept, "172.30.0.2": accept, "10.33.0.99": reject} {
+		require.Equal(t, want, host.filterTable().judge(forwardHook, flowOf("weave", from, "eth0", "192.168.7.5")), from)
 	}
 
 	exit := router

@@ -13,31 +13,43 @@ import (
 // A Workload says how a restricted host recognizes the packets of one of its own workloads, which it
 // forwards to other networks. The forward hook does not show the bridge port on which a packet has arrived.
 type Workload struct {
-	// Sources are the subnets from which the workload sends. An address is a prefix of full length.
+	// Sources are the subnets from which the workload sends. An address is a prefix of full length. A larger subnet
+	// may also contain the workloads of other hosts, so it counts only together with MAC.
 	Sources []netip.Prefix
-	// MAC, if not nil, admits all packets with that source MAC address. It is for a workload whose sources
-	// are not known, such as a router.
+	// MAC, if not nil, admits the packets with that source MAC address that come from Sources, or from outside
+	// the subnets in which the host has an address. A workload of another host can take the MAC address, but the
+	// host sends replies to the overlay only for those subnets.
 	MAC net.HardwareAddr
+	// AnySource extends MAC to all source addresses. It is for a workload whose addresses are not known.
+	AnySource bool
 }
 
 // A sourceKind identifies one of the sets that hold the sources of the workloads. Each prefix length has its
 // own hash set, because the kernel refuses overlapping ranges, and needs longer to change a larger set of them.
 type sourceKind struct {
-	version int // 4 or 6, or 0 for MAC addresses
-	bits    int
+	version   int // 4 or 6, or 0 for MAC addresses
+	bits      int
+	anySource bool // see Workload.AnySource
 }
 
 var (
-	macSources = sourceKind{}
+	routerMACs    = sourceKind{}
+	anySourceMACs = sourceKind{anySource: true}
 	// usualSources always have a set, so that attaching an ordinary workload changes no rule.
-	usualSources = []sourceKind{{4, 32}, {6, 128}, macSources}
+	usualSources = []sourceKind{{version: 4, bits: 32}, {version: 6, bits: 128}, routerMACs, anySourceMACs}
 )
+
+func (k sourceKind) isMAC() bool { return k.version == 0 }
+
+func (k sourceKind) isSubnet() bool { return !slices.Contains(usualSources, k) }
 
 func (k sourceKind) setName() string {
 	switch {
-	case k == macSources:
+	case k == routerMACs:
+		return "routers-mac"
+	case k == anySourceMACs:
 		return "workloads-mac"
-	case slices.Contains(usualSources, k):
+	case !k.isSubnet():
 		return fmt.Sprint("workloads", k.version)
 	}
 	return fmt.Sprint("workloads", k.version, "-", k.bits)
@@ -50,7 +62,7 @@ type sourceKey struct {
 }
 
 func keyOfSubnet(p netip.Prefix) sourceKey {
-	kind := sourceKind{4, p.Bits()}
+	kind := sourceKind{version: 4, bits: p.Bits()}
 	if is6(p) {
 		kind.version = 6
 	}
@@ -65,7 +77,7 @@ func (w Workload) keys() (list []sourceKey) {
 		}
 	}
 	if len(w.MAC) == 6 {
-		list = append(list, sourceKey{macSources, string(w.MAC)})
+		list = append(list, sourceKey{sourceKind{anySource: w.AnySource}, string(w.MAC)})
 	}
 
 	slices.SortFunc(list, func(a, b sourceKey) int { return cmp.Or(cmp.Compare(a.key, b.key), a.kind.bits-b.kind.bits) })
@@ -144,7 +156,7 @@ func (x *workloadIndex) settle() (c workloadChange) {
 func (x *workloadIndex) addUser(k sourceKey, c *workloadChange) {
 	if x.users[k.kind] == nil {
 		x.users[k.kind] = map[string]int{}
-		c.newKind = c.newKind || !slices.Contains(usualSources, k.kind)
+		c.newKind = c.newKind || k.kind.isSubnet()
 	}
 
 	x.users[k.kind][k.key]++
@@ -162,7 +174,9 @@ func (x *workloadIndex) sets() (list []workloadSet) {
 	defer x.mu.Unlock()
 
 	kinds := slices.AppendSeq(slices.Clone(usualSources), maps.Keys(x.users))
-	slices.SortFunc(kinds, func(a, b sourceKind) int { return cmp.Or(b.bits-a.bits, a.version-b.version) })
+	slices.SortFunc(kinds, func(a, b sourceKind) int {
+		return cmp.Or(b.bits-a.bits, cmp.Compare(a.setName(), b.setName()))
+	})
 	for _, kind := range slices.Compact(kinds) {
 		list = append(list, workloadSet{kind, x})
 	}
@@ -193,7 +207,7 @@ func (s workloadSet) matches(from netip.Addr) bool {
 	// Conntrack does not record MAC addresses, so any connection may be a router's. The kernel still judges
 	// each packet of the client.
 	users := s.index.users[s.sourceKind]
-	if s.sourceKind == macSources {
+	if s.isMAC() {
 		return len(users) > 0
 	}
 

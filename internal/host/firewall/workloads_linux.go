@@ -55,7 +55,7 @@ func (c workloadChange) edit(b *nft.Batch) {
 // declare adds the set with its elements.
 func (s workloadSet) declare(b *nft.Batch) {
 	keyType := nftables.TypeEtherAddr
-	if s.sourceKind != macSources {
+	if !s.isMAC() {
 		keyType = ipVersion(s.version).Addr
 	}
 
@@ -69,7 +69,7 @@ func (s workloadSet) compile() nft.Expr {
 	switch {
 	case s.index == nil:
 		return nil
-	case s.sourceKind == macSources:
+	case s.isMAC():
 		// nft names the field only after this test.
 		isEthernet := nft.Meta(expr.MetaKeyIIFTYPE, 2).Is(binaryutil.NativeEndian.PutUint16(unix.ARPHRD_ETHER)...)
 		return slices.Concat(isEthernet, nft.In(s.setName(), nft.Link(6, 6)))
