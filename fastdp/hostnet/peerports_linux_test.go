@@ -296,15 +296,6 @@ func TestPeerPortsAreGuarded(t *testing.T) {
 		r.requireGuarded(otherServices, slices.Concat(r.toHosts(), r.disguised())...)
 		r.requireOpen(peerServices, r.legitimate()...)
 	})
-	t.Run("nftables on a restricted host", func(t *testing.T) {
-		r := newPeerRig(t, hostnet.Config{GuardPeerPorts: true, NoBackstop: true})
-		addrs := prefixes("10.32.0.1/24", "10.32.1.1/24", "fd00:32::1/64", "fd00:32:0:1::1/64")
-		require.NoError(t, r.host.Expose(hostnet.Exposure{Addresses: addrs, Masquerade: true}))
-		require.NotContains(t, nfttest.List(t, nil), "peer-guard-forward", "bridged frames pay for each base chain")
-
-		r.requireGuarded(otherServices, slices.Concat(r.toHosts(), r.disguised())...)
-		r.requireOpen(peerServices, r.legitimate()...)
-	})
 	t.Run("tc alone", func(t *testing.T) {
 		r := newPeerRig(t, hostnet.Config{GuardPeerPorts: true})
 		require.Empty(t, r.host.Status().Unbacked)

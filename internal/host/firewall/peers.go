@@ -1,27 +1,6 @@
 package firewall
 
-import (
-	"slices"
-
-	"github.com/overweave/overweave/internal/link/netmac"
-)
-
-// withPeerGuard adds the chains of peerGuard to the other chains of the filter table. A restricted host calls the guard
-// from its own base chain, because with br_netfilter each base chain costs every bridged frame.
-func (f Rules) withPeerGuard(chains []chain) []chain {
-	guard := f.peerGuard()
-	base := slices.IndexFunc(chains, func(c chain) bool { return c.name == gatewayChain })
-	if base < 0 || len(guard) == 0 {
-		return append(chains, guard...)
-	}
-
-	// The chain gets another name, because the kernel cannot add a hook to an existing chain, or remove it.
-	forward := &guard[slices.IndexFunc(guard, func(c chain) bool { return c.hook == forwardHook })]
-	forward.name = "peer-guard-routed"
-	forward.hook = noHook
-	chains[base].rules = slices.Insert(chains[base].rules, 1, rule{verdict: jump, chain: forward.name})
-	return append(guard, chains...)
-}
+import "github.com/overweave/overweave/internal/link/netmac"
 
 // peerGuard returns the chains for [Rules.GuardPeers], which belong in the filter table. They need no connection
 // tracking and no review of the open connections, because they judge every packet by itself.

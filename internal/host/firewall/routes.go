@@ -112,9 +112,6 @@ func (f Rules) routeForwarding() (rules []rule) {
 	return rules
 }
 
-// gatewayChain is the base chain of a restricted host. Its first rule passes the bridged frames.
-const gatewayChain = "subnet-routes"
-
 // gatewayTable returns the rules, for both IP versions, with which a restricted host forwards only what its routes
 // permit. The host's own workloads may use the host as their default gateway, and are exempt. The rules in first
 // judge all routed packets before that.
@@ -155,7 +152,7 @@ func (f Rules) gatewayTable(first ...rule) table {
 	}
 
 	rules = append(rules, f.entering(routes)...)
-	return table{chains: append(chains, chain{gatewayChain, forwardHook, rules}), workloads: workloads, records: f.awaitsRequest()}
+	return table{chains: append(chains, chain{"subnet-routes", forwardHook, rules}), workloads: workloads, records: f.awaitsRequest()}
 }
 
 // entering returns the rules for the connections from other networks to the default network. Named networks admit

@@ -39,7 +39,7 @@ func addTable(b *nft.Batch, kind int, f Rules, ended *conntrack.Ended) map[nft.R
 	// The chain for denied connections turns on connection tracking, which the guard of the peer ports does not need.
 	deniesConnections := t.has(forwardHook)
 	if kind == filterKind {
-		t.chains = f.withPeerGuard(t.chains)
+		t.chains = append(t.chains, f.peerGuard()...)
 	}
 
 	for _, set := range t.sets {
