@@ -105,6 +105,10 @@ func (b *bridge) Close() error {
 }
 
 func (b *bridge) Attach(ctx context.Context, a hostnet.Attachment) (net.HardwareAddr, error) {
+	if _, exists := b.kernel.ports()[a.Port]; exists && b.kernel.isSuspended(a.Port) {
+		return nil, fmt.Errorf("attach %s: the port is suspended; detach it first", a.Port)
+	}
+
 	defer b.kernel.deviceChanged(a.Port)
 	return b.Fake.Attach(ctx, a)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"net/netip"
+	"os"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -171,6 +172,26 @@ func TestMovableWorkloadOutlastsReset(t *testing.T) {
 		time.Sleep(time.Minute)
 		require.Equal(t, []string{"a"}, c.hostsOf("vm"))
 		require.Equal(t, identity(vm), identity(c.attach("a", node.Request{ID: "vm", TAP: true})))
+	})
+}
+
+// TestRunningGuestOutlastsLostState repeats the loss, because the guest's record and its network return in any order.
+func TestRunningGuestOutlastsLostState(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		c.createShop()
+		vm := c.attach("a", node.Request{ID: "vm", TAP: true, Movable: true, Network: "shop", NoResolver: true})
+		c.Host("a").StartGuest(vm)
+
+		for range 12 {
+			c.Host("a").Crash()
+			require.NoError(t, os.RemoveAll(c.Host("a").Dir()))
+			c.join("a")
+			time.Sleep(time.Minute)
+
+			w, known := c.nodes["a"].Workload("vm")
+			require.True(t, known, c.nodes["a"].Status().Problems)
+			require.False(t, w.Unplugged)
+		}
 	})
 }
 

@@ -258,8 +258,12 @@ func isSuspended(att workload.Record) bool {
 
 // suspend takes the port down, or brings it up again.
 func (c *change) suspend(context.Context) error {
+	// No record says whether a device that was just found is down. An earlier attempt to restore its guest leaves it
+	// down if the guest's network was still unknown.
+	unknown := c.found() && !c.prev.Phase.HasDevice()
+
 	down := isSuspended(c.next)
-	if !c.next.Phase.HasDevice() || down == isSuspended(c.prev) {
+	if !c.next.Phase.HasDevice() || (down == isSuspended(c.prev) && !unknown) {
 		return nil
 	}
 	return c.m.cfg.Host.Suspend(c.next.Port, down)
