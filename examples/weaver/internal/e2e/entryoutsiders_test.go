@@ -119,6 +119,8 @@ type outsider struct {
 	local bool // it reaches the machine's loopback addresses and Unix sockets
 	names bool // it may query the cluster's DNS records
 	enter func(fn func() error) error
+
+	dnsOnly bool // it is in a named network in which the machine is not exposed
 }
 
 // stranger returns a host on the LAN. It uses the machine as its gateway, so that it also reaches the
@@ -130,8 +132,8 @@ func (s *entryScene) stranger() outsider {
 }
 
 // workload returns the root user in the network namespace "workload".
-func (s *entryScene) workload() outsider {
-	return outsider{name: "a workload", names: true, enter: s.enter("/run/netns/workload", 0)}
+func (s *entryScene) workload(isolated bool) outsider {
+	return outsider{name: "a workload", names: true, dnsOnly: isolated, enter: s.enter("/run/netns/workload", 0)}
 }
 
 func (s *entryScene) localUser(uid int) outsider {
@@ -227,6 +229,9 @@ func (o outsider) probe(t *testing.T, sockets []listeningSocket) {
 				o.checkSilent(t, address)
 			case socket.network == "udp", socket.servesDNS():
 				o.queryNames(t, socket.network, address)
+			case o.dnsOnly:
+				_, err := o.dial(socket.network, address)
+				assert.ErrorContains(t, err, "timeout", "%s has reached %s", o.name, socket)
 			case socket.servesMesh():
 				o.joinMesh(t, address)
 			default:

@@ -38,6 +38,8 @@ type entryPoint struct {
 
 	attach func(*entryScene) // makes the network namespace "workload" a workload
 	more   func(*entryScene) // further checks
+
+	isolated bool // that workload is in a named network
 }
 
 const (
@@ -184,6 +186,8 @@ var entryPoints = []entryPoint{
 		start:   withPassword + "./sandbox jobs.json $PEERS",
 		sockets: nodeSockets,
 		attach:  adoptJob,
+
+		isolated: true,
 	},
 }
 
@@ -225,7 +229,7 @@ func TestEntryPoints(t *testing.T) {
 			outsiders := []outsider{s.stranger(), s.localUser(nobody)}
 			if e.attach != nil {
 				e.attach(s)
-				outsiders = append(outsiders, s.workload())
+				outsiders = append(outsiders, s.workload(e.isolated))
 			}
 
 			listed := strings.Split(e.sockets, ", ")
