@@ -103,14 +103,17 @@ func (n *Node) unattachedAddresses() (list []netip.Addr) {
 	}
 
 	for _, o := range n.pools.Owners() {
-		if overlayip.ParseOwner(o.Owner).Kind == overlayip.Host || movable.IsHolder(o.Owner) {
+		isHost := overlayip.ParseOwner(o.Owner).Kind == overlayip.Host
+		if isHost || movable.IsHolder(o.Owner) || strings.HasPrefix(o.Owner, overlayip.ServicePrefix) {
 			continue
 		}
-		att, _ := n.attachments.Get(o.Owner)
+
+		// The port of a known workload has its addresses. Any further address belongs to a request that may still fail.
+		if _, known := n.attachments.Get(o.Owner); known {
+			continue
+		}
 		for _, addr := range o.Addrs {
-			if !overlayip.Has(att.Addresses, addr.Addr()) {
-				list = append(list, addr.Addr())
-			}
+			list = append(list, addr.Addr())
 		}
 	}
 	return list

@@ -27,6 +27,9 @@ const ExtraPrefix = reserved + "extra:"
 // MovableID starts the owners of the addresses that this host holds for workloads on other hosts, and for their gateways.
 const MovableID = reserved + "movable"
 
+// ServicePrefix starts the owners under which package ipam/network holds the virtual addresses of services.
+const ServicePrefix = reserved + "service:"
+
 // CNIPrefix starts the IDs of the attachments that the CNI plugin makes.
 const CNIPrefix = "cni:"
 
