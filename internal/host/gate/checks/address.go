@@ -1,7 +1,9 @@
 package checks
 
 import (
+	"encoding/binary"
 	"fmt"
+	"net"
 	"net/netip"
 	"slices"
 )
@@ -92,9 +94,15 @@ func addressChains(ranges []netip.Prefix, shift int) (in4, inARP, in6 Chain) {
 // dropSNAP drops IP and ARP packets in the IEEE 802.2 encapsulation (RFC 1042), which some guests accept.
 func dropSNAP(shift int) Rule {
 	const tunnel = 0xf8 // the organization code of IEEE 802.1H, which has the same meaning as 0
-	header := packet(shift, 6)
-	snap := Match{Field: header, Values: [][]byte{{0xaa, 0xaa, 3, 0, 0, 0}, {0xaa, 0xaa, 3, 0, 0, tunnel}}}
-	return drop(snap, packet(shift+header.Size, 2).is(ipv4, arp, ipv6, vlan, qinq))
+
+	// The header and the EtherType form one field, because nft joins adjacent fields when it loads a saved ruleset.
+	snap := Match{Field: packet(shift, 8)}
+	for _, organization := range []byte{0, tunnel} {
+		for _, etherType := range []uint16{ipv4, arp, ipv6, vlan, qinq} {
+			snap.Values = append(snap.Values, binary.BigEndian.AppendUint16([]byte{0xaa, 0xaa, 3, 0, 0, organization}, etherType))
+		}
+	}
+	return drop(snap)
 }
 
 // An AllowedField is a field that the test [Allowed] can have.
@@ -133,9 +141,17 @@ func (p Port) Matches(t Allowed) (list []Match) {
 		}
 	}
 	for _, subnet := range append(subnets, p.Declared...) {
-		if subnet.Addr().BitLen() == 8*t.Field.Size {
-			list = append(list, t.Field.in(subnet))
+		bits := subnet.Addr().BitLen()
+		if bits != 8*t.Field.Size {
+			continue
 		}
+
+		// The test reads the whole field, so that a truncated address is not allowed.
+		m := t.Field.equals(subnet.Masked().Addr().AsSlice())
+		if !subnet.IsSingleIP() {
+			m.Mask = net.CIDRMask(subnet.Bits(), bits)
+		}
+		list = append(list, m)
 	}
 	return list
 }
