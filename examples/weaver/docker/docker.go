@@ -98,7 +98,8 @@ type Config struct {
 // Watcher follows a Docker engine's events. It does not poll.
 type Watcher struct {
 	Config
-	api       atomic.Pointer[client.Client]
+	api       atomic.Pointer[client.Client] // nil until a version has been negotiated
+	first     *client.Client                // from New
 	dial      func() (*client.Client, error)
 	version   string // the engine's newest API version when api was created; used only by Run
 	elsewhere func(dockercontainer.InspectResponse) bool
@@ -136,7 +137,7 @@ func New(c Config) (*Watcher, error) {
 		Config: c, elsewhere: elsewhere, networkRemoved: make(chan struct{}, 1), followers: map[string]*follower{}, statuses: map[string]status{},
 		attached: map[string]int{}, attaching: map[string]context.CancelFunc{}, failures: map[string]failure{},
 	}
-	w.api.Store(api)
+	w.first = api
 	w.dial = func() (*client.Client, error) { return Dial(api.DaemonHost()) }
 	w.ctx, w.end = context.WithCancel(context.Background())
 	return w, err
@@ -144,7 +145,19 @@ func New(c Config) (*Watcher, error) {
 
 // API returns the current client for the engine. The watcher replaces the client when the engine
 // is upgraded or downgraded, so call API again for each request.
-func (w *Watcher) API() *client.Client { return w.api.Load() }
+func (w *Watcher) API() *client.Client {
+	if api := w.api.Load(); api != nil {
+		return api
+	}
+
+	// A client's first request negotiates the version, and all other requests wait for it, whatever their deadlines. A
+	// starting Docker responds only after the driver has responded, so a shared client could block both for ever.
+	api, err := w.dial()
+	if err != nil {
+		return w.first
+	}
+	return api
+}
 
 // negotiate pings the engine and replaces the client if the engine's API version has changed. A
 // client never raises the version that it has negotiated, and newer engines refuse old versions.
@@ -159,8 +172,15 @@ func (w *Watcher) negotiate(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if _, err := api.Ping(ctx, client.PingOptions{NegotiateAPIVersion: true}); err != nil {
+		return err
+	}
+
 	w.version = engine.APIVersion
-	return w.api.Swap(api).Close() // closes only idle connections
+	if old := w.api.Swap(api); old != nil {
+		return old.Close() // closes only idle connections
+	}
+	return nil
 }
 
 // Probe returns an error if nothing listens at the engine's address. It sends no request, so it

@@ -124,6 +124,27 @@ func TestQuestionsDuringStart(t *testing.T) {
 	})
 }
 
+// TestQuestionsEndWhileDockerStarts checks that a request without a deadline does not hold up the driver's questions.
+// Docker responds to neither before the driver has responded.
+func TestQuestionsEndWhileDockerStarts(t *testing.T) {
+	asked := make(chan struct{}, 10)
+	w, _ := newWatcher(t, func(r *http.Request) (string, error) {
+		asked <- struct{}{}
+		<-r.Context().Done()
+		return "", r.Context().Err()
+	})
+	w.api.Store(nil) // as after New
+
+	var patient sync.WaitGroup
+	t.Cleanup(patient.Wait)
+	patient.Go(func() { _, _ = w.ListNetworks(t.Context()) })
+	<-asked
+
+	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+	defer cancel()
+	require.ErrorIs(t, w.CheckNetwork(ctx, "n1"), context.DeadlineExceeded)
+}
+
 // TestNetworksAreListedAgain checks that one failed request does not leave a new network unknown.
 func TestNetworksAreListedAgain(t *testing.T) {
 	t.Setenv("PATH", t.TempDir()) // no systemctl
