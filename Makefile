@@ -225,12 +225,12 @@ test-ansible: ## run the manual's playbook with Ansible and OpenSSH on two machi
 # One package runs at a time, so that the simulations take no CPU time from the real hosts.
 ordinary-days: ## play all ordinary days, also those on real hosts, and print what each costs a user; needs root, and Kubernetes in PATH or micromamba
 	@$(FETCH) nft docker keepalived kubernetes ping
-	@$(DAYS_REPORT) $(NAMED) -tags=docker,kubernetes -timeout=25m -p=1 -run='^TestOrdinaryDay' $(DAYS) $(E2E) ./examples/weaver/addon
+	@$(DAYS_REPORT) $(NAMED) -tags=docker,kubernetes -timeout=25m -p=1 -run='^TestOrdinaryDay' $(DAYS) $(E2E) ./examples/weaver/internal/addon
 
 test-kubernetes: ## test the add-on in real clusters of two and three nodes; needs root, and Kubernetes in PATH or micromamba
 	@$(FETCH) kubernetes helm cni docker nft ping uml dnsmasq weaver-$(PREVIOUS)
-	OVERWEAVE_REQUIRE_LAB=1 go test -tags kubernetes -count=1 -timeout=40m -run TestCluster ./examples/weaver/addon
-	OVERWEAVE_REQUIRE_LAB=1 go test -tags kubernetes -count=1 -timeout=40m -run TestNodes ./examples/weaver/addon
+	OVERWEAVE_REQUIRE_LAB=1 go test -tags kubernetes -count=1 -timeout=40m -run TestCluster ./examples/weaver/internal/addon
+	OVERWEAVE_REQUIRE_LAB=1 go test -tags kubernetes -count=1 -timeout=40m -run TestNodes ./examples/weaver/internal/addon
 	OVERWEAVE_REQUIRE_LAB=1 go test -tags docker -count=1 -timeout=10m -run '$(ADDON_ENTRY_POINTS)' $(E2E)
 
 test-servers: ## install, upgrade, reboot and uninstall on two virtual machines with Debian's stock packages; needs root
@@ -317,7 +317,7 @@ soak: ## run SEEDS of each simulation and IPSEEDS of ipam's, the longest tests o
 	go test -tags=docker -count=1 -timeout=24h -run TestDockerManyContainers $(E2E) -args -containers=100
 	OVERWEAVE_TIER=all go test -tags=docker -count=1 -timeout=24h -run TestDockerOutage $(E2E) -args -outage=1m
 	OVERWEAVE_REQUIRE_LAB=1 go test -tags=docker,soak -count=1 -timeout=24h -run TestNomad $(E2E)
-	go test -tags=kubernetes -count=1 -timeout=24h -run TestCluster/outage ./examples/weaver/addon -args -long-outage
+	go test -tags=kubernetes -count=1 -timeout=24h -run TestCluster/outage ./examples/weaver/internal/addon -args -long-outage
 	$(MAKE) fuzz FUZZTIME=$(FUZZTIME)
 
 KERNELS ?= 5.10 6.1 6.12
@@ -354,7 +354,7 @@ vulncheck: ## look for calls of vulnerable code, and for advisories about the SD
 	for dir in fastdp/node sleeve/station; do GOWORK=off $(GOVULNCHECK) -C $$dir -scan=module || exit; done
 
 docs: ## regenerate flags.md, metrics.md, problems.md and the kernel table of host.md in docs/reference from the code
-	go test ./examples/weaver/internal/cli ./examples/weaver/status ./examples/weaver/internal/problems ./examples/weaver/check -run TestReference -args -update
+	go test ./examples/weaver/internal/cli ./examples/weaver/internal/status ./examples/weaver/internal/problems ./examples/weaver/internal/check -run TestReference -args -update
 
 record-instructions: ## rewrite the record that test-instructions compares with, and print the table for docs/reference/benchmarks.md
 	go run ./internal/bench instructions --record $(INSTRUCTIONS)

@@ -94,7 +94,9 @@ const (
 
 	// kernelUsers are the only packages of the daemon that may reach the kernel without the SDK's public
 	// API. The core is a user of package node, and must never join this list.
-	kernelUsers = `check cni container docker docker/plugin docker/wait host policy/nft status trace weave
+	kernelUsers = `host policy/nft
+		internal/check internal/cni internal/container internal/docker internal/docker/plugin internal/docker/wait
+		internal/status internal/trace internal/weave
 		internal/cli internal/clusterstate internal/cninode internal/confine internal/dnsrelay internal/inspect internal/match
 		internal/netmanager internal/policygate internal/probe
 		internal/feature/diagnostics internal/feature/docker internal/feature/hostdns
@@ -281,7 +283,7 @@ func TestRulesRefuse(t *testing.T) {
 		{"ipam/internal/ring", "std/os", "no I/O"},
 		{"examples/weaver/internal/core", "examples/weaver/internal/feature/docker", "through hooks"},
 		{"examples/weaver/internal/core", "internal/host/device", "not in kernelUsers"},
-		{"examples/weaver/cni", "internal/compose/nodeext", "not in nodeextUsers"},
+		{"examples/weaver/internal/cni", "internal/compose/nodeext", "not in nodeextUsers"},
 	} {
 		g := maps.Clone(real)
 		g[c.pkg] = append(slices.Clone(g[c.pkg]), c.imported)

@@ -11,9 +11,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/examples/weaver/docker/proxy"
 	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/proxy"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/diagnostics"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/docker"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/flowrecords"

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/overweave/overweave/dns"
-	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/protection"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	sdkinput "github.com/overweave/overweave/internal/format/input"

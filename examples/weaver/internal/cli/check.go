@@ -10,11 +10,11 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/check"
+	"github.com/overweave/overweave/examples/weaver/internal/check"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/security"
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
+	"github.com/overweave/overweave/examples/weaver/internal/status"
 	"github.com/overweave/overweave/examples/weaver/policy/kube"
-	"github.com/overweave/overweave/examples/weaver/status"
 	"github.com/overweave/overweave/fastdp/node/problem"
 )
 

@@ -15,7 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/overweave/overweave/examples/weaver/addon"
+	"github.com/overweave/overweave/examples/weaver/internal/addon"
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
 	"github.com/overweave/overweave/mesh"
 )

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"k8s.io/client-go/rest"
 
-	"github.com/overweave/overweave/examples/weaver/addon"
+	"github.com/overweave/overweave/examples/weaver/internal/addon"
 )
 
 // TestLinkSocket checks that commands in the add-on's container find its daemon, also after a restart, but not instead of another one.

@@ -13,7 +13,7 @@ import (
 	"reflect"
 	"time"
 
-	"github.com/overweave/overweave/examples/weaver/addon"
+	"github.com/overweave/overweave/examples/weaver/internal/addon"
 	"github.com/overweave/overweave/examples/weaver/internal/clusterstate"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/security"
 	"github.com/overweave/overweave/internal/engine/backoff"

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/overweave/overweave/examples/weaver/addon"
+	"github.com/overweave/overweave/examples/weaver/internal/addon"
 	"github.com/overweave/overweave/examples/weaver/internal/protection"
 )
 

@@ -11,9 +11,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/overweave/overweave/examples/weaver/addon"
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/host"
+	"github.com/overweave/overweave/examples/weaver/internal/addon"
 	"github.com/overweave/overweave/examples/weaver/internal/clusterstate"
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
 	"github.com/overweave/overweave/ipam"

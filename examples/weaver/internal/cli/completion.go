@@ -13,8 +13,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/match"
-	"github.com/overweave/overweave/examples/weaver/status"
-	"github.com/overweave/overweave/examples/weaver/topology"
+	"github.com/overweave/overweave/examples/weaver/internal/status"
+	"github.com/overweave/overweave/examples/weaver/internal/topology"
 )
 
 // completionTimeout keeps the shell responsive when the daemon hangs.

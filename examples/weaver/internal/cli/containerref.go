@@ -10,9 +10,9 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/container"
-	"github.com/overweave/overweave/examples/weaver/docker"
-	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/container"
+	"github.com/overweave/overweave/examples/weaver/internal/docker"
+	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/match"
 	"github.com/overweave/overweave/internal/host/namespace"
 )

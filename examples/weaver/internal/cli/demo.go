@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/overweave/overweave/examples/weaver/demo"
+	"github.com/overweave/overweave/examples/weaver/internal/demo"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/internal/lab"
 )

@@ -15,9 +15,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/overweave/overweave/examples/weaver/demo"
+	"github.com/overweave/overweave/examples/weaver/internal/demo"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
-	"github.com/overweave/overweave/examples/weaver/ui"
+	"github.com/overweave/overweave/examples/weaver/internal/ui"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/lab"
 )

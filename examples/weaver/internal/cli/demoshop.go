@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/demo"
+	"github.com/overweave/overweave/examples/weaver/internal/demo"
 	"github.com/overweave/overweave/internal/lab"
 )
 

@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/examples/weaver/internal/flows"
+	"github.com/overweave/overweave/examples/weaver/internal/input"
 )
 
 func newFlows() *cobra.Command {

@@ -10,14 +10,14 @@ import (
 	"os"
 	"runtime/debug"
 
-	"github.com/overweave/overweave/examples/weaver/cni"
-	"github.com/overweave/overweave/examples/weaver/docker/wait"
+	"github.com/overweave/overweave/examples/weaver/internal/cni"
 	"github.com/overweave/overweave/examples/weaver/internal/cninode"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/wait"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/systemd"
 	"github.com/overweave/overweave/examples/weaver/internal/podman"
+	"github.com/overweave/overweave/examples/weaver/internal/status"
 	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
-	"github.com/overweave/overweave/examples/weaver/status"
 	"github.com/overweave/overweave/internal/host/memlock"
 )
 

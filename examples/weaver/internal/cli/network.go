@@ -11,10 +11,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/match"
+	"github.com/overweave/overweave/examples/weaver/internal/status"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
-	"github.com/overweave/overweave/examples/weaver/status"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/ipam/network"
 )

@@ -13,7 +13,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/match"
 	"github.com/overweave/overweave/examples/weaver/internal/paths"
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
-	"github.com/overweave/overweave/examples/weaver/status"
+	"github.com/overweave/overweave/examples/weaver/internal/status"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/mesh/peer"

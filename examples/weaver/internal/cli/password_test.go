@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/examples/weaver/addon"
+	"github.com/overweave/overweave/examples/weaver/internal/addon"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/keyring"

@@ -11,9 +11,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/security"
+	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/protection"
 	"github.com/overweave/overweave/mesh/keyring"
 	"github.com/overweave/overweave/mesh/peer"

@@ -16,10 +16,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/docker"
+	"github.com/overweave/overweave/examples/weaver/internal/docker"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/examples/weaver/internal/match"
-	"github.com/overweave/overweave/examples/weaver/weave"
+	"github.com/overweave/overweave/examples/weaver/internal/weave"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/host/device"
 )

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/weave"
+	"github.com/overweave/overweave/examples/weaver/internal/weave"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/mesh"
 )

@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/bugreport"
+	"github.com/overweave/overweave/examples/weaver/internal/bugreport"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
-	"github.com/overweave/overweave/examples/weaver/weave"
+	"github.com/overweave/overweave/examples/weaver/internal/weave"
 )
 
 func newReport() *cobra.Command {

@@ -13,9 +13,9 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/systemd"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/weavenet"
+	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/install"
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
 	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"

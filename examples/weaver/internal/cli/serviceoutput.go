@@ -14,7 +14,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	engine "github.com/overweave/overweave/examples/weaver/docker"
+	engine "github.com/overweave/overweave/examples/weaver/internal/docker"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/docker"
 	"github.com/overweave/overweave/examples/weaver/internal/install"

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/install"
 	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"

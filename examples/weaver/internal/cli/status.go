@@ -15,8 +15,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
+	"github.com/overweave/overweave/examples/weaver/internal/status"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
-	"github.com/overweave/overweave/examples/weaver/status"
 	"github.com/overweave/overweave/mesh"
 )
 

@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/input"
-	"github.com/overweave/overweave/examples/weaver/trace"
+	"github.com/overweave/overweave/examples/weaver/internal/input"
+	"github.com/overweave/overweave/examples/weaver/internal/trace"
 )
 
 func newTrace() *cobra.Command {

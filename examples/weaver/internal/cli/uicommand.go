@@ -13,12 +13,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
+	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/protection"
+	"github.com/overweave/overweave/examples/weaver/internal/ui"
+	"github.com/overweave/overweave/examples/weaver/internal/ui/observer"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
-	"github.com/overweave/overweave/examples/weaver/ui"
-	"github.com/overweave/overweave/examples/weaver/ui/observer"
 	"github.com/overweave/overweave/internal/format/passwordfile"
 )
 

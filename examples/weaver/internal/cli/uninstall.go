@@ -16,7 +16,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/install"
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
 	"github.com/overweave/overweave/examples/weaver/internal/match"
-	"github.com/overweave/overweave/examples/weaver/topology"
+	"github.com/overweave/overweave/examples/weaver/internal/topology"
 )
 
 func newUninstall() *cobra.Command {

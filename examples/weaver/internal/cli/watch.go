@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/events"
+	"github.com/overweave/overweave/examples/weaver/internal/events"
 )
 
 func newWatch() *cobra.Command {

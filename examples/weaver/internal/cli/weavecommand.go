@@ -14,12 +14,12 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/overweave/overweave/examples/weaver/background"
-	engine "github.com/overweave/overweave/examples/weaver/docker"
-	"github.com/overweave/overweave/examples/weaver/docker/wait"
+	"github.com/overweave/overweave/examples/weaver/internal/background"
+	engine "github.com/overweave/overweave/examples/weaver/internal/docker"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/wait"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/docker"
-	"github.com/overweave/overweave/examples/weaver/status"
-	"github.com/overweave/overweave/examples/weaver/weave"
+	"github.com/overweave/overweave/examples/weaver/internal/status"
+	"github.com/overweave/overweave/examples/weaver/internal/weave"
 )
 
 // calledAsWeave reports whether args invoke the weave command. If the executable itself is named

@@ -15,8 +15,8 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/overweave/overweave/examples/weaver/addon"
-	"github.com/overweave/overweave/examples/weaver/file"
+	"github.com/overweave/overweave/examples/weaver/internal/addon"
+	"github.com/overweave/overweave/examples/weaver/internal/file"
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
 	"github.com/overweave/overweave/internal/format/textfile"
 	"github.com/overweave/overweave/mesh/peer"

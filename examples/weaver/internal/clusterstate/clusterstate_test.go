@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/examples/weaver/addon"
+	"github.com/overweave/overweave/examples/weaver/internal/addon"
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/solo"

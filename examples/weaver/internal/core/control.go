@@ -15,10 +15,10 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/control"
-	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/control"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
-	"github.com/overweave/overweave/examples/weaver/status"
+	"github.com/overweave/overweave/examples/weaver/internal/input"
+	"github.com/overweave/overweave/examples/weaver/internal/status"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/format/textfile"
 	"github.com/overweave/overweave/ipam"

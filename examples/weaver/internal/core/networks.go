@@ -8,7 +8,7 @@ import (
 	"net/netip"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/ipam/network"
 )

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
+	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/ipam"

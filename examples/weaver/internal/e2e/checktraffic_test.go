@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/check"
+	"github.com/overweave/overweave/examples/weaver/internal/check"
 	"github.com/overweave/overweave/internal/host/nft/nfttest"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )

@@ -23,7 +23,7 @@ var (
 
 // TestDockerStartTime measures `docker run` with Docker's own bridge, with the network driver and through the proxy, in turns.
 // It only logs the times, and checks that Docker never had to repeat a call to the driver. The daemon's own
-// waits are limited on the simulated clock, by TestQuestionsDuringStart and TestAwait below examples/weaver/docker.
+// waits are limited on the simulated clock, by TestQuestionsDuringStart and TestAwait below examples/weaver/internal/docker.
 func TestDockerStartTime(t *testing.T) {
 	t.Parallel()
 	measure := func(t *testing.T, h *host) {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/examples/weaver/diagnosis"
+	"github.com/overweave/overweave/examples/weaver/internal/diagnosis"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )

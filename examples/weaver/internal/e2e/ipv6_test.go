@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/status"
+	"github.com/overweave/overweave/examples/weaver/internal/status"
 	"github.com/overweave/overweave/internal/host/device"
 	hostfirewall "github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/lab"

@@ -11,9 +11,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/examples/weaver/docker/wait"
 	"github.com/overweave/overweave/examples/weaver/internal/cli"
 	"github.com/overweave/overweave/examples/weaver/internal/daemontest"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/wait"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 

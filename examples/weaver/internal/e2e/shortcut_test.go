@@ -18,9 +18,9 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/examples/weaver/internal/trace"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/nft"
-	"github.com/overweave/overweave/examples/weaver/trace"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 

@@ -17,8 +17,8 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/demo"
-	"github.com/overweave/overweave/examples/weaver/trace"
+	"github.com/overweave/overweave/examples/weaver/internal/demo"
+	"github.com/overweave/overweave/examples/weaver/internal/trace"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )

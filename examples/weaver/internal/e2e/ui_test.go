@@ -16,9 +16,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/demo"
-	"github.com/overweave/overweave/examples/weaver/topology"
-	"github.com/overweave/overweave/examples/weaver/ui"
+	"github.com/overweave/overweave/examples/weaver/internal/demo"
+	"github.com/overweave/overweave/examples/weaver/internal/topology"
+	"github.com/overweave/overweave/examples/weaver/internal/ui"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/lab/browser"
 	"github.com/overweave/overweave/internal/lab/labtest"

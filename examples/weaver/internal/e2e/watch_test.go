@@ -17,7 +17,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/examples/weaver/events"
+	"github.com/overweave/overweave/examples/weaver/internal/events"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )

@@ -135,8 +135,8 @@ const behaviours = `
 610.6  unknown commands                                    TestDockerProxyFirstProcess
 615.1  the address of the host name                        TestDockerProxyFirstProcess
 615.2  the same without changes to /etc/hosts              TestDockerProxyOptions
-620.1  entrypoints and commands                            examples/weaver/docker/proxy:TestCreate
-620.2  requests with few fields                            examples/weaver/docker/proxy:TestCreate
+620.1  entrypoints and commands                            examples/weaver/internal/docker/proxy:TestCreate
+620.2  requests with few fields                            examples/weaver/internal/docker/proxy:TestCreate
 630.1  containers with and without a host name             TestDockerProxyDomains
 630.2  without DNS                                         TestDockerProxyOptions
 635.1  short names by exec                                 TestDockerProxyDomains
@@ -150,17 +150,17 @@ const behaviours = `
 650.2  env and config                                      TestDockerWeaveCommand
 650.3  the command with that environment                   TestDockerWeaveCommand
 650.4  several addresses                                   TestDockerProxyOptions
-655.1  long answers                                        examples/weaver/docker/proxy:TestLongAnswer
+655.1  long answers                                        examples/weaver/internal/docker/proxy:TestLongAnswer
 660.1  other networks of Docker                            TestDockerProxyContainers
 660.2  containers apart                                    TestDockerProxyFirstProcess
-666.3  start with an empty body                            examples/weaver/docker/proxy:TestStart
-670.1  certificates                                        examples/weaver/docker/proxy:TestCertificates
-680.1  host names by a pattern                             examples/weaver/docker/proxy:TestCreate
-680.2  host names from a label                             examples/weaver/docker/proxy:TestCreate
-680.3  both                                                examples/weaver/docker/proxy:TestCreate
-690.1  the default address                                 examples/weaver/docker/proxy:TestDefaultAddress
+666.3  start with an empty body                            examples/weaver/internal/docker/proxy:TestStart
+670.1  certificates                                        examples/weaver/internal/docker/proxy:TestCertificates
+680.1  host names by a pattern                             examples/weaver/internal/docker/proxy:TestCreate
+680.2  host names from a label                             examples/weaver/internal/docker/proxy:TestCreate
+680.3  both                                                examples/weaver/internal/docker/proxy:TestCreate
+690.1  the default address                                 examples/weaver/internal/docker/proxy:TestDefaultAddress
 690.2  a Unix socket elsewhere                             TestDockerProxyOptions
-690.3  Docker on another socket                            examples/weaver/docker/proxy:TestCreate
+690.3  Docker on another socket                            examples/weaver/internal/docker/proxy:TestCreate
 690.5  a TCP address                                       TestDockerProxyOptions
 800.1  names of containers on the network                  TestDockerServices
 810.1  names and addresses after a restart                 TestDockerNetwork

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/fastdp/flowlog"
 )
 

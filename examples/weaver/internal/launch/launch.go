@@ -6,8 +6,8 @@ import (
 	"errors"
 	"log/slog"
 
-	"github.com/overweave/overweave/examples/weaver/events"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/examples/weaver/internal/events"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/diagnostics"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/docker"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/flowrecords"

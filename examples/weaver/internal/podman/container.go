@@ -19,7 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/weave"
+	"github.com/overweave/overweave/examples/weaver/internal/weave"
 	"github.com/overweave/overweave/internal/engine/acl"
 )
 

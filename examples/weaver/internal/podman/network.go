@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/internal/engine/acl"
 	named "github.com/overweave/overweave/ipam/network"

@@ -16,8 +16,8 @@ import (
 
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/rpc"
 	"github.com/overweave/overweave/examples/weaver/internal/stall"
-	"github.com/overweave/overweave/examples/weaver/rpc"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/ipam/network"

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/mesh"
 )

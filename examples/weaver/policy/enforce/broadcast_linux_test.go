@@ -13,10 +13,10 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/examples/weaver/internal/podlab"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/examples/weaver/policy/nft"
-	"github.com/overweave/overweave/examples/weaver/policy/podlab"
 	"github.com/overweave/overweave/examples/weaver/policy/policytest"
 	"github.com/overweave/overweave/internal/host/nft/nfttest"
 	"github.com/overweave/overweave/internal/lab"

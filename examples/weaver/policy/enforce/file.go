@@ -5,7 +5,7 @@ import (
 	"errors"
 	"os"
 
-	"github.com/overweave/overweave/examples/weaver/file"
+	"github.com/overweave/overweave/examples/weaver/internal/file"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/internal/format/textfile"
 )

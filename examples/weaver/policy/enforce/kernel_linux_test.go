@@ -11,10 +11,10 @@ import (
 	"github.com/google/nftables"
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/examples/weaver/internal/podlab"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/examples/weaver/policy/nft"
-	"github.com/overweave/overweave/examples/weaver/policy/podlab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 

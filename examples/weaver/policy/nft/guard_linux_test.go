@@ -13,9 +13,9 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/examples/weaver/internal/podlab"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/nft"
-	"github.com/overweave/overweave/examples/weaver/policy/podlab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 

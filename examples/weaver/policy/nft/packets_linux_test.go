@@ -13,9 +13,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/examples/weaver/internal/podlab"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/nft"
-	"github.com/overweave/overweave/examples/weaver/policy/podlab"
 	"github.com/overweave/overweave/examples/weaver/policy/policytest"
 	"github.com/overweave/overweave/internal/host/nft/nfttest"
 	"github.com/overweave/overweave/internal/lab/labtest"

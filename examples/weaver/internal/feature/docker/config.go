@@ -6,10 +6,10 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/docker/plugin"
-	"github.com/overweave/overweave/examples/weaver/docker/proxy"
-	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/plugin"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/proxy"
+	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 )
 

@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 )
 

@@ -14,10 +14,10 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	engine "github.com/overweave/overweave/examples/weaver/docker"
-	"github.com/overweave/overweave/examples/weaver/docker/plugin"
-	"github.com/overweave/overweave/examples/weaver/docker/proxy"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
+	engine "github.com/overweave/overweave/examples/weaver/internal/docker"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/plugin"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/proxy"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/fastdp/node"

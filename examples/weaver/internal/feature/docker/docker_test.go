@@ -14,10 +14,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/examples/weaver/docker/plugin"
-	"github.com/overweave/overweave/examples/weaver/docker/wait"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/daemontest"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/plugin"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/wait"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/weavenet"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/compose/overlayip"

@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"strings"
 
-	engine "github.com/overweave/overweave/examples/weaver/docker"
-	"github.com/overweave/overweave/examples/weaver/docker/wait"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
+	engine "github.com/overweave/overweave/examples/weaver/internal/docker"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/wait"
 	"github.com/overweave/overweave/examples/weaver/internal/listeners"
 )
 

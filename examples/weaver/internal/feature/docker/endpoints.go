@@ -13,7 +13,7 @@ import (
 	"github.com/moby/moby/api/types/events"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/docker/plugin"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/plugin"
 	"github.com/overweave/overweave/examples/weaver/internal/driveropt"
 	"github.com/overweave/overweave/examples/weaver/internal/exemption"
 	"github.com/overweave/overweave/internal/host/device"

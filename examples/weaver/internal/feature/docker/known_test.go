@@ -10,7 +10,7 @@ import (
 	dockernetwork "github.com/moby/moby/api/types/network"
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/examples/weaver/docker/plugin"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/plugin"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/gossip/gossiptest"
 )

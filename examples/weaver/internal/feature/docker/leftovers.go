@@ -15,9 +15,9 @@ import (
 	moby "github.com/moby/moby/client"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	engine "github.com/overweave/overweave/examples/weaver/docker"
-	"github.com/overweave/overweave/examples/weaver/docker/plugin"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
+	engine "github.com/overweave/overweave/examples/weaver/internal/docker"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/plugin"
 	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	engine "github.com/overweave/overweave/examples/weaver/docker"
+	engine "github.com/overweave/overweave/examples/weaver/internal/docker"
 	"github.com/overweave/overweave/internal/host/namespace"
 )
 

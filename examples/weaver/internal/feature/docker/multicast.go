@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"net/netip"
 
-	"github.com/overweave/overweave/examples/weaver/docker/plugin"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/plugin"
 	"github.com/overweave/overweave/examples/weaver/internal/driveropt"
 	"github.com/overweave/overweave/internal/host/device"
 )

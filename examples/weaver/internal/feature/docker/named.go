@@ -8,8 +8,8 @@ import (
 
 	dockernetwork "github.com/moby/moby/api/types/network"
 
-	"github.com/overweave/overweave/examples/weaver/docker/plugin"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/plugin"
 	"github.com/overweave/overweave/fastdp/node"
 	named "github.com/overweave/overweave/ipam/network"
 )

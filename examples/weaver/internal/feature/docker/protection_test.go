@@ -5,8 +5,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/examples/weaver/docker/proxy"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/proxy"
 )
 
 func TestUnusedTLSFiles(t *testing.T) {

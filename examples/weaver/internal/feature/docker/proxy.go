@@ -13,8 +13,8 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/docker/proxy"
-	"github.com/overweave/overweave/examples/weaver/docker/wait"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/proxy"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/wait"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/host/device"

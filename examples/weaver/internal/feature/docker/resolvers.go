@@ -10,9 +10,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	engine "github.com/overweave/overweave/examples/weaver/docker"
 	"github.com/overweave/overweave/examples/weaver/internal/confine"
 	"github.com/overweave/overweave/examples/weaver/internal/dnsrelay"
+	engine "github.com/overweave/overweave/examples/weaver/internal/docker"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/engine/fdstore"

@@ -8,8 +8,8 @@ import (
 
 	dockernetwork "github.com/moby/moby/api/types/network"
 
-	engine "github.com/overweave/overweave/examples/weaver/docker"
-	"github.com/overweave/overweave/examples/weaver/docker/plugin"
+	engine "github.com/overweave/overweave/examples/weaver/internal/docker"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/plugin"
 	"github.com/overweave/overweave/examples/weaver/internal/driveropt"
 )
 

@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/fastdp/hostnet"
 )

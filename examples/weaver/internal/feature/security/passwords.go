@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/file"
+	"github.com/overweave/overweave/examples/weaver/internal/file"
 	"github.com/overweave/overweave/internal/format/password"
 	"github.com/overweave/overweave/internal/format/passwordfile"
 	"github.com/overweave/overweave/mesh/keyring"

@@ -13,7 +13,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
-	"github.com/overweave/overweave/examples/weaver/weaveapi"
+	"github.com/overweave/overweave/examples/weaver/internal/weaveapi"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 )
 

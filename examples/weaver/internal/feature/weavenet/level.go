@@ -9,9 +9,9 @@ import (
 	"os"
 	"strings"
 
-	"github.com/overweave/overweave/examples/weaver/file"
 	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/examples/weaver/internal/file"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/mesh"
 )

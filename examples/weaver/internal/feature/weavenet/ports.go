@@ -11,7 +11,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
 	"github.com/overweave/overweave/examples/weaver/internal/listeners"
-	"github.com/overweave/overweave/examples/weaver/status"
+	"github.com/overweave/overweave/examples/weaver/internal/status"
 )
 
 // This file holds the access rules of the two TCP ports, which every local user can reach.

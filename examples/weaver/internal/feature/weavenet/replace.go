@@ -13,9 +13,9 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/client"
 
-	"github.com/overweave/overweave/examples/weaver/docker"
 	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/examples/weaver/internal/docker"
 	"github.com/overweave/overweave/examples/weaver/internal/listeners"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/mesh"

@@ -8,11 +8,11 @@ import (
 	"net/http"
 	"net/netip"
 
-	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
+	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
-	"github.com/overweave/overweave/examples/weaver/weaveapi"
+	"github.com/overweave/overweave/examples/weaver/internal/weaveapi"
 	"github.com/overweave/overweave/internal/engine/group"
 	"github.com/overweave/overweave/mesh"
 )

@@ -1,0 +1,213 @@
+package weave
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/container"
+	"github.com/overweave/overweave/internal/host/namespace"
+)
+
+// Host operates on the local host, its daemon and its containers.
+type Host struct {
+	Client     *api.Client
+	Bridge     string           // as configured in the daemon
+	Containers container.Finder // looks up containers in the runtime
+	Warnings   io.Writer
+}
+
+// Owners of addresses and names that are not containers, as in Weave Net.
+const (
+	exposeOwner = "weave:expose"
+	externOwner = "weave:extern"
+)
+
+// Find finds a running container by name or ID, or a network namespace by path, name or process ID.
+func (h Host) Find(ctx context.Context, ref string) (container.Container, error) {
+	c, err := h.Containers.Find(ctx, ref)
+	if err == nil {
+		return c, nil
+	}
+	path, notThere := namespace.Resolve(ref)
+	if notThere != nil {
+		if errors.Is(err, container.ErrUnknown) {
+			return c, err
+		}
+		return c, errors.Join(notThere, err)
+	}
+	c = container.Container{ID: ref, NetNS: path, State: running}
+	if process, ok := strings.CutPrefix(path, "/proc/"); ok {
+		pid, _, _ := strings.Cut(process, "/")
+		c.PID, _ = strconv.Atoi(pid)
+		c.ID = cmp.Or(container.ID(c.PID), "netns-"+pid)
+	} else if strings.Contains(ref, "/") {
+		c.ID = filepath.Base(ref)
+	}
+	return c, nil
+}
+
+const running = "running"
+
+// ErrNotRunning means that a container exists but does not run.
+var ErrNotRunning = errors.New("not running")
+
+// findRunning is like Find, and fails for containers that do not run.
+func (h Host) findRunning(ctx context.Context, ref string) (container.Container, error) {
+	c, err := h.Find(ctx, ref)
+	if err != nil {
+		return c, err
+	}
+	if c.NetNS == "" {
+		return c, fmt.Errorf("container %s %w", c.ID, ErrNotRunning)
+	}
+	if namespace.IsOwn(c.NetNS) {
+		return c, fmt.Errorf("container %s: %w", ref, namespace.ErrOwn)
+	}
+	return c, nil
+}
+
+// Expose gives this host addresses on the overlay, with an optional name, and returns them.
+func (h Host) Expose(ctx context.Context, args []string, name string, masquerade bool) ([]netip.Prefix, error) {
+	return h.addAddresses(ctx, args, name, fmt.Sprint("route=false&skipNAT=", !masquerade))
+}
+
+// addAddresses is like Expose, and passes a query to the daemon with each address.
+func (h Host) addAddresses(ctx context.Context, args []string, name, query string) ([]netip.Prefix, error) {
+	args, err := h.hostDefaults(ctx, args, true)
+	if err != nil {
+		return nil, err
+	}
+	addrs, err := h.obtain(ctx, exposeOwner, args)
+	if err != nil {
+		return nil, err
+	}
+	for _, addr := range addrs {
+		if _, err := h.Client.WeaveNet(ctx, http.MethodPost, fmt.Sprintf("/expose/%s?%s", addr, query)); err != nil {
+			return nil, err
+		}
+		if name == "" {
+			continue
+		}
+		if err := h.name(ctx, http.MethodPut, exposeOwner, addr.Addr(), name); err != nil {
+			return nil, err
+		}
+	}
+	return addrs, nil
+}
+
+// Hide removes addresses of this host from the overlay with their names, and returns them.
+func (h Host) Hide(ctx context.Context, args []string) ([]netip.Prefix, error) {
+	args, err := h.hostDefaults(ctx, args, false)
+	if err != nil {
+		return nil, err
+	}
+	addrs, err := h.recorded(ctx, exposeOwner, args)
+	if err != nil {
+		return nil, err
+	}
+	for _, addr := range addrs {
+		if _, err := h.Client.WeaveNet(ctx, http.MethodDelete, "/expose/"+addr.String()); err != nil {
+			return nil, err
+		}
+		if err := h.name(ctx, http.MethodDelete, exposeOwner, addr.Addr(), ""); err != nil {
+			return nil, err
+		}
+		_, err := h.Client.WeaveNet(ctx, http.MethodDelete, fmt.Sprintf("/ip/%s/%s", exposeOwner, addr.Addr()))
+		var refused *api.Error
+		if err != nil && !errors.As(err, &refused) { // it is no error that the address was not allocated
+			return nil, err
+		}
+	}
+	return addrs, nil
+}
+
+// name adds or removes a name of an owner. Without a name server, it does nothing.
+func (h Host) name(ctx context.Context, method, owner string, addr netip.Addr, fqdn string) error {
+	path := fmt.Sprintf("/name/%s/%s", url.PathEscape(owner), addr)
+	if fqdn != "" {
+		path += "?" + url.Values{"fqdn": {fqdn}}.Encode()
+	}
+	_, err := h.Client.WeaveNet(ctx, method, path)
+	switch {
+	case notFound(err) && h.Client.Strict && fqdn != "":
+		return fmt.Errorf("name %s: DNS is disabled, because the daemon runs with --no-dns", fqdn)
+	case notFound(err):
+		return nil
+	}
+	return err
+}
+
+// Names describes names to add or remove.
+type Names struct {
+	Addrs     []netip.Addr // if empty, the container's addresses
+	Container string       // name or ID; "" for a name without a container
+	Name      string       // if empty, the container's host name
+}
+
+// AddNames adds names for addresses.
+func (h Host) AddNames(ctx context.Context, n Names) error {
+	return h.changeNames(ctx, http.MethodPut, n)
+}
+
+// RemoveNames removes names of addresses. Without a name, it removes all names that the container has for the addresses.
+func (h Host) RemoveNames(ctx context.Context, n Names) error {
+	return h.changeNames(ctx, http.MethodDelete, n)
+}
+
+func (h Host) changeNames(ctx context.Context, method string, n Names) error {
+	owner := externOwner
+	if n.Container != "" {
+		c, err := h.findRunning(ctx, n.Container)
+		if err != nil {
+			return err
+		}
+		if n.Name == "" && method == http.MethodPut {
+			n.Name = c.FQDN()
+		}
+		owner = c.ID
+		if len(n.Addrs) == 0 {
+			if n.Addrs, err = h.addressesOf(c); err != nil {
+				return err
+			}
+		}
+	}
+	if h.Client.Strict && method == http.MethodPut {
+		if n.Name == "" {
+			return fmt.Errorf("the host name of %s has no domain; specify a name with --name", n.Container)
+		}
+		if len(n.Addrs) == 0 {
+			return fmt.Errorf("%s has no address on the overlay; attach it first", n.Container)
+		}
+	}
+	if n.Name == "" && method == http.MethodPut {
+		fmt.Fprintf(h.Warnings, "The host name of %s has no domain: give a name\n", n.Container)
+		return nil
+	}
+	for _, addr := range n.Addrs {
+		if err := h.name(ctx, method, owner, addr, n.Name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// addressesOf returns the addresses of a container on the overlay.
+func (h Host) addressesOf(c container.Container) (list []netip.Addr, err error) {
+	found, err := h.interfacesOf(c)
+	for _, iface := range found {
+		for _, addr := range iface.Addresses {
+			list = append(list, addr.Addr())
+		}
+	}
+	return list, err
+}
