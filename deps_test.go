@@ -35,7 +35,7 @@ const (
 	netlink  = "github.com/mdlayher/netlink github.com/mdlayher/genetlink golang.org/x/sys"
 	kernel   = netlink + " github.com/vishvananda/netlink github.com/vishvananda/netns github.com/google/nftables github.com/cilium/ebpf golang.org/x/net"
 	portmaps = "github.com/huin/goupnp github.com/jackpal/go-nat-pmp"
-	btree    = "github.com/google/btree"
+	btree    = "github.com/tidwall/btree"
 	bbolt    = "go.etcd.io/bbolt"
 	miekg    = "github.com/miekg/dns"
 	gvisor   = "gvisor.dev/gvisor"

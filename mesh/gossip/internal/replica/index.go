@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/google/btree"
+	"github.com/tidwall/btree"
 )
 
 const (
@@ -19,11 +19,11 @@ const (
 
 type pair struct{ key, value string }
 
-// A pairTree is a *btree.BTreeG[pair]. The interface keeps every package that uses a gossip.Map from
+// A pairTree is a *btree.Map[string, string]. The interface keeps every package that uses a gossip.Map from
 // compiling the generic tree again.
 type pairTree interface {
-	ReplaceOrInsert(pair) (old pair, replaced bool)
-	Delete(pair) (old pair, found bool)
+	Set(key, value string) (old string, replaced bool)
+	Delete(key string) (old string, found bool)
 }
 
 // An index holds the keys that have a value, in order.
@@ -38,12 +38,12 @@ type index struct {
 }
 
 func newIndex() index {
-	return index{tree: btree.NewG(treeDegree, func(a, b pair) bool { return a.key < b.key })}
+	return index{tree: btree.NewMap[string, string](treeDegree)}
 }
 
 func (x *index) set(key, value string) {
 	if !x.batching {
-		x.tree.ReplaceOrInsert(pair{key, value})
+		x.tree.Set(key, value)
 		return
 	}
 	if len(x.batch) == cap(x.batch) {
@@ -57,7 +57,7 @@ func (x *index) set(key, value string) {
 
 func (x *index) delete(key string) {
 	x.applyBatch()
-	x.tree.Delete(pair{key: key})
+	x.tree.Delete(key)
 }
 
 func (x *index) setBatching(on bool) {
@@ -80,7 +80,7 @@ func (x *index) applyBatch() {
 			group[n].word = word(x.batch[p.i].key, 0)
 		}
 		for _, p := range group {
-			x.tree.ReplaceOrInsert(x.batch[p.i])
+			x.tree.Set(x.batch[p.i].key, x.batch[p.i].value)
 		}
 	}
 	clear(x.batch)
@@ -125,10 +125,10 @@ func (x *index) sort(order []position, offset int) {
 
 func (x *index) prefix(prefix string) iter.Seq2[string, string] {
 	x.applyBatch()
-	snapshot := x.tree.(*btree.BTreeG[pair]).Clone()
+	snapshot := x.tree.(*btree.Map[string, string]).Copy()
 	return func(yield func(string, string) bool) {
-		snapshot.AscendGreaterOrEqual(pair{key: prefix}, func(p pair) bool {
-			return strings.HasPrefix(p.key, prefix) && yield(p.key, p.value)
+		snapshot.Ascend(prefix, func(key, value string) bool {
+			return strings.HasPrefix(key, prefix) && yield(key, value)
 		})
 	}
 }
