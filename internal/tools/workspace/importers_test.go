@@ -31,7 +31,7 @@ func TestImporters(t *testing.T) {
 		{"KubernetesIsNotUpgraded", testKubernetesIsNotUpgraded},
 		{"FrontPages", testFrontPages},
 		{"NewestDependencies", testNewestDependencies},
-		{"UpgradeWithoutGVisor", testUpgradeWithoutGVisor},
+		{"LatestGVisor", testLatestGVisor},
 		{"PinIsCurrent", testPinIsCurrent},
 		{"PinVerifies", testPinVerifies},
 		{"Install", testInstall},

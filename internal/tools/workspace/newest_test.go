@@ -15,8 +15,7 @@ import (
 )
 
 // testNewestDependencies builds all public packages of the SDK in a project that keeps its dependencies up to date.
-// "go get -u" cannot do that, because it gives up if one module's latest version needs a newer Go, and it
-// takes the latest commit of gVisor, which has another API.
+// "go get -u" cannot do that, because it gives up if one module's latest version needs a newer Go.
 func testNewestDependencies(t *testing.T, w *workspace, m *mirror) {
 	packages, err := importablePackages(w.root)
 	require.NoError(t, err)
@@ -65,16 +64,18 @@ func (p project) newestVersion(path, current string) string {
 	return current
 }
 
-// testUpgradeWithoutGVisor runs the command from "Updating dependencies" in docs/guides/sdk.md.
-func testUpgradeWithoutGVisor(t *testing.T, _ *workspace, m *mirror) {
-	p := newProject(t, m)
-	p.imports(sdk + "/sleeve/port/netstack")
-	p.run("get", sdk+"/sleeve/port/netstack@main")
-	before := p.versions()
+// testLatestGVisor runs the tests of our TCP/IP stack after "go get -u". gVisor has no releases, so that command
+// selects its latest commit, whose address types differ from those of the commit in our go.mod.
+func testLatestGVisor(t *testing.T, _ *workspace, m *mirror) {
+	const netstack = sdk + "/sleeve/port/netstack"
 
-	p.run("get", "-u", "./...", p.run("list", "-m", "-f", "{{.Path}}@{{.Version}}", "gvisor.dev/gvisor"))
-	after := p.versions()
-	require.Equal(t, before["gvisor.dev/gvisor"], after["gvisor.dev/gvisor"])
-	require.NotEqual(t, before, after)
-	p.run("build", "-o", os.DevNull, ".")
+	p := newProject(t, m)
+	p.imports(netstack)
+	p.run("get", "-t", netstack+"@main")
+	pinned := p.versions()["gvisor.dev/gvisor"]
+
+	p.run("get", "-u", "./...")
+	require.NotEqual(t, pinned, p.versions()["gvisor.dev/gvisor"])
+
+	p.run("test", "-mod=mod", netstack)
 }

@@ -1,6 +1,8 @@
 package netstack
 
 import (
+	"net/netip"
+
 	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/header"
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
@@ -41,16 +43,19 @@ func (f icmpFilter) DeliverTransportError(local, remote tcpip.Address, network t
 		f.TransportDispatcher.DeliverTransportError(local, remote, network, transport, err, pkt)
 		return
 	}
+
 	const quoted = 8 // an ICMP error quotes at least this many bytes of the TCP header
 	ports, ok := pkt.Data().PullUp(quoted)
 	if !ok {
 		return
 	}
-	id := stack.TransportEndpointID{
-		LocalAddress: local, LocalPort: header.TCP(ports).SourcePort(),
-		RemoteAddress: remote, RemotePort: header.TCP(ports).DestinationPort(),
-	}
-	if ep, ok := f.stack.FindTransportEndpoint(network, transport, id, nic).(*tcp.Endpoint); ok && ep.EndpointState() == tcp.StateSynSent {
+
+	id := toEndpointID(
+		netip.AddrPortFrom(fromAddress(local), header.TCP(ports).SourcePort()),
+		netip.AddrPortFrom(fromAddress(remote), header.TCP(ports).DestinationPort()),
+	)
+	ep, ok := f.stack.FindTransportEndpoint(network, transport, id, nic).(*tcp.Endpoint)
+	if ok && ep.EndpointState() == tcp.StateSynSent {
 		ep.HandleError(err, pkt)
 	}
 }

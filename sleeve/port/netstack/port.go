@@ -177,7 +177,8 @@ func (p *Port) AddAddress(a netip.Prefix) error {
 	}
 	protocol := protocolOf(addr)
 	err := p.stack.AddProtocolAddress(nic, tcpip.ProtocolAddress{
-		Protocol: protocol, AddressWithPrefix: tcpip.AddressWithPrefix{Address: toAddress(addr), PrefixLen: a.Bits()},
+		Protocol:          protocol,
+		AddressWithPrefix: toPrefix(a),
 	}, stack.AddressProperties{})
 	if err != nil {
 		return fmt.Errorf("netstack: address %s: %w", a, toError(err))
@@ -228,17 +229,3 @@ type Status struct {
 func (p *Port) Status() Status {
 	return Status{Overflows: p.link.overflows.Load(), TooLong: p.tooLong.Load(), Malformed: p.malformed.Load()}
 }
-
-func protocolOf(a netip.Addr) tcpip.NetworkProtocolNumber {
-	if a.Is4() || a.Is4In6() {
-		return header.IPv4ProtocolNumber
-	}
-	return header.IPv6ProtocolNumber
-}
-
-func toSubnet(p netip.Prefix) tcpip.Subnet {
-	return tcpip.AddressWithPrefix{Address: toAddress(p.Addr()), PrefixLen: p.Bits()}.Subnet()
-}
-
-// toAddress converts an address to gVisor's type. The zero Addr becomes the zero Address.
-func toAddress(a netip.Addr) tcpip.Address { return tcpip.AddrFromSlice(a.Unmap().AsSlice()) }

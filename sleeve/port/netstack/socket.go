@@ -139,8 +139,9 @@ func (s *socket) toAddrPort(a tcpip.FullAddress, err tcpip.Error) netip.AddrPort
 	if err != nil {
 		return netip.AddrPort{}
 	}
-	ip, ok := netip.AddrFromSlice(a.Addr.AsSlice())
-	if !ok {
+
+	ip := fromAddress(a.Addr)
+	if !ip.IsValid() {
 		ip = unspecified(s.network)
 	}
 	return netip.AddrPortFrom(ip, a.Port)
