@@ -13,6 +13,7 @@ import (
 
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/format/atomicfile"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -237,13 +238,7 @@ func (t *Table) batchOf(origins map[peer.Name]bool) batch {
 
 // rewrite replaces the file with a single batch.
 func (f *file) rewrite(data []byte) error {
-	temporary := f.path + ".new"
-	err := os.WriteFile(temporary, slices.Concat(f.header, data), 0o600)
-	if err == nil {
-		err = os.Rename(temporary, f.path)
-	}
-	if err != nil {
-		_ = os.Remove(temporary) // it may not exist
+	if err := atomicfile.WriteUnsynced(f.path, slices.Concat(f.header, data), 0o600); err != nil {
 		return err
 	}
 	f.room = len(data) + fileSlack

@@ -12,6 +12,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
 
+	"github.com/overweave/overweave/internal/format/atomicfile"
 	"github.com/overweave/overweave/internal/format/boltfile"
 )
 
@@ -59,7 +60,7 @@ func openDurable(path string) (*boltfile.File, error) {
 		return nil, fmt.Errorf("ipam: open store %s: %w", path, corrupt(err))
 	}
 	if errors.Is(statErr, os.ErrNotExist) {
-		syncDir(filepath.Dir(path))
+		atomicfile.SyncDir(filepath.Dir(path))
 	}
 	return file, nil
 }
@@ -70,16 +71,6 @@ func corrupt(err error) error {
 		return fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
 	return err
-}
-
-// syncDir makes the directory entry of a new file durable, if the operating system supports that.
-func syncDir(dir string) {
-	d, err := os.Open(dir)
-	if err != nil {
-		return
-	}
-	_ = d.Sync() // not every system can sync a directory
-	_ = d.Close()
 }
 
 // Close closes the file. It is idempotent.

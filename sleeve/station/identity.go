@@ -14,6 +14,7 @@ import (
 
 	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/internal/engine/srvname"
+	"github.com/overweave/overweave/internal/format/atomicfile"
 	"github.com/overweave/overweave/internal/format/textfile"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/peer"
@@ -151,19 +152,5 @@ func storedName(dir string) (peer.Name, error) {
 		return 0, err
 	}
 	name := compose.StationName(peer.Random())
-	return name, replaceFile(path, []byte(name.String()+"\n"))
-}
-
-// replaceFile writes a file atomically.
-func replaceFile(path string, data []byte) error {
-	temporary := path + ".new"
-	f, err := os.OpenFile(temporary, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(data)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil { // without Sync it might be empty after a power failure
-		return err
-	}
-	return os.Rename(temporary, path)
+	return name, atomicfile.Write(path, []byte(name.String()+"\n"), 0o600)
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/overweave/overweave/internal/format/atomicfile"
 	"github.com/overweave/overweave/internal/format/password"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/keyring"
@@ -112,5 +113,5 @@ func (c *Config) store(name string, data []byte) error {
 	if c.Dir == "" {
 		return nil
 	}
-	return replaceFile(filepath.Join(c.Dir, name), data)
+	return atomicfile.Write(filepath.Join(c.Dir, name), data, 0o600)
 }

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/overweave/overweave/internal/format/atomicfile"
 	"github.com/overweave/overweave/internal/lab"
 )
 
@@ -124,11 +125,7 @@ func leave(dir, file string, content any) error {
 	if err != nil {
 		return err
 	}
-	whole := filepath.Join(dir, file+".partial")
-	if err := os.WriteFile(whole, data, 0o600); err != nil {
-		return err
-	}
-	return os.Rename(whole, filepath.Join(dir, file))
+	return atomicfile.WriteUnsynced(filepath.Join(dir, file), data, 0o600)
 }
 
 // read reads a file written by leave on the other side.

@@ -11,7 +11,7 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/examples/weaver/internal/cni"
-	"github.com/overweave/overweave/examples/weaver/internal/file"
+	"github.com/overweave/overweave/internal/format/atomicfile"
 	"github.com/overweave/overweave/internal/format/textfile"
 )
 
@@ -89,7 +89,7 @@ func (c conflist) write(path string) error {
 	if err != nil {
 		return err
 	}
-	return file.Write(path, append(text, '\n'), 0o644)
+	return atomicfile.Write(path, append(text, '\n'), 0o644)
 }
 
 // readConflist returns nil if the file is missing or empty, as it may be after a crash. It returns

@@ -14,7 +14,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/cni"
 	"github.com/overweave/overweave/examples/weaver/internal/cninode"
-	"github.com/overweave/overweave/examples/weaver/internal/file"
+	"github.com/overweave/overweave/internal/format/atomicfile"
 )
 
 // The manifest mounts the host's CNI directories at these paths below [Config.Host], wherever they
@@ -47,12 +47,12 @@ func installPlugin(host string) error {
 	}
 	link := func(path string) error { return os.Symlink("weaver", path) }
 	if err == nil {
-		err = file.Replace(filepath.Join(dir, cni.Name), link)
+		err = atomicfile.Replace(filepath.Join(dir, cni.Name), link)
 	}
 
 	// Weave Net's IPAM plugin allocates through the TCP port, on which the add-on accepts no changes.
 	if _, missing := os.Lstat(filepath.Join(dir, cni.IPAMName)); err == nil && missing == nil {
-		err = file.Replace(filepath.Join(dir, cni.IPAMName), link)
+		err = atomicfile.Replace(filepath.Join(dir, cni.IPAMName), link)
 	}
 
 	if err != nil {
@@ -67,7 +67,7 @@ func copySelf(to string) error {
 		return err
 	}
 	defer self.Close()
-	return file.Replace(to, func(path string) error {
+	return atomicfile.Replace(to, func(path string) error {
 		f, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o755)
 		if err != nil {
 			return err

@@ -14,8 +14,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/overweave/overweave/examples/weaver/internal/file"
 	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
+	"github.com/overweave/overweave/internal/format/atomicfile"
 	"github.com/overweave/overweave/internal/format/textfile"
 )
 
@@ -106,7 +106,7 @@ func (s Service) writeJSON(name string, v any) error {
 	if err != nil {
 		return err
 	}
-	return file.Write(s.path(name), text, 0o600)
+	return atomicfile.Write(s.path(name), text, 0o600)
 }
 
 // Stop stops the daemon and waits for it to exit. It does nothing if the service is not running.

@@ -15,9 +15,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/examples/weaver/internal/file"
 	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
 	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/format/atomicfile"
 	"github.com/overweave/overweave/internal/format/textfile"
 )
 
@@ -85,7 +85,7 @@ func (s supervised) limitLog() error {
 	if info, err := text.Stat(); err != nil || info.Size() <= maxLog {
 		return err
 	}
-	err = file.Replace(s.path(logFile+".1"), func(path string) error {
+	err = atomicfile.Replace(s.path(logFile+".1"), func(path string) error {
 		old, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o600)
 		if err != nil {
 			return err

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/overweave/overweave/examples/weaver/internal/file"
 	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
+	"github.com/overweave/overweave/internal/format/atomicfile"
 	"github.com/overweave/overweave/internal/format/textfile"
 )
 
@@ -58,7 +58,7 @@ func (u unit) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := file.Write(u.file(), []byte(u.text(self, job.Restart)), 0o644); err != nil {
+	if err := atomicfile.Write(u.file(), []byte(u.text(self, job.Restart)), 0o644); err != nil {
 		return err
 	}
 	if err := systemdunit.Systemctl(ctx, "daemon-reload"); err != nil {

@@ -16,8 +16,8 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/examples/weaver/internal/addon"
-	"github.com/overweave/overweave/examples/weaver/internal/file"
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
+	"github.com/overweave/overweave/internal/format/atomicfile"
 	"github.com/overweave/overweave/internal/format/textfile"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -45,7 +45,7 @@ func (r Record) Save(c launch.Config) error {
 	}
 
 	text, _ := json.Marshal(r) // it holds only strings and names
-	return file.Write(path, append(text, '\n'), 0o600)
+	return atomicfile.Write(path, append(text, '\n'), 0o600)
 }
 
 // loadRecord returns the zero Record if there is no file.

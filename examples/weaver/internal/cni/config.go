@@ -15,9 +15,9 @@ import (
 	types100 "github.com/containernetworking/cni/pkg/types/100"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/internal/file"
 	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/internal/format/atomicfile"
 	"github.com/overweave/overweave/internal/format/textfile"
 )
 
@@ -211,7 +211,7 @@ func WriteConfig(dir, plugins string, settings map[string]any) error {
 	if len(last) > 0 && !bytes.Equal(last, former) {
 		return nil
 	}
-	return file.Write(path, text, 0o644)
+	return atomicfile.Write(path, text, 0o644)
 }
 
 // invalid returns the CNI error for an invalid configuration.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/examples/weaver/internal/file"
+	"github.com/overweave/overweave/internal/format/atomicfile"
 )
 
 // TestReplaced replaces the program of a process, as an upgrade does.
@@ -25,6 +25,6 @@ func TestReplaced(t *testing.T) {
 	defer func() { _ = process.Process.Kill(); _ = process.Wait() }()
 	pid := fmt.Sprint(process.Process.Pid)
 	require.False(t, replaced(pid))
-	require.NoError(t, file.Write(path, program, 0o700))
+	require.NoError(t, atomicfile.Write(path, program, 0o700))
 	require.True(t, replaced(pid))
 }

@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/overweave/overweave/examples/weaver/internal/file"
+	"github.com/overweave/overweave/internal/format/atomicfile"
 )
 
 // File is the desired state of a file.
@@ -87,7 +87,7 @@ func (f File) write() error {
 	if err := os.MkdirAll(filepath.Dir(f.Path), 0o755); err != nil {
 		return err
 	}
-	if err := file.Write(f.Path, f.Content, f.Mode); err != nil {
+	if err := atomicfile.Write(f.Path, f.Content, f.Mode); err != nil {
 		return err
 	}
 	return os.Chmod(f.Path, f.Mode) // regardless of the umask

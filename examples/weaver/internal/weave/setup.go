@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/overweave/overweave/examples/weaver/internal/cni"
-	"github.com/overweave/overweave/examples/weaver/internal/file"
+	"github.com/overweave/overweave/internal/format/atomicfile"
 )
 
 // The folders of CNI runtimes.
@@ -38,7 +38,7 @@ func installCNI(plugins, configs, socket string) error {
 		if path == program {
 			continue
 		}
-		if err := file.Replace(path, func(path string) error { return os.Symlink(program, path) }); err != nil {
+		if err := atomicfile.Replace(path, func(path string) error { return os.Symlink(program, path) }); err != nil {
 			return err
 		}
 	}

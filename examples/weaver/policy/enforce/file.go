@@ -5,8 +5,8 @@ import (
 	"errors"
 	"os"
 
-	"github.com/overweave/overweave/examples/weaver/internal/file"
 	"github.com/overweave/overweave/examples/weaver/policy"
+	"github.com/overweave/overweave/internal/format/atomicfile"
 	"github.com/overweave/overweave/internal/format/textfile"
 )
 
@@ -62,7 +62,7 @@ func (e *Enforcer) save() {
 
 	data, err := json.Marshal(o) // objects are not changed after they were given
 	if err == nil {
-		err = file.Write(e.cfg.File, data, 0o600)
+		err = atomicfile.Write(e.cfg.File, data, 0o600)
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/internal/format/atomicfile"
 	"github.com/overweave/overweave/internal/format/boltfile"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
@@ -142,7 +143,7 @@ func (s *Store) dropUndeclared(peers []FormerPeer) ([]FormerPeer, error) {
 
 // writeFormerPeers replaces the file atomically, or deletes it if there are no peers.
 func writeFormerPeers(path string, peers []FormerPeer) error {
-	defer syncDir(filepath.Dir(path))
+	defer atomicfile.SyncDir(filepath.Dir(path))
 	if len(peers) == 0 {
 		return os.RemoveAll(path)
 	}
@@ -151,20 +152,5 @@ func writeFormerPeers(path string, peers []FormerPeer) error {
 	if err != nil {
 		return err
 	}
-
-	temporary := path + ".new"
-	if err := writeAndSync(temporary, data); err != nil {
-		return errors.Join(err, os.RemoveAll(temporary))
-	}
-	return os.Rename(temporary, path)
-}
-
-func syncDir(path string) {
-	dir, err := os.Open(path)
-	if err != nil {
-		return
-	}
-
-	_ = dir.Sync() // not every system can sync a directory
-	_ = dir.Close()
+	return atomicfile.Write(path, data, 0o600)
 }

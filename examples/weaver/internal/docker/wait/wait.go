@@ -16,7 +16,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/overweave/overweave/examples/weaver/internal/file"
+	"github.com/overweave/overweave/internal/format/atomicfile"
 	"github.com/overweave/overweave/internal/host/device"
 )
 
@@ -142,7 +142,7 @@ func copyFile(from, to string) error {
 	if err != nil {
 		return err
 	}
-	return file.Replace(to, func(path string) error {
+	return atomicfile.Replace(to, func(path string) error {
 		if err := os.WriteFile(path, program, 0o755); err != nil {
 			return err
 		}

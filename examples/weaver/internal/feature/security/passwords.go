@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/internal/file"
+	"github.com/overweave/overweave/internal/format/atomicfile"
 	"github.com/overweave/overweave/internal/format/password"
 	"github.com/overweave/overweave/internal/format/passwordfile"
 	"github.com/overweave/overweave/mesh/keyring"
@@ -100,23 +100,15 @@ func (p *passwords) SetPasswords(ring ...[]byte) error {
 	return p.apply(contents)
 }
 
-// replace writes the password file atomically. It does not call file.Write with path itself, which would
-// delete path+".new", where the operator may well keep the new password. It syncs the directory, because
-// the other hosts remove the old password once this host has reported the step as done.
+// replace writes the password file atomically.
 func replace(path, text string) error {
-	temporary := path + ".weaver-tmp"
-	if err := file.Write(temporary, []byte(text), 0o600); err != nil {
+	// The usual temporary file is path+".new", where the operator may well keep the new password.
+	if err := atomicfile.WriteVia(path, path+".weaver-tmp", []byte(text), 0o600); err != nil {
 		return err
 	}
-	if err := os.Rename(temporary, path); err != nil {
-		_ = os.Remove(temporary) // the first error is the one to report
-		return err
-	}
-	dir, err := os.Open(filepath.Dir(path))
-	if err == nil {
-		_ = dir.Sync() // not every file system can, and the file has been replaced by now
-		_ = dir.Close()
-	}
+
+	// The other hosts remove the old password once this host has reported the step as done.
+	atomicfile.SyncDir(filepath.Dir(path))
 	return nil
 }
 

@@ -11,8 +11,8 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
-	"github.com/overweave/overweave/examples/weaver/internal/file"
 	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/internal/format/atomicfile"
 	"github.com/overweave/overweave/mesh"
 )
 
@@ -97,7 +97,7 @@ func keepLevel(daemon core.Config, level mesh.Security) error {
 	if level == "" {
 		err = os.Remove(path)
 	} else {
-		err = file.Write(path, []byte(level+"\n"), 0o600)
+		err = atomicfile.Write(path, []byte(level+"\n"), 0o600)
 	}
 
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
