@@ -94,7 +94,7 @@ const (
 
 	// kernelUsers are the only packages of the daemon that may reach the kernel without the SDK's public
 	// API. The core is a user of package node, and must never join this list.
-	kernelUsers = `host policy/nft
+	kernelUsers = `policy/nft
 		internal/check internal/cni internal/container internal/docker internal/docker/plugin internal/docker/wait
 		internal/status internal/trace internal/weave
 		internal/cli internal/clusterstate internal/cninode internal/confine internal/dnsrelay internal/inspect internal/match

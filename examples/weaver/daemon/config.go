@@ -11,7 +11,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/docker/proxy"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/diagnostics"
@@ -23,6 +22,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/feature/weavenet"
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/format/passwordfile"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
@@ -245,13 +245,15 @@ type Config struct {
 
 // Mode determines how containers are connected to the overlays. The values are the same as in Weave
 // Net.
-type Mode = host.Mode
+type Mode string
 
-// The modes are described in package host.
 const (
-	ModeBridge  = host.ModeBridge
-	ModeBridged = host.ModeBridged
-	ModeDirect  = host.ModeDirect
+	// ModeBridge uses a Linux bridge and forwards frames in user space.
+	ModeBridge Mode = "bridge"
+	// ModeBridged uses a Linux bridge that is connected to a kernel datapath.
+	ModeBridged Mode = "bridged_fastdp"
+	// ModeDirect connects containers directly to a kernel datapath.
+	ModeDirect Mode = "fastdp"
 )
 
 // Docker configures the connection to a Docker engine. With the zero value the daemon does not use Docker.
@@ -272,26 +274,55 @@ type Docker struct {
 
 	// Proxy enables the proxy for Docker's API, with the settings below. It requires DBPrefix.
 	Proxy bool
-	// Listen lists the addresses of the proxy. The default is [proxy.DefaultSocket], or
-	// [proxy.DefaultAddress] if the proxy may use TCP. TCP requires TLS.Verify or AllowOpenProxy.
+	// Listen lists the addresses of the proxy. The default is /var/run/weave/weave.sock, or
+	// port 12375 if Docker listens on TCP and the proxy may use TCP. TCP requires TLS.Verify or AllowOpenProxy.
 	Listen []string
-	TLS    proxy.TLS
+	// TLS protects the proxy's TCP addresses.
+	TLS TLS
 	// AllowOpenProxy lets the proxy listen on TCP without verifying clients. Anybody who reaches it
 	// then has root access to the host.
 	AllowOpenProxy bool
-	// OnlyIfAsked, HostnameLabel, HostnameMatch and HostnameReplacement are as in [proxy.Config].
-	OnlyIfAsked                        bool
-	HostnameLabel, HostnameReplacement string
-	HostnameMatch                      *regexp.Regexp
-	RewriteInspect                     bool // show the address on the overlay
-	WithoutDNS                         bool // give containers neither a name nor a DNS server
-	NoMulticastRoute                   bool // give containers no route for multicast
-	NoHosts                            bool // leave their /etc/hosts as it is
+	// OnlyIfAsked attaches only the containers that request an address.
+	OnlyIfAsked bool
+	// HostnameLabel names the label that holds a container's host name. If it is empty, the
+	// container name is used.
+	HostnameLabel string
+	// HostnameMatch, if not nil, matches the parts of that name to replace with HostnameReplacement.
+	HostnameMatch       *regexp.Regexp
+	HostnameReplacement string
+
+	RewriteInspect   bool // show the address on the overlay
+	WithoutDNS       bool // give containers neither a name nor a DNS server
+	NoMulticastRoute bool // give containers no route for multicast
+	NoHosts          bool // leave their /etc/hosts as it is
 	// Bridge is the name of Docker's bridge, at whose address containers reach the DNS server. The
 	// default is "docker0".
 	Bridge string
 	// AllowBridge lets the containers on that bridge reach the overlay and this host's peer ports.
 	AllowBridge bool
+}
+
+// TLS holds the proxy's TLS options, which mean the same as Docker's options.
+type TLS struct {
+	// Enabled turns TLS on. Verify also turns it on, and requires clients to present a certificate
+	// that CA has signed.
+	Enabled, Verify bool
+	// CA, Cert and Key are the paths of PEM files. The defaults are ca.pem, cert.pem and key.pem in
+	// $DOCKER_CERT_PATH or ~/.docker.
+	CA, Cert, Key string
+}
+
+// internal returns the configuration of the Docker feature.
+func (d Docker) internal() docker.Config {
+	return docker.Config{
+		API: d.API, OptionalAPI: d.OptionalAPI,
+		Plugin: d.Plugin, PluginSocket: d.PluginSocket, ImplicitDefault: d.ImplicitDefault,
+		Proxy: d.Proxy, Listen: d.Listen, TLS: proxy.TLS(d.TLS), AllowOpenProxy: d.AllowOpenProxy,
+		OnlyIfAsked: d.OnlyIfAsked, RewriteInspect: d.RewriteInspect,
+		HostnameLabel: d.HostnameLabel, HostnameMatch: d.HostnameMatch, HostnameReplacement: d.HostnameReplacement,
+		WithoutDNS: d.WithoutDNS, NoMulticastRoute: d.NoMulticastRoute, NoHosts: d.NoHosts,
+		Bridge: d.Bridge, AllowBridge: d.AllowBridge,
+	}
 }
 
 // ImportAuto makes a new peer look for Weave Net's data file in its standard locations.
@@ -316,7 +347,7 @@ func (c Config) split() launch.Config {
 			AllowWeakPassword: c.AllowWeakPassword, AllowWorkloadPeers: c.AllowWorkloadPeers, AllowTCPControl: c.AllowTCPControl,
 			ConnLimit: c.ConnLimit, FullMesh: c.FullMesh, NoDiscovery: c.NoDiscovery, PortMapping: c.PortMapping, MinProtocol: c.MinProtocol,
 			Leaf: c.Leaf, Ephemeral: c.Ephemeral, UplinkRate: c.UplinkRate, PreferNear: c.PreferNear,
-			Mode: c.Mode, Bridge: c.Bridge, MTU: c.MTU, Overlays: c.Overlays, NoTAP: c.NoTAP, Shortcut: c.Shortcut,
+			Mode: hostnet.Mode(c.Mode), Bridge: c.Bridge, MTU: c.MTU, Overlays: c.Overlays, NoTAP: c.NoTAP, Shortcut: c.Shortcut,
 			NoMulticastSnooping: c.NoMulticastSnooping, MaxPortMACs: c.MaxPortMACs,
 			RAGuard: c.RAGuard, NoRAGuard: c.NoRAGuard, SpoofGuard: c.SpoofGuard, NoBackstop: c.NoBackstop,
 			Expose: c.Expose, NoMasquerade: c.NoMasquerade, NoMasqueradeLocal: c.NoMasqueradeLocal, NoRoutes: c.NoRoutes,
@@ -328,7 +359,7 @@ func (c Config) split() launch.Config {
 			MinAnswerLifetime: c.MinAnswerLifetime,
 			HTTPAddr:          c.HTTPAddr, DBPrefix: c.DBPrefix, Log: c.Log,
 		},
-		Docker:      docker.Config(c.Docker),
+		Docker:      c.Docker.internal(),
 		Kubernetes:  kubernetes.Config{Cluster: c.Cluster, Off: c.NoPolicies, PolicyMetricsAddr: c.PolicyMetricsAddr},
 		Security:    security.Config{File: passwordfile.File{Path: c.PasswordFile}, Operator: c.OperatorKey},
 		Flows:       flowrecords.Config{Records: c.FlowRecords, Collector: c.IPFIXCollector},

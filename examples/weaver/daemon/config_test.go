@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"slices"
 	"testing"
 	"time"
@@ -43,7 +44,7 @@ func TestSplit(t *testing.T) {
 	}
 
 	exempt := []string{
-		"Docker",                       // a conversion, which the compiler checks
+		"Docker",                       // see TestDocker
 		"Systemd", "Config.Supervised", // the embedding program talks to the service manager
 		"WeaveNet.Replace",                                // only the command kills another program
 		"Config.DockerBridge", "Config.AllowDockerBridge", // package launch copies them from Docker
@@ -62,6 +63,25 @@ func TestSplit(t *testing.T) {
 			if name := part.Name + "." + field.Name; value.IsZero() && !slices.Contains(exempt, part.Name) && !slices.Contains(exempt, name) {
 				t.Errorf("an embedded daemon cannot set %s; add a field to Config and to split", name)
 			}
+		}
+	}
+}
+
+// TestDocker checks that Docker and the feature's configuration have the same fields, and that each
+// field is copied to its counterpart alone.
+func TestDocker(t *testing.T) {
+	samples := []any{"x", true, []string{"x"}, TLS{Verify: true}, regexp.MustCompile("x")}
+	public := reflect.TypeFor[Docker]()
+	require.Equal(t, public.NumField(), reflect.TypeOf(Docker{}.internal()).NumField())
+
+	for field := range public.Fields() {
+		i := slices.IndexFunc(samples, func(v any) bool { return reflect.TypeOf(v) == field.Type })
+		require.GreaterOrEqual(t, i, 0, "no sample for %s", field.Name)
+		var d Docker
+		reflect.ValueOf(&d).Elem().FieldByIndex(field.Index).Set(reflect.ValueOf(samples[i]))
+
+		for got, value := range reflect.ValueOf(d.internal()).Fields() {
+			require.Equal(t, got.Name != field.Name, value.IsZero(), "%s after setting %s", got.Name, field.Name)
 		}
 	}
 }

@@ -62,7 +62,7 @@ type Downgraded struct {
 // fails while a daemon is running, and may be repeated until Weave Net is started.
 func Downgrade(c Config, file string) (Downgraded, error) {
 	d, err := launch.Downgrade(c.split(), file)
-	return Downgraded(d), err
+	return Downgraded{File: d.File, Peer: d.Peer, Range: d.Range, Addresses: d.Addresses, Mode: Mode(d.Mode)}, err
 }
 
 // RemoveWeaveNet deletes Weave Net's data files from their standard locations, so that a new peer

@@ -13,7 +13,6 @@ import (
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/hostnet/hostnettest"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
-	released "github.com/overweave/overweave/internal/device"
 	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/gate"
@@ -152,7 +151,7 @@ func (k *kernel) ReadLinks() (wiring.Links, error) {
 			links.ByName[a.Interface] = link
 		} else if a.TAP {
 			link.Kind = "tuntap"
-			link.Alias = fmt.Sprintf("%s %s %s %s", released.AliasPrefix, k.bridge.Name, a.Port, a.MAC) // see device.Link.Guest
+			link.Alias = fmt.Sprintf("%s %s %s %s", device.AliasPrefix, k.bridge.Name, a.Port, a.MAC) // see device.Link.Guest
 		}
 		links.ByName[a.Port] = link
 		links.ByIndex[len(links.ByIndex)+1] = link

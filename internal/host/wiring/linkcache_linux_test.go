@@ -14,8 +14,6 @@ import (
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
-func TestMain(m *testing.M) { labtest.Main(m) }
-
 // TestLinkCache checks that the cache equals a fresh listing immediately after each kind of change,
 // and that it reports the devices that have changed.
 func TestLinkCache(t *testing.T) {

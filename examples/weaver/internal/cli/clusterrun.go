@@ -12,10 +12,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/addon"
 	"github.com/overweave/overweave/examples/weaver/internal/clusterstate"
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/ipam"
 )
 
@@ -83,7 +83,7 @@ func (r *clusterRun) run(ctx context.Context) error {
 // prepare completes the daemon's configuration from the node's state and the API server.
 func (r *clusterRun) prepare(ctx context.Context) (err error) {
 	c := &r.config
-	c.Bridge = cmp.Or(c.Bridge, host.DefaultBridge)
+	c.Bridge = cmp.Or(c.Bridge, hostnet.DefaultBridge)
 	c.Peers = r.env.Peers
 	c.Resume = c.Resume || len(c.Peers) == 0 // until the API server has listed the nodes
 	if r.addon, err = addon.New(r.addonConfig()); err != nil {

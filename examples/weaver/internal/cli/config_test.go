@@ -6,9 +6,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -31,7 +31,7 @@ func TestLaunchFlags(t *testing.T) {
 		"--name= 0A-00-00-00-00-01 ":                   func(c *launch.Config) { c.Name = one },
 		"--nickname=\"host 1\"":                        func(c *launch.Config) { c.Nickname = "host 1" },
 		"--host=[::1]":                                 func(c *launch.Config) { c.Host = netip.IPv6Loopback() },
-		"--mode=Bridged_FastDP":                        func(c *launch.Config) { c.Mode = host.ModeBridged },
+		"--mode=Bridged_FastDP":                        func(c *launch.Config) { c.Mode = hostnet.ModeBridgedFastdp },
 		"--overlays=Sleeve2, sleeve,":                  func(c *launch.Config) { c.Overlays = []string{"sleeve2", "sleeve"} },
 		"--trusted-subnets=10.0.0.0/24 192.168.1.1/16": func(c *launch.Config) { c.TrustedSubnets = []netip.Prefix{local, private} },
 		"--dns-allow= 10.0.0.7/24":                     func(c *launch.Config) { c.DNSAllow = []netip.Prefix{local} },

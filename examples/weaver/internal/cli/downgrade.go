@@ -6,9 +6,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/weavenet"
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
+	"github.com/overweave/overweave/fastdp/hostnet"
 )
 
 func newDowngrade() *cobra.Command {
@@ -31,9 +31,9 @@ daemon first. The command prints the next step.`,
 
 // launchVariables are environment variables with which Weave Net starts in the mode of the existing devices. It refuses to start
 // in any other.
-var launchVariables = map[host.Mode]string{
-	host.ModeBridge: "WEAVE_NO_FASTDP=1 ",
-	host.ModeDirect: "WEAVE_NO_BRIDGED_FASTDP=1 ",
+var launchVariables = map[hostnet.Mode]string{
+	hostnet.ModeBridge: "WEAVE_NO_FASTDP=1 ",
+	hostnet.ModeFastdp: "WEAVE_NO_BRIDGED_FASTDP=1 ",
 }
 
 func printNextStep(out io.Writer, d weavenet.Downgraded) error {

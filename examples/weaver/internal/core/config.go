@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/protection"
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
@@ -57,7 +57,7 @@ type Config struct {
 	PreferNear     bool
 	MinProtocol    int
 
-	Mode                           host.Mode
+	Mode                           hostnet.Mode
 	Bridge                         string
 	MTU                            int
 	Overlays                       []string
@@ -131,7 +131,7 @@ func (c Config) WithDefaults() (Config, error) {
 		c.Nickname, _ = os.Hostname() // the nickname may be empty
 	}
 	c.Port = cmp.Or(c.Port, defaultPort)
-	c.Bridge = cmp.Or(c.Bridge, host.DefaultBridge)
+	c.Bridge = cmp.Or(c.Bridge, hostnet.DefaultBridge)
 	c.DefaultSubnet = cmp.Or(c.DefaultSubnet, c.Range)
 	c.DNSDomain = cmp.Or(c.DNSDomain, "weave.local.")
 	c.DNSTTL = cmp.Or(c.DNSTTL, time.Second)

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/protection"
@@ -33,7 +32,7 @@ const DefaultDBPrefix = "/var/lib/weaver/"
 // Values of the flags --overlays and --mode. The preferred overlays come first.
 var (
 	OverlayNames = []string{"fastdp2", "fastdp", "sleeve2", "sleeve", "tcp"}
-	ModeNames    = []string{string(host.ModeBridge), string(host.ModeBridged), string(hostnet.ModeBridgedVXLAN), string(host.ModeDirect)}
+	ModeNames    = []string{string(hostnet.ModeBridge), string(hostnet.ModeBridgedFastdp), string(hostnet.ModeBridgedVXLAN), string(hostnet.ModeFastdp)}
 )
 
 // AddLocalFlags defines the flags that locate a daemon on its host: its port, bridge, files and control
@@ -163,9 +162,9 @@ func parseShortcut(s string) (string, error) {
 	return s, checkShortcut(s)
 }
 
-func parseMode(s string) (host.Mode, error) {
+func parseMode(s string) (hostnet.Mode, error) {
 	mode, err := input.Choice(s, ModeNames...)
-	return host.Mode(mode), err
+	return hostnet.Mode(mode), err
 }
 
 func parseOverlay(s string) (string, error) { return input.Choice(s, OverlayNames...) }

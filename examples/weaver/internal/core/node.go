@@ -28,7 +28,7 @@ func nodeConfig(c Config, hostExists func(netip.Addr) bool) node.Config {
 			AllowWeakPassword: true, // package protection has the stricter rule
 		}
 		s.Host = hostnet.Config{
-			Bridge: c.Bridge, Mode: hostnet.Mode(c.Mode), MTU: c.MTU, NoTAP: c.NoTAP,
+			Bridge: c.Bridge, Mode: c.Mode, MTU: c.MTU, NoTAP: c.NoTAP,
 			DockerBridge: c.DockerBridge, AllowDockerBridge: c.AllowDockerBridge,
 			NoMulticastSnooping: c.NoMulticastSnooping, MaxPortMACs: c.MaxPortMACs,
 			RAGuard: c.RAGuard, NoRAGuard: c.NoRAGuard, SpoofGuard: c.SpoofGuard, NoBackstop: c.NoBackstop,

@@ -7,8 +7,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/host/device"
@@ -19,11 +19,11 @@ import (
 
 // Downgraded describes a host after [Downgrade].
 type Downgraded struct {
-	File      string    // data file for Weave Net; "" if this peer has no address range
-	Peer      string    // peer name for Weave Net
-	Range     string    // address range for Weave Net
-	Addresses int       // number of addresses in use on this host
-	Mode      host.Mode // mode for Weave Net
+	File      string       // data file for Weave Net; "" if this peer has no address range
+	Peer      string       // peer name for Weave Net
+	Range     string       // address range for Weave Net
+	Addresses int          // number of addresses in use on this host
+	Mode      hostnet.Mode // mode for Weave Net
 }
 
 // Downgrade prepares this host for Weave Net 2.8. It writes Weave Net's data file, by default to
@@ -52,10 +52,14 @@ func downgrade(c core.Config, st nodeext.State, file string) (d Downgraded, err 
 	if w.Range.IsValid() {
 		d.Range = w.Range.String()
 	}
-	if d.Mode, err = host.PrepareDatapaths(c.Bridge); err != nil {
+
+	mode, err := wiring.PrepareDatapaths(c.Bridge)
+	if err != nil {
 		return d, err
 	}
-	return d, errors.Join(host.PrepareBridge(c.Bridge, d.Mode), wiring.RemoveRules(c.Bridge), st.ForgetDevices())
+	d.Mode = hostnet.Mode(mode)
+
+	return d, errors.Join(wiring.PrepareBridge(c.Bridge, mode), wiring.RemoveRules(c.Bridge), st.ForgetDevices())
 }
 
 // exportWeaveNet converts the allocator's file to the data file of Weave Net, and then removes it. If this daemon is started

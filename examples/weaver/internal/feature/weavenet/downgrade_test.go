@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -28,7 +28,7 @@ func TestExportWithoutRing(t *testing.T) {
 	t.Cleanup(func() { weaveNetFiles = places })
 	for name, universe := range map[string]netip.Prefix{"no address": netip.MustParsePrefix("10.32.0.0/12"), "no allocator": {}} {
 		t.Run(name, func(t *testing.T) {
-			c := core.Config{DBPrefix: t.TempDir(), Bridge: host.DefaultBridge, Log: slog.New(slog.DiscardHandler)}
+			c := core.Config{DBPrefix: t.TempDir(), Bridge: hostnet.DefaultBridge, Log: slog.New(slog.DiscardHandler)}
 			s := &state{name: self, shortID: 7}
 			if universe.IsValid() {
 				runAllocator(t, c, self, universe)

@@ -9,8 +9,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/ipam"
@@ -105,7 +105,7 @@ func importWeaveNet(c core.Config, from string, s nodeext.State, read fileReader
 // findImport searches the usual places for data to import. hasRun says whether this peer has run before.
 func findImport(c core.Config, hasRun bool, last fileRecord, read fileReader) dataFile {
 	// The file may belong to another daemon on this host, and a peer that has run before is not new.
-	if c.Bridge != host.DefaultBridge || (hasRun && !last.Current) {
+	if c.Bridge != hostnet.DefaultBridge || (hasRun && !last.Current) {
 		return dataFile{}
 	}
 

@@ -11,9 +11,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/daemontest"
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/rig/weavetest"
 	"github.com/overweave/overweave/mesh/peer"
@@ -43,7 +43,7 @@ func TestImportAuto(t *testing.T) {
 	weaveNetFiles = []string{filepath.Join(dir, "weavedata.db")}
 	t.Cleanup(func() { weaveNetFiles = places })
 	writeDataFile(t, weaveNetFiles[0], self)
-	c := core.Config{Bridge: host.DefaultBridge, DBPrefix: filepath.Join(dir, "db-"), Log: slog.New(slog.DiscardHandler)}
+	c := core.Config{Bridge: hostnet.DefaultBridge, DBPrefix: filepath.Join(dir, "db-"), Log: slog.New(slog.DiscardHandler)}
 	s := new(state)
 	from := ImportAuto
 	imports := func(c core.Config) peer.Name {

@@ -9,8 +9,8 @@ import (
 	"os"
 	"strings"
 
-	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/format/atomicfile"
 	"github.com/overweave/overweave/mesh"
@@ -57,7 +57,7 @@ func (c Config) takesOver(daemon core.Config) bool {
 		return true
 	}
 
-	daemon.Bridge = cmp.Or(daemon.Bridge, host.DefaultBridge)
+	daemon.Bridge = cmp.Or(daemon.Bridge, hostnet.DefaultBridge)
 	daemon.Log = slog.New(slog.DiscardHandler)
 
 	var data dataFile

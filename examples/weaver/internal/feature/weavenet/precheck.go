@@ -61,10 +61,9 @@ func (s Successor) check(ctx context.Context, file string) (core.Plan, error) {
 
 func (s Successor) kernelSettings() prereq.Settings {
 	c := s.Config
-	mode := hostnet.Mode(c.Mode)
 	return prereq.Settings{
-		Datapath:       mode == hostnet.ModeFastdp || mode == hostnet.ModeBridgedFastdp,
-		BridgedTunnels: mode == hostnet.ModeBridgedVXLAN,
+		Datapath:       c.Mode == hostnet.ModeFastdp || c.Mode == hostnet.ModeBridgedFastdp,
+		BridgedTunnels: c.Mode == hostnet.ModeBridgedVXLAN,
 		Masquerade:     c.Expose && !c.NoMasquerade,
 		SpoofGuard:     c.SpoofGuard,
 		Policies:       s.Policies,

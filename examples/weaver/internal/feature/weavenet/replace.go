@@ -13,10 +13,10 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/client"
 
-	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/docker"
 	"github.com/overweave/overweave/examples/weaver/internal/listeners"
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/mesh"
 )
@@ -88,7 +88,7 @@ func ExplainFailure(err error, daemon core.Config) error {
 	command := "weaver downgrade"
 	for _, flag := range []struct{ name, value, standard string }{
 		{"--db-prefix", daemon.DBPrefix, core.DefaultDBPrefix},
-		{"--weave-bridge", daemon.Bridge, host.DefaultBridge},
+		{"--weave-bridge", daemon.Bridge, hostnet.DefaultBridge},
 		{"--port", fmt.Sprint(daemon.Port), fmt.Sprint(mesh.DefaultPort)},
 	} {
 		if flag.value != flag.standard {

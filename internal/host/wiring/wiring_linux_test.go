@@ -1,4 +1,4 @@
-package host_test
+package wiring_test
 
 import (
 	"bytes"
@@ -21,12 +21,12 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/ipsec"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/firewall"
+	"github.com/overweave/overweave/internal/host/wiring"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -42,15 +42,15 @@ var (
 	discard   = slog.New(slog.DiscardHandler)
 )
 
-// program uses the package on one host as a daemon of release 0.5 did. Its wiring and its attachments
-// survive from one call of open to the next, as they would in a state file.
+// program uses the package on one host. Its wiring and its ports survive from one call of open to
+// the next, as they would in a state file.
 type program struct {
 	*testing.T
 	lab        *lab.Lab
 	host       *lab.Host
-	wiring     host.Wiring
-	attached   []api.Attachment
-	reconciler *host.Reconciler
+	wiring     wiring.Wiring
+	attached   []string // the ports of the containers
+	reconciler *wiring.Reconciler
 }
 
 // onNewHost calls test in the network namespace of a new host.
@@ -62,37 +62,43 @@ func onNewHost(t *testing.T, test func(p *program)) {
 	require.NoError(t, p.host.Do(func() error { test(p); return nil }))
 }
 
-func (p *program) save(w host.Wiring) error { p.wiring = w; return nil }
+func (p *program) save(w wiring.Wiring) error { p.wiring = w; return nil }
 
-func (p *program) open(c host.Config) *host.Bridge {
+func (p *program) ports() []string { return p.attached }
+
+func (p *program) open(c wiring.Config) *wiring.Bridge {
 	p.Helper()
-	c.MAC, c.Wiring, c.Save, c.Attached = bridgeMAC, p.wiring, p.save, p.attached
-	p.reconciler = host.NewReconciler(discard)
-	b, err := host.Open(c, p.reconciler)
-	require.NoError(p, err)
+	c.MAC = bridgeMAC
+	c.Wiring = p.wiring
+	c.Save = p.save
+	c.Ports = p.ports
+	c.InUse = len(p.attached) > 0
+
+	p.reconciler = wiring.NewReconciler(discard)
+	b := new(wiring.Bridge)
+	require.NoError(p, b.Open(c, p.reconciler))
 	p.Cleanup(func() { _ = b.Port.Close() })
-	b.Attached = func() []api.Attachment { return p.attached }
 	return b
 }
 
 // attach connects a new container to a Linux bridge. Its gateway is 10.32.0.1.
-func (p *program) attach(b *host.Bridge, id, addr string) *lab.Namespace {
+func (p *program) attach(b *wiring.Bridge, id, addr string) *lab.Namespace {
 	p.Helper()
 	container, err := p.host.Container(id)
 	require.NoError(p, err)
-	port := host.PortName(b.Name, id)
+	port := wiring.PortName(b.Name, id)
 	_, err = device.Attach(p.Context(), device.Attachment{
 		Bridge: b.Name, Owner: b.Name, NetNS: container.Path(), HostName: port,
 		Addresses: []netip.Prefix{prefix(addr)}, Gateway: netip.MustParseAddr("10.32.0.1"),
 	})
 	require.NoError(p, err)
-	p.attached = append(p.attached, api.Attachment{ID: id, Port: port})
+	p.attached = append(p.attached, port)
 	return container
 }
 
-func readLinks(t testing.TB) host.Links {
+func readLinks(t testing.TB) wiring.Links {
 	t.Helper()
-	links, err := host.ReadLinks()
+	links, err := wiring.ReadLinks()
 	require.NoError(t, err)
 	return links
 }
@@ -105,7 +111,7 @@ func deleteDevice(t testing.TB, name string) {
 }
 
 // requireFrame checks that a broadcast from a container arrives at the switch's port, and closes the port.
-func requireFrame(t testing.TB, b *host.Bridge, from *lab.Namespace) {
+func requireFrame(t testing.TB, b *wiring.Bridge, from *lab.Namespace) {
 	t.Helper()
 	payload := []byte("from the container")
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -145,13 +151,13 @@ func TestBridge(t *testing.T) {
 func testBridge(t *testing.T, kind string, noTAP bool) {
 	onNewHost(t, func(p *program) {
 		before := deviceNames(p)
-		b := p.open(host.Config{Name: host.DefaultBridge, Mode: host.ModeBridge, MTU: 1400, NoTAP: noTAP})
-		require.Equal(p, []any{"weave", host.ModeBridge, kind, 1400, false, ""}, []any{b.Name, b.Mode, b.Kind, b.MTU, b.Adopted, b.Datapath})
+		b := p.open(wiring.Config{Name: wiring.DefaultBridge, Mode: wiring.ModeBridge, MTU: 1400, NoTAP: noTAP})
+		require.Equal(p, []any{"weave", wiring.ModeBridge, kind, 1400, false, ""}, []any{b.Name, b.Mode, b.Kind, b.MTU, b.Adopted, b.Datapath})
 		require.Equal(p, noTAP, b.Note != "")
-		require.Equal(p, host.ModeBridge, p.wiring.Mode)
-		require.Contains(p, p.wiring.Made, host.Part{Kind: "bridge", Name: "weave"})
+		require.Equal(p, wiring.ModeBridge, p.wiring.Mode)
+		require.Contains(p, p.wiring.Made, wiring.Part{Kind: "bridge", Name: "weave"})
 
-		container, port := p.attach(b, "web", "10.32.0.2/24"), host.PortName("weave", "web")
+		container, port := p.attach(b, "web", "10.32.0.2/24"), wiring.PortName("weave", "web")
 		links := readLinks(p)
 		bridge := links.ByName["weave"]
 		require.Equal(p, []any{"bridge", bridgeMAC, 1400, true}, []any{bridge.Kind, bridge.MAC, bridge.MTU, bridge.Up})
@@ -166,8 +172,8 @@ func testBridge(t *testing.T, kind string, noTAP bool) {
 
 		// The container keeps the bridge in place, and the next run adopts it with its mode and its MTU.
 		require.NoError(p, b.Close())
-		b = p.open(host.Config{Name: host.DefaultBridge, NoTAP: noTAP})
-		require.Equal(p, []any{true, host.ModeBridge, 1400}, []any{b.Adopted, b.Mode, b.MTU})
+		b = p.open(wiring.Config{Name: wiring.DefaultBridge, NoTAP: noTAP})
+		require.Equal(p, []any{true, wiring.ModeBridge, 1400}, []any{b.Adopted, b.Mode, b.MTU})
 		require.Equal(p, bridge.Index, readLinks(p).ByName["weave"].Index)
 		requireFrame(p, b, container)
 
@@ -183,7 +189,7 @@ func testBridge(t *testing.T, kind string, noTAP bool) {
 func TestPortOutlivesItsDevice(t *testing.T) {
 	labtest.RequireTAP(t)
 	onNewHost(t, func(p *program) {
-		b := p.open(host.Config{Name: "weave", Mode: host.ModeBridge})
+		b := p.open(wiring.Config{Name: "weave", Mode: wiring.ModeBridge})
 		container := p.attach(b, "web", "10.32.0.2/24")
 		deleteDevice(p, b.TAP())
 		p.reconciler.Pass(p.Context(), time.Now())
@@ -202,36 +208,36 @@ func TestBridgeOfAnotherProgram(t *testing.T) {
 		require.NoError(p, netlink.LinkAdd(&netlink.Veth{LinkAttrs: uplink, PeerName: "switch"}))
 		before := deviceNames(p)
 
-		b := p.open(host.Config{Name: "br0", NoTAP: true})
+		b := p.open(wiring.Config{Name: "br0", NoTAP: true})
 		mtu, err := b.ReadPortMTU()
 		require.NoError(p, err)
 		links := readLinks(p)
 		require.Equal(p, []int{1376, 9000, 9000, 9000}, []int{b.MTU, mtu, b.PortMTU(links), links.ByName["br0"].MTU})
 		require.NoError(p, b.Close())
-		require.NoError(p, host.Reset("br0", readLinks(p), p.wiring, p.save))
+		require.NoError(p, wiring.Reset("br0", readLinks(p), p.wiring, p.save))
 		require.Equal(p, before, deviceNames(p))
 
-		_, err = host.Open(host.Config{Name: "uplink", NoTAP: true, Save: p.save}, host.NewReconciler(discard))
+		err = new(wiring.Bridge).Open(wiring.Config{Name: "uplink", NoTAP: true, Save: p.save, Ports: p.ports}, wiring.NewReconciler(discard))
 		require.ErrorContains(p, err, "a device of another type has this name")
 	})
 }
 
 // Running containers keep their ports through an upgrade, so the names must never change.
 func TestPortName(t *testing.T) {
-	require.Equal(t, "vethwepljnpfp5x", host.PortName(host.DefaultBridge, "web"))
-	require.Equal(t, "vethweplmzwj7ba", host.PortName("other", "web"))
+	require.Equal(t, "vethwepljnpfp5x", wiring.PortName(wiring.DefaultBridge, "web"))
+	require.Equal(t, "vethweplmzwj7ba", wiring.PortName("other", "web"))
 }
 
 func TestLock(t *testing.T) {
 	onNewHost(t, func(p *program) {
-		lock, err := host.Lock("weave")
+		lock, err := wiring.Lock("weave")
 		require.NoError(p, err)
-		_, err = host.Lock("weave")
-		require.ErrorContains(p, err, "choose another name with --weave-bridge")
-		other, err := host.Lock("other")
+		_, err = wiring.Lock("weave")
+		require.ErrorIs(p, err, wiring.ErrInUse)
+		other, err := wiring.Lock("other")
 		require.NoError(p, err)
 		require.NoError(p, errors.Join(lock.Close(), other.Close()))
-		lock, err = host.Lock("weave")
+		lock, err = wiring.Lock("weave")
 		require.NoError(p, err)
 		require.NoError(p, lock.Close())
 	})
@@ -241,35 +247,35 @@ func TestReset(t *testing.T) {
 	onNewHost(t, func(p *program) {
 		before := deviceNames(p)
 		p.wiring.MTU = 1410 // from a bridge of Weave Net
-		b := p.open(host.Config{Name: "weave", NoTAP: true})
+		b := p.open(wiring.Config{Name: "weave", NoTAP: true})
 		require.Equal(p, 1410, b.MTU)
 		require.NoError(p, b.Port.Close()) // as in a crash
 		require.NotEqual(p, before, deviceNames(p))
 
 		full := errors.New("the disk is full")
-		require.ErrorIs(p, host.Reset("weave", readLinks(p), p.wiring, func(host.Wiring) error { return full }), full)
-		require.NoError(p, host.Reset("weave", readLinks(p), p.wiring, p.save))
+		require.ErrorIs(p, wiring.Reset("weave", readLinks(p), p.wiring, func(wiring.Wiring) error { return full }), full)
+		require.NoError(p, wiring.Reset("weave", readLinks(p), p.wiring, p.save))
 		require.Equal(p, before, deviceNames(p))
-		require.Equal(p, host.Wiring{Mode: host.ModeBridge, MTU: 1410}, p.wiring)
+		require.Equal(p, wiring.Wiring{Mode: wiring.ModeBridge, Made: []wiring.Part{}, MTU: 1410}, p.wiring)
 	})
 }
 
 func TestPrepareBridge(t *testing.T) {
 	onNewHost(t, func(p *program) {
 		require.NoError(p, netlink.LinkAdd(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "weave"}}))
-		mode, err := host.PrepareDatapaths("weave")
+		mode, err := wiring.PrepareDatapaths("weave")
 		require.NoError(p, err)
-		require.Equal(p, host.ModeBridge, mode)
-		require.NoError(p, host.PrepareBridge("weave", host.ModeBridged))
+		require.Equal(p, wiring.ModeBridge, mode)
+		require.NoError(p, wiring.PrepareBridge("weave", wiring.ModeBridged))
 		require.False(p, readLinks(p).Veth("vethwe-pcap"))
-		require.NoError(p, host.PrepareBridge("weave", mode))
+		require.NoError(p, wiring.PrepareBridge("weave", mode))
 		links := readLinks(p)
 		require.True(p, links.Veth("vethwe-pcap") && links.OnBridge("vethwe-bridge"))
 	})
 }
 
 func TestReconcilerPass(t *testing.T) {
-	r, now := host.NewReconciler(discard), time.Now()
+	r, now := wiring.NewReconciler(discard), time.Now()
 	var ran []string
 	var changes device.Changes
 	var failure error
@@ -299,7 +305,7 @@ func TestReconcilerRun(t *testing.T) {
 		t.Skip("in a guest, the process has no network namespace of its own")
 	}
 	p := &program{T: t}
-	b := p.open(host.Config{Name: "weave", NoTAP: true})
+	b := p.open(wiring.Config{Name: "weave", NoTAP: true})
 	passes := make(chan struct{}, 1)
 	p.reconciler.Add("last", func(context.Context) (device.Changes, error) {
 		select {
@@ -343,14 +349,16 @@ func TestFirewall(t *testing.T) {
 		require.NoError(p, outside.Do(func() error { return netlink.RouteAdd(&netlink.Route{Gw: net.IPv4(192, 0, 2, 1)}) }))
 		require.NoError(p, os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0))
 
-		b := p.open(host.Config{Name: "weave", NoTAP: true})
+		b := p.open(wiring.Config{Name: "weave", NoTAP: true})
 		_, err = device.AddAddress("weave", prefix("10.32.0.1/24"))
 		require.NoError(p, err)
 		subnets := []netip.Prefix{prefix("10.32.0.0/24")}
-		exposed := host.Exposed{Subnets: subnets}
-		firewall, err := host.OpenFirewall(b, true, func() host.Exposed { return exposed })
+		wanted := firewall.Rules{Exposed: subnets, Masquerade: true, Restrictions: firewall.Restrictions{Lifted: true}}
+		keeper, err := b.KeepFirewall(func() firewall.Rules { return wanted })
 		require.NoError(p, err)
-		require.Equal(p, api.FirewallStatus{Exposed: subnets, Masquerade: true}, firewall.Status())
+		require.NoError(p, keeper.Check())
+		require.Equal(p, subnets, keeper.Status().Exposed)
+		require.Empty(p, keeper.Status().Trouble)
 
 		container := p.attach(b, "web", "10.32.0.2/24")
 		source := func() string { // as the outside sees it
@@ -370,14 +378,15 @@ func TestFirewall(t *testing.T) {
 		require.NoError(p, rules.Flush())
 		p.reconciler.Pass(p.Context(), time.Now().Add(10*time.Second))
 		require.Equal(p, "192.0.2.1", source())
-		require.Equal(p, 1, firewall.Status().Repairs)
+		require.Equal(p, 1, keeper.Status().Repairs)
 
-		exposed.Routed = subnets
+		wanted.Routed = subnets
 		p.reconciler.Pass(p.Context(), time.Now().Add(20*time.Second))
 		require.Equal(p, "10.32.0.2", source())
 
-		deleteDevice(p, p.attached[0].Port)
-		p.attached, exposed = nil, host.Exposed{}
+		deleteDevice(p, p.attached[0])
+		p.attached = nil
+		wanted = firewall.Rules{}
 		require.NoError(p, b.Close())
 		tables, err := rules.ListTables()
 		require.NoError(p, err)
@@ -392,18 +401,18 @@ func TestDatapath(t *testing.T) {
 		return
 	}
 	labtest.RequireTAP(t)
-	for mode, name := range map[host.Mode]string{host.ModeBridged: "datapath", host.ModeDirect: "weave"} {
+	for mode, name := range map[wiring.Mode]string{wiring.ModeBridged: "datapath", wiring.ModeDirect: "weave"} {
 		t.Run(string(mode), func(t *testing.T) {
 			onNewHost(t, func(p *program) { testDatapath(p, mode, name) })
 		})
 	}
 }
 
-func testDatapath(p *program, mode host.Mode, name string) {
+func testDatapath(p *program, mode wiring.Mode, name string) {
 	ctx, before := p.Context(), deviceNames(p)
-	b := p.open(host.Config{Name: "weave", Mode: mode})
+	b := p.open(wiring.Config{Name: "weave", Mode: mode})
 	require.Equal(p, []any{mode, name}, []any{b.Mode, b.Datapath})
-	require.Equal(p, mode == host.ModeBridged, readLinks(p).Veth(b.DatapathPair()))
+	require.Equal(p, mode == wiring.ModeBridged, readLinks(p).Veth(b.DatapathPair()))
 
 	conn, err := odp.Open(ctx, odp.Config{})
 	require.NoError(p, err)
@@ -434,17 +443,17 @@ func testDatapath(p *program, mode host.Mode, name string) {
 
 	addTunnel()
 	encrypt(7784) // by another daemon
-	require.NoError(p, host.EndEncryption(name, 6784))
+	require.NoError(p, wiring.EndEncryption(name, 6784))
 	requirePorts([]uint16{6784}, []uint16{7784})
 	encrypt(6784)
-	require.NoError(p, host.EndEncryption(name, 6784))
+	require.NoError(p, wiring.EndEncryption(name, 6784))
 	requirePorts(nil, []uint16{7784})
 	encrypt(6784)
-	require.NoError(p, host.ResetEncryption(7784))
+	require.NoError(p, wiring.ResetEncryption(7784))
 	requirePorts(nil, []uint16{6784})
 
 	addTunnel()
-	found, err := host.PrepareDatapaths("weave")
+	found, err := wiring.PrepareDatapaths("weave")
 	require.NoError(p, err)
 	require.Equal(p, mode, found)
 	requirePorts(nil, nil)
@@ -479,7 +488,7 @@ func TestRaiseNeighbourLimits(t *testing.T) {
 				err = unix.Mount(dir, neigh, "", unix.MS_BIND, "")
 			}
 			if err == nil {
-				host.RaiseNeighbourLimits(prefix(step[0]), slog.New(slog.NewTextHandler(&log, nil)))
+				wiring.RaiseNeighbourLimits(prefix(step[0]), slog.New(slog.NewTextHandler(&log, nil)))
 			}
 			result <- err
 		}()
