@@ -57,7 +57,7 @@ func newProject(t *testing.T, m *mirror) project {
 func (p project) run(args ...string) string {
 	p.t.Helper()
 	out, err := p.m.goCommand(p.dir, args...)
-	require.NoError(p.t, err)
+	require.NoError(p.t, err, out)
 	return out
 }
 

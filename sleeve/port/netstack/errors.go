@@ -52,7 +52,7 @@ func toError(err tcpip.Error) error {
 }
 
 // noRouteError is ENETUNREACH, which Linux returns for a destination without a route. It also matches
-// EHOSTUNREACH, which gVisor returns and for which existing programs check.
+// EHOSTUNREACH, which the pinned revision of gVisor returns instead.
 type noRouteError struct{}
 
 func (noRouteError) Error() string        { return syscall.ENETUNREACH.Error() }
@@ -61,7 +61,7 @@ func (noRouteError) Is(target error) bool { return target == syscall.EHOSTUNREAC
 
 // routeError converts the error of a call that looks up a route without waiting for the network.
 func routeError(err error) error {
-	if err == syscall.EHOSTUNREACH {
+	if err == syscall.EHOSTUNREACH || err == syscall.ENETUNREACH {
 		return noRouteError{}
 	}
 	return err
