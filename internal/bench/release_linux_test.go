@@ -14,7 +14,7 @@ import (
 
 // verdictsFor compares a checkout whose rounds have the given ratios, on a machine that gets faster.
 func verdictsFor(f figure, ratios ...float64) *verdicts {
-	t := newOptions("test", len(ratios), 1).newTable([]figure{f}, mode{name: "0.6"}, mode{name: checkout, reference: "0.6"})
+	t := newOptions("test", len(ratios), 1).newTable([]figure{f}, mode{name: "0.9"}, mode{name: checkout, reference: "0.9"})
 	for round, ratio := range ratios {
 		speed := float64(10 + 10*round)
 		t.Modes[0].add([]float64{speed})
@@ -26,7 +26,7 @@ func verdictsFor(f figure, ratios ...float64) *verdicts {
 	}
 	t.summarize()
 
-	result := &verdicts{Base: "0.6"}
+	result := &verdicts{Base: "0.9"}
 	result.add(headline{name: "group", noise: processNoise}, t)
 	return result
 }
@@ -63,7 +63,7 @@ func TestOneRoundOfInstructionsDecides(t *testing.T) {
 	require.NoError(t, err)
 
 	for count, want := range map[float64]change{94: better, 96: withinNoise, 104: withinNoise, 106: worse} {
-		counts := newOptions("test", 1, 1).newTable(countedFigures()[:1], mode{name: "0.8"}, mode{name: checkout, reference: "0.8"})
+		counts := newOptions("test", 1, 1).newTable(countedFigures()[:1], mode{name: "0.9"}, mode{name: checkout, reference: "0.9"})
 		counts.Modes[0].add([]float64{100})
 		counts.Modes[1].add([]float64{count})
 		counts.summarize()
