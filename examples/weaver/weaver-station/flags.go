@@ -12,10 +12,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/overweave/overweave/dns"
-	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/protection"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
-	sdkinput "github.com/overweave/overweave/internal/format/input"
+	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/internal/format/passwordfile"
 	"github.com/overweave/overweave/mesh/keyring"
 	"github.com/overweave/overweave/sleeve/station"
@@ -73,7 +72,7 @@ func (f *joinFlags) config() (c station.Config, all error) {
 		note("peer", errors.New("name at least one host that runs the daemon"))
 	}
 	for _, text := range input.List(f.ranges...) {
-		subnet, err := input.AnySubnet(text)
+		subnet, err := userinput.AnySubnet(text)
 		note("ipalloc-range", err)
 		if subnet.Addr().Is6() {
 			c.Network6 = subnet
@@ -90,9 +89,9 @@ func (f *joinFlags) config() (c station.Config, all error) {
 	c.AllowWeakPassword = f.admission.AcceptsWeak()
 
 	var err error
-	c.Domain, err = input.Domain(f.domain)
+	c.Domain, err = userinput.Domain(f.domain)
 	note("dns-domain", err)
-	c.UplinkRate, err = sdkinput.Rate(f.uplinkRate)
+	c.UplinkRate, err = input.Rate(f.uplinkRate)
 	note("uplink-rate", err)
 	if key := input.Trim(f.operator); key != "" {
 		note("operator-key", c.Operator.UnmarshalText([]byte(key)))

@@ -15,7 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/overweave/overweave/examples/weaver/internal/input"
+	"github.com/overweave/overweave/internal/format/input"
 )
 
 const forwardSyntax = "[[LOCAL-ADDRESS:]LOCAL-PORT:]HOST:PORT"

@@ -12,7 +12,6 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
-	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/netnsdns"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/examples/weaver/internal/weave"
@@ -40,9 +39,9 @@ Firecracker. The guest gets its configuration by DHCP, including a resolver unle
 		Args: cobra.ExactArgs(1),
 	}
 	flags := &userinput.FlagSet{FlagSet: cmd.Flags()}
-	userinput.Var(flags, &r.Subnet, "subnet", "", "subnet to allocate from (default: the daemon's default subnet)", input.AnySubnet)
+	userinput.Var(flags, &r.Subnet, "subnet", "", "subnet to allocate from (default: the daemon's default subnet)", userinput.AnySubnet)
 	userinput.ListVar(flags, &r.Addresses, "address", "use this address, in CIDR notation (default: allocate one for each IP family)",
-		func(s string) (netip.Prefix, error) { return input.AnyAddress(s, r.Subnet) })
+		func(s string) (netip.Prefix, error) { return userinput.AnyAddress(s, r.Subnet) })
 	flags.StringSliceVar(&r.Names, "name", nil, "DNS name to register for the addresses")
 	flags.BoolVar(&r.Resolver, "dns", false, "resolve container names under 'ip netns exec', by writing /etc/netns/NAME/resolv.conf; requires launch --expose or --network")
 	flags.StringVar(&r.ID, "id", "", "ID of the attachment (default: derived from the namespace)")

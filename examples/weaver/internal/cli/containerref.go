@@ -12,8 +12,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/container"
 	"github.com/overweave/overweave/examples/weaver/internal/docker"
-	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/match"
+	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/internal/host/namespace"
 )
 

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/weave"
+	"github.com/overweave/overweave/internal/format/input"
 )
 
 // withHost is like withClient for a command that works on this host and its containers.

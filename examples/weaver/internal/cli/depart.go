@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/internal/input"
+	"github.com/overweave/overweave/internal/format/input"
 )
 
 func newRemovePeer() *cobra.Command {

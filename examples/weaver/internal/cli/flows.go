@@ -15,7 +15,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/examples/weaver/internal/flows"
-	"github.com/overweave/overweave/examples/weaver/internal/input"
+	"github.com/overweave/overweave/internal/format/input"
 )
 
 func newFlows() *cobra.Command {

@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
+	"github.com/overweave/overweave/internal/format/input"
 )
 
 // explainUsageErrors makes the errors for unknown commands, unknown flags and wrong arguments end

@@ -11,7 +11,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/match"
 	"github.com/overweave/overweave/examples/weaver/internal/status"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
@@ -101,7 +100,7 @@ func newNetworkCreate() *cobra.Command {
 	var subnets []string
 	cmd := networkCommand("create NAME", "Create a network on all hosts, and print its subnets", cobra.ExactArgs(1),
 		func(cmd *cobra.Command, client *api.Client, args []string) error {
-			list, err := userinput.ParseList("subnet", subnets, input.AnySubnet)
+			list, err := userinput.ParseList("subnet", subnets, userinput.AnySubnet)
 			if err != nil {
 				return err
 			}

@@ -13,8 +13,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/security"
-	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/protection"
+	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/mesh/keyring"
 	"github.com/overweave/overweave/mesh/peer"
 )

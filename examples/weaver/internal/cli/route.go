@@ -9,8 +9,9 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
-	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/status"
+	"github.com/overweave/overweave/examples/weaver/internal/userinput"
+	"github.com/overweave/overweave/internal/format/input"
 )
 
 func newRoute() *cobra.Command {
@@ -136,5 +137,5 @@ func parseRoute(text string) (netip.Prefix, error) {
 	if p, err := netip.ParsePrefix(input.Trim(text)); err == nil && p != p.Masked() {
 		return p, fmt.Errorf("%s has host bits set; did you mean %s or %s?", p, p.Masked(), p.Addr())
 	}
-	return input.Network(text)
+	return userinput.Network(text)
 }

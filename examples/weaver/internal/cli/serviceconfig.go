@@ -15,10 +15,10 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/feature/systemd"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/weavenet"
-	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/install"
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
 	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
+	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/internal/format/passwordfile"
 )
 

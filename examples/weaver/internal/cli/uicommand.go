@@ -14,11 +14,11 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
-	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/protection"
 	"github.com/overweave/overweave/examples/weaver/internal/ui"
 	"github.com/overweave/overweave/examples/weaver/internal/ui/observer"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
+	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/internal/format/passwordfile"
 )
 
@@ -44,7 +44,7 @@ password from --password-file or $WEAVE_PASSWORD.`,
 	admission.AddFlags(flags)
 
 	return withClient(cmd, func(ctx context.Context, client *api.Client, peers []string) error {
-		address, err := input.HostPort(*listen)
+		address, err := userinput.HostPort(*listen)
 		if err != nil {
 			return fmt.Errorf("--listen: %w", err)
 		}

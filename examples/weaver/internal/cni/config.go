@@ -15,9 +15,10 @@ import (
 	types100 "github.com/containernetworking/cni/pkg/types/100"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/internal/input"
+	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/format/atomicfile"
+	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/internal/format/textfile"
 )
 
@@ -149,12 +150,12 @@ func (c *config) request() (r api.AttachRequest, err error) {
 		return r, nil // the subnet and the requested addresses are meant for the delegate
 	}
 	if input.Trim(c.IPAM.Subnet) != "" {
-		if r.Subnet, err = input.AnySubnet(c.IPAM.Subnet); err != nil {
+		if r.Subnet, err = userinput.AnySubnet(c.IPAM.Subnet); err != nil {
 			return r, invalid("ipam.subnet: %v", err)
 		}
 	}
 	for _, s := range c.Runtime.IPs {
-		addr, err := input.AnyAddress(s, r.Subnet)
+		addr, err := userinput.AnyAddress(s, r.Subnet)
 		if err != nil {
 			return r, invalid("runtimeConfig.ips: %v", err)
 		}

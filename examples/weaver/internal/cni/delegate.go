@@ -15,7 +15,7 @@ import (
 	"github.com/containernetworking/cni/pkg/types"
 	types100 "github.com/containernetworking/cni/pkg/types/100"
 
-	"github.com/overweave/overweave/examples/weaver/internal/input"
+	"github.com/overweave/overweave/internal/format/input"
 )
 
 // A delegate is another IPAM plugin, such as host-local, that allocates a network's addresses. It

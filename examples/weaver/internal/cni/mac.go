@@ -5,7 +5,7 @@ import (
 	"net"
 	"slices"
 
-	"github.com/overweave/overweave/examples/weaver/internal/input"
+	"github.com/overweave/overweave/internal/format/input"
 )
 
 // macArg is the key in CNI_ARGS for the MAC address of the container's interface.

@@ -10,11 +10,11 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/internal/control"
-	"github.com/overweave/overweave/examples/weaver/internal/input"
+	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/internal/format/input"
 )
 
 // Attachments presents the node's workloads in the terms of package api.
@@ -111,7 +111,7 @@ func (a Attachments) Attach(ctx context.Context, r api.AttachRequest) (api.Attac
 		return api.Attachment{}, err
 	}
 	w, err := a.attachWithLists(ctx, r.AllowFrom, r.AllowTo, node.Request{
-		ID: r.ID, NetNS: r.NetNS, NetNSFile: control.File(ctx), Interface: r.Interface, MAC: mac, FallbackRoute: r.FallbackRoute,
+		ID: r.ID, NetNS: r.NetNS, NetNSFile: httpapi.SentFile(ctx), Interface: r.Interface, MAC: mac, FallbackRoute: r.FallbackRoute,
 		TAP: r.TAP, Device: r.Device, Owner: r.Owner, NoOwner: r.NoOwner, Queues: r.Queues,
 		DHCP: r.DHCP, DefaultDHCP: r.DefaultDHCP, NoDHCP: r.NoDHCP,
 		Keep: r.Keep, Movable: r.Movable, Resume: r.Resume, Incoming: r.Incoming, Force: r.Force,

@@ -15,11 +15,11 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/internal/control"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
-	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/status"
+	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/internal/format/textfile"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
@@ -40,7 +40,7 @@ func (f *controlSocket) Prepare(s *Startup) (err error) {
 	if s.Config.HTTPAddr == "" {
 		return nil
 	}
-	if f.listener, err = control.Listen(s.Config.HTTPAddr); err == nil {
+	if f.listener, err = httpapi.ListenControl(s.Config.HTTPAddr); err == nil {
 		s.closeSocket(f.listener)
 	}
 	return err
@@ -63,7 +63,7 @@ func (f *controlSocket) Run(ctx context.Context) error {
 	// Profiles are not in Mux, which also serves the topology page.
 	h = httpapi.WithProfiles(f.listener.Addr(), h)
 	h = httpapi.WithErrorCodes(h)
-	return httpapi.Serve(ctx, f.listener, &http.Server{Handler: h, ConnContext: control.WithConn}, f.services.Log)
+	return httpapi.Serve(ctx, f.listener, &http.Server{Handler: h, ConnContext: httpapi.WithConn}, f.services.Log)
 }
 
 // routes returns the handler of our own API.
@@ -166,7 +166,7 @@ func (s controlAPI) connect(_ http.ResponseWriter, r *http.Request) error {
 	if err := r.ParseForm(); err != nil {
 		return err
 	}
-	replace, err := input.Choice(cmp.Or(r.Form.Get("replace"), "false"), "true", "false")
+	replace, err := userinput.Choice(cmp.Or(r.Form.Get("replace"), "false"), "true", "false")
 	if err != nil {
 		return fmt.Errorf("replace: %w", err)
 	}

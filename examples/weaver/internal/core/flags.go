@@ -13,12 +13,11 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
-	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/protection"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/compose/overlayip"
-	sdkinput "github.com/overweave/overweave/internal/format/input"
+	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -49,7 +48,7 @@ func (c *Config) AddLocalFlags(s *userinput.FlagSet, socketUsage string) {
 // flag, the name and the default are the same. [Config.WithDefaults] checks the combination of the values.
 func (c *Config) AddFlags(s *userinput.FlagSet) {
 	c.AddLocalFlags(s, "path of the control socket, or host:port with --allow-tcp-control; empty disables it")
-	userinput.Var(s, &c.Name, "name", "", "name of this peer, in the form of a MAC address (default: kept from the previous run, or derived from Weave Net, the bridge or the hardware)", input.PeerName)
+	userinput.Var(s, &c.Name, "name", "", "name of this peer, in the form of a MAC address (default: kept from the previous run, or derived from Weave Net, the bridge or the hardware)", userinput.PeerName)
 	userinput.Var(s, &c.Nickname, "nickname", "", "nickname of this peer (default: the host name)", input.Text)
 	userinput.Var(s, &c.Host, "host", "", "address to listen on for peers (default: all)", input.Addr)
 	userinput.Var(s, &c.Advertise, "advertise", "", "IP address, or address:port, at which peers should dial this host (default: the address that they see, then this host's own addresses)", parseAdvertise)
@@ -61,7 +60,7 @@ func (c *Config) AddFlags(s *userinput.FlagSet) {
 	c.Admission.AddFlags(s)
 	s.BoolVar(&c.AllowWorkloadPeers, "allow-workload-peers", false, "let containers reach the hosts' peer ports, although peers without a password are admitted")
 	s.BoolVar(&c.AllowTCPControl, "allow-tcp-control", false, "accept a host:port as --http-addr, although anybody who reaches it can control the daemon")
-	userinput.ListVar(s, &c.TrustedSubnets, "trusted-subnets", "underlay subnets in which container traffic is sent unencrypted", input.Network)
+	userinput.ListVar(s, &c.TrustedSubnets, "trusted-subnets", "underlay subnets in which container traffic is sent unencrypted", userinput.Network)
 	s.BoolVar(&c.Resume, "resume", false, "connect to the peers of the previous run, including changes made by connect and forget")
 	s.StringVar(&c.LaunchID, "launch-id", "", "a new value discards the changes made by connect and forget")
 	_ = s.MarkHidden("launch-id") // the flag exists
@@ -71,7 +70,7 @@ func (c *Config) AddFlags(s *userinput.FlagSet) {
 	s.BoolVar(&c.PortMapping, "port-mapping", false, "ask the NAT gateway to forward the UDP port to this host, with PCP, NAT-PMP or UPnP")
 	s.BoolVar(&c.Leaf, "leaf", false, "for a host on a slow or metered link: keep two connections, relay nothing, and stay quiet while idle")
 	s.BoolVar(&c.Ephemeral, "ephemeral", false, "for a host that an autoscaler replaces: leave the cluster at an orderly stop, unless the host has workloads, routes or manual DNS names")
-	userinput.Var(s, &c.UplinkRate, "uplink-rate", "", "send to other hosts at no more than this rate, such as 9.5mbit; set it slightly below the uplink's rate, so that uploads do not delay other traffic; the host then sends in user space (default: no limit)", sdkinput.Rate)
+	userinput.Var(s, &c.UplinkRate, "uplink-rate", "", "send to other hosts at no more than this rate, such as 9.5mbit; set it slightly below the uplink's rate, so that uploads do not delay other traffic; the host then sends in user space (default: no limit)", input.Rate)
 	s.BoolVar(&c.PreferNear, "prefer-near", false, "let this host's clients use the nearest healthy backends of a service, and list the nearest addresses of a name first")
 	s.IntVar(&c.MinProtocol, "min-protocol-version", 1, "lowest protocol version to accept")
 	userinput.Var(s, &c.Log, "log-level", "info", "log level: debug, info, warning or error", newLogger)
@@ -101,13 +100,13 @@ func (c *Config) AddFlags(s *userinput.FlagSet) {
 	userinput.Var(s, &c.Bootstrap, "ipalloc-init", "", "how peers bootstrap the address ring: consensus[=COUNT], seed=PEER,... or observer", parseBootstrap)
 
 	s.BoolVar(&c.NoDNS, "no-dns", false, "disable the DNS server")
-	userinput.Var(s, &c.DNSDomain, "dns-domain", "weave.local.", "DNS domain of containers", input.Domain)
+	userinput.Var(s, &c.DNSDomain, "dns-domain", "weave.local.", "DNS domain of containers", userinput.Domain)
 	userinput.Var(s, &c.DNSListen, "dns-listen-address", "", "listen address of the DNS server, or 'bridges' for only the overlay and docker0; by default, port 53 of each address of the host that no other name server uses, or 'bridges' if the host has its own resolver", parseDNSListen)
 	dnsTTL := s.Int("dns-ttl", 1, "TTL of DNS answers in seconds")
 	dnsCache := s.Int("dns-cache-size", 10000, "number of upstream responses that the DNS server caches; 0 disables the cache")
 	s.DurationVar(&c.DNSForwardTimeout, "dns-fallback-timeout", 5*time.Second, "timeout for queries to upstream name servers")
 	userinput.Var(s, &c.ResolvConf, "resolv-conf", "", "resolv.conf file with the upstream name servers (default: the host's resolvers)", input.Text)
-	userinput.ListVar(s, &c.DNSAllow, "dns-allow", "further subnets that may use the DNS server, which always answers this host, its local bridges and the overlay", input.Network)
+	userinput.ListVar(s, &c.DNSAllow, "dns-allow", "further subnets that may use the DNS server, which always answers this host, its local bridges and the overlay", userinput.Network)
 	s.DurationVar(&c.MinAnswerLifetime, "min-answer-lifetime", 0, "how long the addresses of a name in an allow-to list stay open if its TTL is shorter (default: 1m)")
 
 	s.OnRead(func() error {
@@ -163,18 +162,18 @@ func parseShortcut(s string) (string, error) {
 }
 
 func parseMode(s string) (hostnet.Mode, error) {
-	mode, err := input.Choice(s, ModeNames...)
+	mode, err := userinput.Choice(s, ModeNames...)
 	return hostnet.Mode(mode), err
 }
 
-func parseOverlay(s string) (string, error) { return input.Choice(s, OverlayNames...) }
+func parseOverlay(s string) (string, error) { return userinput.Choice(s, OverlayNames...) }
 
 // parseDNSListen parses the listen address of the DNS server.
 func parseDNSListen(s string) (string, error) {
 	if strings.EqualFold(input.Trim(s), overlayip.ResolverOnBridges) {
 		return overlayip.ResolverOnBridges, nil
 	}
-	addr, err := input.AddrPort(s, overlayip.ResolverPort)
+	addr, err := userinput.AddrPort(s, overlayip.ResolverPort)
 	return addr.String(), err
 }
 
@@ -193,7 +192,7 @@ func parseBootstrap(s string) (ipam.Bootstrap, error) {
 	case mode == "seed" && given:
 		var names []peer.Name
 		for _, text := range input.List(value) {
-			name, err := input.PeerName(text)
+			name, err := userinput.PeerName(text)
 			if err != nil {
 				return ipam.Bootstrap{}, err
 			}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/netip"
 
-	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/internal/compose/overlayip"
@@ -17,7 +16,7 @@ const minMTU6 = 1280
 
 // parseSubnets parses a flag that takes at most one subnet per IP family.
 func parseSubnets(flag, value string) (v4, v6 netip.Prefix, v6First bool, err error) {
-	list, err := userinput.ParseList(flag, []string{value}, input.AnySubnet)
+	list, err := userinput.ParseList(flag, []string{value}, userinput.AnySubnet)
 	for i, p := range list {
 		slot := &v4
 		if p.Addr().Is6() {

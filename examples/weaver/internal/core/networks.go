@@ -8,8 +8,8 @@ import (
 	"net/netip"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/ipam/network"
 )
 

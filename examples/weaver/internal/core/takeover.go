@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
-	"github.com/overweave/overweave/examples/weaver/internal/input"
+	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/ipam"
@@ -100,7 +100,7 @@ func takeOverWaitsFor() string {
 // "name(nickname)", in which the allocator prints peers.
 func canonicalPeer(text string) string {
 	nameText, _, _ := strings.Cut(text, "(")
-	if name, err := input.PeerName(nameText); err == nil {
+	if name, err := userinput.PeerName(nameText); err == nil {
 		return name.String()
 	}
 	return text

@@ -15,7 +15,7 @@ import (
 	"sync"
 
 	"github.com/overweave/overweave/examples/weaver/internal/bugreport"
-	"github.com/overweave/overweave/examples/weaver/internal/rpc"
+	"github.com/overweave/overweave/examples/weaver/internal/daemonrpc"
 	"github.com/overweave/overweave/mesh/gossip"
 )
 
@@ -75,7 +75,7 @@ func (s *Service) ask(ctx context.Context, m gossip.Member, r reportRequest) (fi
 		files, err = unpack(packed)
 	}
 	if err != nil {
-		return bugreport.Files{"missing.txt": []byte(rpc.Silence(err) + "\n")}
+		return bugreport.Files{"missing.txt": []byte(daemonrpc.Silence(err) + "\n")}
 	}
 	return files
 }

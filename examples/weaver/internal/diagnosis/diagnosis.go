@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/daemonrpc"
 	"github.com/overweave/overweave/examples/weaver/internal/events"
-	"github.com/overweave/overweave/examples/weaver/internal/rpc"
 	"github.com/overweave/overweave/examples/weaver/internal/topology"
 	"github.com/overweave/overweave/examples/weaver/internal/trace"
 	"github.com/overweave/overweave/examples/weaver/internal/traffic"
@@ -25,6 +25,7 @@ import (
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/rpc"
 )
 
 // Config configures a [Service].
@@ -49,7 +50,7 @@ type Config struct {
 // Service answers diagnostic requests from this host's clients and from other peers.
 type Service struct {
 	cfg       Config
-	rpc       *rpc.Service
+	rpc       *daemonrpc.Service
 	agent     *trace.Agent
 	events    *events.Recorder
 	talks     *traffic.Talks
@@ -70,7 +71,7 @@ const sampleTime = 20 * time.Second
 
 // New returns a Service. It answers other peers only while [Service.Run] is running.
 func New(c Config) (*Service, error) {
-	service, err := rpc.New(c.Bus)
+	service, err := daemonrpc.New(c.Bus)
 	if err != nil {
 		return nil, err
 	}
@@ -86,11 +87,11 @@ func New(c Config) (*Service, error) {
 	s.collector = topology.NewCollector(c.Bus, service, func() []mesh.PeerStatus { return c.Overview().Router.Peers })
 	s.collector.Presence = func() []node.PeerPresence { return c.Overview().Presence }
 	s.idle = time.AfterFunc(sampleTime, s.talks.Close)
-	rpc.Handle(service, topology.Method, func(context.Context, peer.Name, struct{}) (any, error) { return s.Describe(), nil })
-	rpc.Handle(service, methodAbout, func(context.Context, peer.Name, struct{}) (any, error) {
+	rpc.Handle(service.Service, topology.Method, func(context.Context, peer.Name, struct{}) (any, error) { return s.Describe(), nil })
+	rpc.Handle(service.Service, methodAbout, func(context.Context, peer.Name, struct{}) (any, error) {
 		return about{Version: c.Version, Now: time.Now(), MTU: c.Overview().Bridge.MTU}, nil
 	})
-	rpc.Handle(service, methodReport, func(ctx context.Context, _ peer.Name, r reportRequest) (any, error) { return pack(s.files(ctx, r)) })
+	rpc.Handle(service.Service, methodReport, func(ctx context.Context, _ peer.Name, r reportRequest) (any, error) { return pack(s.files(ctx, r)) })
 	return s, nil
 }
 
@@ -125,7 +126,7 @@ func (s *Service) Run(ctx context.Context) error {
 }
 
 // RPC returns the service on which other peers send diagnostic requests. Add handlers before Run.
-func (s *Service) RPC() *rpc.Service { return s.rpc }
+func (s *Service) RPC() *daemonrpc.Service { return s.rpc }
 
 // Trace follows a packet from one container to another.
 func (s *Service) Trace(ctx context.Context, r trace.Request) (trace.Result, error) {

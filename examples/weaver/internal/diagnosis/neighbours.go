@@ -6,9 +6,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/examples/weaver/internal/rpc"
+	"github.com/overweave/overweave/examples/weaver/internal/daemonrpc"
 	"github.com/overweave/overweave/examples/weaver/internal/status"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/rpc"
 )
 
 // Neighbour holds the version, clock offset and MTU of a directly connected host.
@@ -46,7 +47,7 @@ func (s *Service) Neighbours(ctx context.Context) []Neighbour {
 			var a about
 			asked := time.Now()
 			if err := s.rpc.Call(ctx, c.Name, methodAbout, struct{}{}, &a); err != nil {
-				list[i].Silent = rpc.Silence(err)
+				list[i].Silent = daemonrpc.Silence(err)
 				return
 			}
 			list[i].Version, list[i].MTU = a.Version, a.MTU
@@ -61,7 +62,7 @@ func (s *Service) Neighbours(ctx context.Context) []Neighbour {
 	return list
 }
 
-// outage implements rpc.Service.Outage.
+// outage implements daemonrpc.Service.Outage.
 func (s *Service) outage(name peer.Name) string {
 	for _, c := range s.cfg.Overview().Router.Connections {
 		if c.Name == name && c.State == "relayed" {

@@ -8,7 +8,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/overweave/overweave/examples/weaver/internal/accesslabel"
-	"github.com/overweave/overweave/examples/weaver/internal/input"
+	"github.com/overweave/overweave/internal/format/input"
 )
 
 // routesLabel is the container label that selects the container's routes, like `weaver attach --routes`.

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/overweave/overweave/examples/weaver/internal/input"
+	"github.com/overweave/overweave/internal/format/input"
 )
 
 // The options with which a Docker network selects a network of the overlay.

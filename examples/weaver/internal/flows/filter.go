@@ -12,8 +12,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/fastdp/flowlog"
+	"github.com/overweave/overweave/internal/format/input"
 )
 
 // Limits on the records or edges in a result. An RPC response holds 5 MiB, and a record with long

@@ -12,9 +12,9 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/internal/engine/acl"
+	"github.com/overweave/overweave/internal/format/input"
 	named "github.com/overweave/overweave/ipam/network"
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/internal/rpc"
+	"github.com/overweave/overweave/examples/weaver/internal/daemonrpc"
 	"github.com/overweave/overweave/examples/weaver/internal/stall"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/host/device"
@@ -24,6 +24,7 @@ import (
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/rpc"
 )
 
 const (
@@ -241,7 +242,7 @@ func (r *run) testPeer(ctx context.Context, conn mesh.ConnStatus) {
 			if errors.Is(errOpen, errOutage) && result.Outcome == Lost { // the neighbour may only be stalled
 				result.Outcome = late
 			} else if errOpen != nil && result.Outcome == Lost { // a container may have a firewall of its own
-				result.Outcome, result.Reason = Skipped, rpc.Silence(errOpen)
+				result.Outcome, result.Reason = Skipped, daemonrpc.Silence(errOpen)
 			}
 			r.add(result)
 		})
@@ -269,7 +270,7 @@ func (r *run) openAt(ctx context.Context, host peer.Name) (e endpoint, asked tim
 				return e, asked, errOutage
 			}
 			return e, asked, rpc.ErrNoAnswer
-		case !errors.Is(err, rpc.ErrNoAnswer) || time.Since(asked) < rpc.AnswerTime:
+		case !errors.Is(err, rpc.ErrNoAnswer) || time.Since(asked) < daemonrpc.AnswerTime:
 			return e, asked, err
 		}
 	}

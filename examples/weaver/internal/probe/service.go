@@ -16,12 +16,13 @@ import (
 
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/internal/rpc"
+	"github.com/overweave/overweave/examples/weaver/internal/daemonrpc"
 	"github.com/overweave/overweave/examples/weaver/internal/stall"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/rpc"
 )
 
 const (
@@ -41,7 +42,7 @@ const (
 type Config struct {
 	Host         *hostnet.Host
 	Pools        func() overlayip.Pools
-	RPC          *rpc.Service // must not be running yet
+	RPC          *daemonrpc.Service // must not be running yet
 	Report       func() api.Report
 	Names        *dns.Table // nil if DNS is disabled
 	DockerBridge string
@@ -81,7 +82,7 @@ func New(c Config) *Service {
 			s.standIns <- addr
 		}
 	}
-	rpc.Handle(c.RPC, methodOpen, func(ctx context.Context, _ peer.Name, q openRequest) (any, error) {
+	rpc.Handle(c.RPC.Service, methodOpen, func(ctx context.Context, _ peer.Name, q openRequest) (any, error) {
 		report, joined := c.Report(), network.Network{}
 		if q.Network != "" {
 			list := joinedNetworks(report)
@@ -98,11 +99,11 @@ func New(c Config) *Service {
 		e.MTU = report.Bridge.MTU
 		return e, err
 	})
-	rpc.Handle(c.RPC, methodClose, func(_ context.Context, _ peer.Name, id string) (any, error) {
+	rpc.Handle(c.RPC.Service, methodClose, func(_ context.Context, _ peer.Name, id string) (any, error) {
 		s.closeProbe(id)
 		return nil, nil
 	})
-	rpc.Handle(c.RPC, methodRestricted, func(_ context.Context, _ peer.Name, addrs []netip.Addr) (any, error) {
+	rpc.Handle(c.RPC.Service, methodRestricted, func(_ context.Context, _ peer.Name, addrs []netip.Addr) (any, error) {
 		return hasInboundRules(c.Report(), addrs), nil
 	})
 	return s

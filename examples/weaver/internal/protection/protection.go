@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
+	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/mesh"
 )
 

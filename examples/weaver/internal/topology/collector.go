@@ -10,13 +10,14 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/examples/weaver/internal/rpc"
+	"github.com/overweave/overweave/examples/weaver/internal/daemonrpc"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/rpc"
 )
 
 // Method is the RPC method that returns a host's description.
@@ -70,7 +71,7 @@ type Collector struct {
 	Presence func() []node.PeerPresence
 
 	bus    gossip.Bus
-	rpc    *rpc.Service
+	rpc    *daemonrpc.Service
 	router func() []mesh.PeerStatus
 
 	mu       sync.Mutex // guards the fields below
@@ -93,7 +94,7 @@ type host struct {
 
 // NewCollector returns a Collector. The peers function must return the current topology of the
 // mesh.
-func NewCollector(bus gossip.Bus, service *rpc.Service, peers func() []mesh.PeerStatus) *Collector {
+func NewCollector(bus gossip.Bus, service *daemonrpc.Service, peers func() []mesh.PeerStatus) *Collector {
 	return &Collector{bus: bus, rpc: service, router: peers, hosts: map[peer.Name]*host{}}
 }
 
@@ -257,7 +258,7 @@ func (c *Collector) ask(ctx context.Context, m gossip.Member) {
 		description, err = normalize(description)
 	}
 	// A host behind a failed path is asked again without a pause, so that its recovery shows promptly.
-	silent := errors.Is(err, rpc.ErrUnsupported) || errors.Is(err, rpc.ErrNoAnswer) && (c.rpc.Outage == nil || c.rpc.Outage(m.Name) == "")
+	silent := errors.Is(err, rpc.ErrUnknownMethod) || errors.Is(err, rpc.ErrNoAnswer) && (c.rpc.Outage == nil || c.rpc.Outage(m.Name) == "")
 	if err != nil {
 		description = c.describeSilent(m, err)
 	}
@@ -295,7 +296,7 @@ func normalize(description json.RawMessage) ([]byte, error) {
 
 // describeSilent returns a description of a host that does not describe itself.
 func (c *Collector) describeSilent(m gossip.Member, err error) []byte {
-	h := Host{Peer: m.Name, Nickname: m.Nickname, Leaf: m.Leaf, Silent: rpc.Silence(err)}
+	h := Host{Peer: m.Name, Nickname: m.Nickname, Leaf: m.Leaf, Silent: daemonrpc.Silence(err)}
 	for _, p := range c.router() {
 		if p.Name != m.Name {
 			continue

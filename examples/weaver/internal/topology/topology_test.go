@@ -17,7 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/internal/rpc"
+	"github.com/overweave/overweave/examples/weaver/internal/daemonrpc"
 	"github.com/overweave/overweave/examples/weaver/internal/topology"
 	"github.com/overweave/overweave/examples/weaver/internal/traffic"
 	"github.com/overweave/overweave/mesh"
@@ -25,6 +25,7 @@ import (
 	"github.com/overweave/overweave/mesh/gossip/gossiptest"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/rpc"
 )
 
 // TestCollector watches three hosts: one that changes and leaves, and one that does not describe itself.
@@ -32,7 +33,7 @@ func TestCollector(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		bus := gossiptest.New(gossiptest.Config{})
 		nodes := map[peer.Name]*gossiptest.Node{}
-		services := map[peer.Name]*rpc.Service{}
+		services := map[peer.Name]*daemonrpc.Service{}
 		var mtu atomic.Int64
 		mtu.Store(1000)
 		for _, m := range []gossip.Member{{Name: 1}, {Name: 2, Nickname: "b"}, {Name: 3, Nickname: "old"}} {
@@ -40,10 +41,10 @@ func TestCollector(t *testing.T) {
 			if m.Name == 3 {
 				continue
 			}
-			s, err := rpc.New(nodes[m.Name])
+			s, err := daemonrpc.New(nodes[m.Name])
 			require.NoError(t, err)
 			services[m.Name] = s
-			rpc.Handle(s, topology.Method, func(context.Context, peer.Name, struct{}) (any, error) {
+			rpc.Handle(s.Service, topology.Method, func(context.Context, peer.Name, struct{}) (any, error) {
 				return topology.Host{Peer: m.Name, Nickname: m.Nickname, MTU: int(mtu.Load())}, nil
 			})
 		}
@@ -116,10 +117,10 @@ func TestCollectorFollowsOutages(t *testing.T) {
 		for name := peer.Name(cutOff); name <= size; name++ {
 			bus.Node(gossip.Member{Name: name}) // never answers
 		}
-		service, err := rpc.New(node)
+		service, err := daemonrpc.New(node)
 		require.NoError(t, err)
 		var askedSelf, timeouts, otherTimeouts atomic.Int64
-		rpc.Handle(service, topology.Method, func(context.Context, peer.Name, struct{}) (any, error) {
+		rpc.Handle(service.Service, topology.Method, func(context.Context, peer.Name, struct{}) (any, error) {
 			askedSelf.Add(1)
 			return topology.Host{Peer: self}, nil
 		})
@@ -162,9 +163,9 @@ func (b *pausingBus) Members() []gossip.Member {
 func TestReload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: 1})
-		service, err := rpc.New(node)
+		service, err := daemonrpc.New(node)
 		require.NoError(t, err)
-		rpc.Handle(service, topology.Method, func(context.Context, peer.Name, struct{}) (any, error) { return topology.Host{Peer: 1}, nil })
+		rpc.Handle(service.Service, topology.Method, func(context.Context, peer.Name, struct{}) (any, error) { return topology.Host{Peer: 1}, nil })
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
 		c := topology.NewCollector(&pausingBus{Bus: node, pause: func() { cancel(); <-ended }}, service, nil)

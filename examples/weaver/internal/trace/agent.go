@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/daemonrpc"
 	"github.com/overweave/overweave/examples/weaver/internal/match"
-	"github.com/overweave/overweave/examples/weaver/internal/rpc"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/internal/compose/overlayip"
@@ -21,13 +21,14 @@ import (
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/rpc"
 )
 
 // Config configures an [Agent]. All fields except Policies, Log, Resolve, AwaitCaptures, Decide and GuardedPeerPort
 // are required.
 type Config struct {
 	Bus      gossip.Bus
-	RPC      *rpc.Service
+	RPC      *daemonrpc.Service
 	Report   func() api.Report
 	Switch   *overlay.Switch
 	Policies *enforce.Enforcer // nil if none are enforced
@@ -73,10 +74,10 @@ func NewAgent(c Config) *Agent {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
 	a := &Agent{Config: c, watches: map[uint64]*watch{}}
-	rpc.Handle(c.RPC, methodFind, func(_ context.Context, _ peer.Name, text string) (any, error) {
+	rpc.Handle(c.RPC.Service, methodFind, func(_ context.Context, _ peer.Name, text string) (any, error) {
 		return a.find(text, match.ForPeer), nil
 	})
-	rpc.Handle(c.RPC, methodWatch, func(ctx context.Context, _ peer.Name, r watchRequest) (any, error) {
+	rpc.Handle(c.RPC.Service, methodWatch, func(ctx context.Context, _ peer.Name, r watchRequest) (any, error) {
 		reply, err := a.watch(r)
 		if err == nil && c.AwaitCaptures != nil {
 			c.AwaitCaptures(ctx)
@@ -84,8 +85,8 @@ func NewAgent(c Config) *Agent {
 		}
 		return reply, err
 	})
-	rpc.Handle(c.RPC, methodProbe, func(ctx context.Context, _ peer.Name, r watchRequest) (any, error) { return a.probe(ctx, r) })
-	rpc.Handle(c.RPC, methodSeen, func(_ context.Context, _ peer.Name, r seenRequest) (any, error) { return a.seen(r) })
+	rpc.Handle(c.RPC.Service, methodProbe, func(ctx context.Context, _ peer.Name, r watchRequest) (any, error) { return a.probe(ctx, r) })
+	rpc.Handle(c.RPC.Service, methodSeen, func(_ context.Context, _ peer.Name, r seenRequest) (any, error) { return a.seen(r) })
 	return a
 }
 

@@ -9,10 +9,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/internal/rpc"
+	"github.com/overweave/overweave/examples/weaver/internal/daemonrpc"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/gossip/gossiptest"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/rpc"
 )
 
 // TestLocateOnOlderPeer uses a peer that answers as release 0.5 does, which ignores the end of a name.
@@ -24,16 +25,16 @@ func TestLocateOnOlderPeer(t *testing.T) {
 		wrong := map[string]Endpoint{"web.nonsense": web, "alias.nonsense": web, "db.shop.nonsense": db}
 
 		network := gossiptest.New(gossiptest.Config{})
-		start := func(name peer.Name) (gossip.Bus, *rpc.Service) {
+		start := func(name peer.Name) (gossip.Bus, *daemonrpc.Service) {
 			bus := network.Node(gossip.Member{Name: name, UID: 1})
-			calls, err := rpc.New(bus)
+			calls, err := daemonrpc.New(bus)
 			require.NoError(t, err)
 			go func() { _ = calls.Run(t.Context()) }()
 			return bus, calls
 		}
 		bus, calls := start(1)
 		_, older := start(2)
-		rpc.Handle(older, methodFind, func(_ context.Context, _ peer.Name, text string) (any, error) {
+		rpc.Handle(older.Service, methodFind, func(_ context.Context, _ peer.Name, text string) (any, error) {
 			if e, ok := right[text]; ok {
 				return []Endpoint{e}, nil
 			}

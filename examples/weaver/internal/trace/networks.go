@@ -4,7 +4,7 @@ import (
 	"context"
 	"strings"
 
-	"github.com/overweave/overweave/examples/weaver/internal/input"
+	"github.com/overweave/overweave/internal/format/input"
 )
 
 // locateFrom is like locate, but looks for a short name in the sender's named network first, as DNS does.

@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/internal/capture"
-	"github.com/overweave/overweave/examples/weaver/internal/input"
+	"github.com/overweave/overweave/examples/weaver/internal/daemonrpc"
 	"github.com/overweave/overweave/examples/weaver/internal/match"
-	"github.com/overweave/overweave/examples/weaver/internal/rpc"
 	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -201,7 +201,7 @@ func (t *run) follow(ctx context.Context) {
 			ahead := (reply.Received.Sub(asked) + time.Until(reply.Sent)) / 2 // as in NTP
 			t.hosts = append(t.hosts, watchedHost{len(t.result.Hops), at, ahead})
 		} else {
-			hop.Silent = rpc.Silence(err)
+			hop.Silent = daemonrpc.Silence(err)
 			if at != t.result.To.Peer {
 				reply.Next = t.result.To.Peer // hosts between them are not known
 			}

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/internal/capture"
-	"github.com/overweave/overweave/examples/weaver/internal/rpc"
+	"github.com/overweave/overweave/examples/weaver/internal/daemonrpc"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/gossip/gossiptest"
 	"github.com/overweave/overweave/mesh/peer"
@@ -20,7 +20,7 @@ import (
 func TestLiveTraceFollowsNewPacket(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		self := peer.MustParse("0a:00:00:00:00:01")
-		calls, err := rpc.New(gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: self, UID: 1}))
+		calls, err := daemonrpc.New(gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: self, UID: 1}))
 		require.NoError(t, err)
 		go func() { _ = calls.Run(t.Context()) }()
 		agent := NewAgent(Config{RPC: calls})

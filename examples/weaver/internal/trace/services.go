@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/internal/engine/dnsalias"
+	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/ipam/network"
 )
 

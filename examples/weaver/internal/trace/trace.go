@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/internal/capture"
-	"github.com/overweave/overweave/examples/weaver/internal/input"
+	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )

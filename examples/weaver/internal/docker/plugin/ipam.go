@@ -11,7 +11,8 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/accesslabel"
 	"github.com/overweave/overweave/examples/weaver/internal/driveropt"
-	"github.com/overweave/overweave/examples/weaver/internal/input"
+	"github.com/overweave/overweave/examples/weaver/internal/userinput"
+	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/ipam"
 )
 
@@ -152,7 +153,7 @@ func (d *driver) requestPool(ctx context.Context, r poolRequest) (any, error) {
 		return nil, fmt.Errorf("the default subnet %s overlaps a route or a DNS server of this host; pass --subnet %[1]s to use it anyway", standard)
 	}
 	if r.Pool != "" {
-		if p.subnet, err = input.AnySubnet(r.Pool); err != nil {
+		if p.subnet, err = userinput.AnySubnet(r.Pool); err != nil {
 			return nil, err
 		}
 	} else if p.network == "" {
@@ -166,7 +167,7 @@ func (d *driver) requestPool(ctx context.Context, r poolRequest) (any, error) {
 	}
 	p.within = p.subnet
 	if r.SubPool != "" {
-		if p.within, err = input.AnySubnet(r.SubPool); err != nil {
+		if p.within, err = userinput.AnySubnet(r.SubPool); err != nil {
 			return nil, err
 		}
 		if !p.subnet.Contains(p.within.Addr()) || p.within.Bits() < p.subnet.Bits() {

@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"strings"
 
-	"github.com/overweave/overweave/examples/weaver/internal/input"
+	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 )
 
 // Addresses are the addresses that a container asks for.
@@ -45,9 +45,9 @@ func Wanted(networkMode string, env []string, byDefault bool) (a Addresses, ok b
 		switch {
 		case subnet == "default" && isSubnet:
 		case isSubnet:
-			p, err = input.AnySubnet(subnet)
+			p, err = userinput.AnySubnet(subnet)
 		default:
-			p, err = input.AnyAddress(strings.TrimPrefix(word, "ip:"), netip.Prefix{})
+			p, err = userinput.AnyAddress(strings.TrimPrefix(word, "ip:"), netip.Prefix{})
 		}
 		if err != nil {
 			return a, false, fmt.Errorf("%s%s: %w", variable, text, err)

@@ -17,7 +17,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/diagnosis"
 	"github.com/overweave/overweave/examples/weaver/internal/events"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
-	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/inspect"
 	"github.com/overweave/overweave/examples/weaver/internal/probe"
 	"github.com/overweave/overweave/examples/weaver/internal/status"
@@ -39,8 +38,8 @@ type Config struct {
 
 // AddFlags defines the feature's flags of the launch command, which set c.
 func (c *Config) AddFlags(s *userinput.FlagSet) {
-	userinput.Var(s, &c.UIAddr, "ui-addr", "", "serve the topology page at this loopback host:port; 'weaver ui' prints its URL", input.HostPort)
-	userinput.Var(s, &c.MetricsAddr, "metrics-addr", "", "serve metrics at this host:port, in addition to the control socket", input.HostPort)
+	userinput.Var(s, &c.UIAddr, "ui-addr", "", "serve the topology page at this loopback host:port; 'weaver ui' prints its URL", userinput.HostPort)
+	userinput.Var(s, &c.MetricsAddr, "metrics-addr", "", "serve metrics at this host:port, in addition to the control socket", userinput.HostPort)
 }
 
 type tracer = func(context.Context, trace.Request) (trace.Result, error)

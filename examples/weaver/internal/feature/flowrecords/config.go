@@ -9,9 +9,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/internal/format/input"
 )
 
 // ipfixPort is the port that IANA has assigned to IPFIX.
@@ -56,7 +56,7 @@ func parseCollector(text string) (string, error) {
 	} else if !strings.Contains(text, ":") {
 		text += ":" + ipfixPort
 	}
-	address, err := input.HostPort(text)
+	address, err := userinput.HostPort(text)
 	if err != nil {
 		return "", err
 	}

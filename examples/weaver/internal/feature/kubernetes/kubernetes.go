@@ -11,13 +11,13 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
-	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/examples/weaver/policy/kube"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/engine/group"
+	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/internal/host/tchook"
 	"github.com/overweave/overweave/ipam"
 )

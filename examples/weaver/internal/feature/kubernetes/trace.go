@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"net/netip"
 
-	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/trace"
 	"github.com/overweave/overweave/examples/weaver/policy"
+	"github.com/overweave/overweave/internal/format/input"
 )
 
 // Tracer runs a trace.

@@ -10,10 +10,10 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
-	"github.com/overweave/overweave/examples/weaver/internal/input"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/examples/weaver/internal/weaveapi"
 	"github.com/overweave/overweave/internal/engine/group"
+	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/mesh"
 )
 
@@ -40,8 +40,8 @@ type Config struct {
 func (c *Config) AddFlags(s *userinput.FlagSet) {
 	userinput.Var(s, &c.Import, "import", ImportAuto, "Weave Net 2.8 data file from which a new peer imports its name and addresses; empty disables the import", input.Text)
 	s.BoolVar(&c.Replace, "replace-weave-net", false, "if Weave Net is running on this host, prepare to start, kill it, and take its place")
-	userinput.Var(s, &c.Addr, "weave-addr", "", "serve Weave Net's API to root at this loopback host:port; other users get only /status, /ready and /metrics", input.HostPort)
-	userinput.Var(s, &c.StatusAddr, "status-addr", "", "serve the status and metrics in Weave Net's format at this host:port", input.HostPort)
+	userinput.Var(s, &c.Addr, "weave-addr", "", "serve Weave Net's API to root at this loopback host:port; other users get only /status, /ready and /metrics", userinput.HostPort)
+	userinput.Var(s, &c.StatusAddr, "status-addr", "", "serve the status and metrics in Weave Net's format at this host:port", userinput.HostPort)
 }
 
 // Feature implements [core.Feature].

@@ -10,13 +10,14 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/overweave/overweave/examples/weaver/internal/daemonrpc"
 	"github.com/overweave/overweave/examples/weaver/internal/events"
-	"github.com/overweave/overweave/examples/weaver/internal/rpc"
 	"github.com/overweave/overweave/examples/weaver/internal/topology"
 	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/rpc"
 	"github.com/overweave/overweave/sleeve"
 )
 
@@ -37,7 +38,7 @@ type Observer struct {
 	sleeve    *sleeve.Overlay
 	sw        *overlay.Switch
 	router    *mesh.Router
-	rpc       *rpc.Service
+	rpc       *daemonrpc.Service
 	collector *topology.Collector
 	events    *events.Recorder
 }
@@ -65,12 +66,12 @@ func New(c Config) (*Observer, error) {
 	if err != nil {
 		return nil, err
 	}
-	if o.rpc, err = rpc.New(o.router); err != nil {
+	if o.rpc, err = daemonrpc.New(o.router); err != nil {
 		return nil, err
 	}
 	o.collector = topology.NewCollector(o.router, o.rpc, func() []mesh.PeerStatus { return o.router.Status().Peers })
 	o.events = events.NewRecorder(o.state)
-	rpc.Handle(o.rpc, topology.Method, func(context.Context, peer.Name, struct{}) (any, error) {
+	rpc.Handle(o.rpc.Service, topology.Method, func(context.Context, peer.Name, struct{}) (any, error) {
 		st := o.router.Status()
 		return topology.Host{Peer: st.Name, Nickname: st.Nickname, Problems: st.Problems, Links: topology.Links(st.Connections, nil)}, nil
 	})

@@ -1,5 +1,4 @@
-// Package control opens the daemon's control socket and receives file descriptors on it.
-package control
+package httpapi
 
 import (
 	"fmt"
@@ -10,9 +9,9 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/listeners"
 )
 
-// Listen opens the control socket at an absolute path or at host:port. A Unix socket is accessible
+// ListenControl opens the control socket at an absolute path or at host:port. A Unix socket is accessible
 // only to its owner, and replaces a stale socket left by a crashed daemon.
-func Listen(address string) (net.Listener, error) {
+func ListenControl(address string) (net.Listener, error) {
 	if !filepath.IsAbs(address) {
 		l, err := net.Listen("tcp", address)
 		if err != nil {

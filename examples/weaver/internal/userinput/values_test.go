@@ -1,4 +1,4 @@
-package input
+package userinput
 
 import (
 	"net/netip"
@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -32,7 +33,7 @@ func TestTrim(t *testing.T) {
 		"": "", "a": "a", " a\r\n": "a", "\uFEFFa": "a", "a\u200b": "a", "\u00a0a": "a", `"a"`: "a", "' a '": "a", `"a'`: `"a'`, `"`: `"`,
 		"a b": "a b", `""`: "",
 	} {
-		require.Equal(t, want, Trim(text), "%q", text)
+		require.Equal(t, want, input.Trim(text), "%q", text)
 	}
 }
 
@@ -40,21 +41,21 @@ func TestList(t *testing.T) {
 	for text, want := range map[string][]string{
 		"": nil, ",": nil, "a": {"a"}, "a,b": {"a", "b"}, "a, b": {"a", "b"}, "a b": {"a", "b"}, " a ,, b,\n": {"a", "b"}, `"a","b"`: {"a", "b"},
 	} {
-		require.Equal(t, want, List(text), "%q", text)
+		require.Equal(t, want, input.List(text), "%q", text)
 	}
-	require.Equal(t, []string{"a", "b", "c"}, List("a, b", "c"))
+	require.Equal(t, []string{"a", "b", "c"}, input.List("a, b", "c"))
 }
 
 func TestTexts(t *testing.T) {
-	requireAll(t, Text, itself, map[string]string{"host 1\n": "host 1", "a\nb": "!control character", "a\x1b[1m": "!control character"})
+	requireAll(t, input.Text, itself, map[string]string{"host 1\n": "host 1", "a\nb": "!control character", "a\x1b[1m": "!control character"})
 	choice := func(s string) (string, error) { return Choice(s, "one", "two") }
 	requireAll(t, choice, itself, map[string]string{"one": "one", " TWO ": "two", "three": `!unknown value "three" (valid: one, two)`, "": "!unknown value"})
-	requireAll(t, HostName, itself, map[string]string{
+	requireAll(t, input.HostName, itself, map[string]string{
 		"web": "web", "/web": "web", " /web\n": "web", "web_1-a": "web_1-a", "web.weave.local.": "web.weave.local.", "Web": "Web", "büro": "büro",
 		"my web": "!host name", "": "!host name", "/": "!host name", "a/b": "!host name", "web;": "!host name", "web\x00": "!host name",
 	})
 	requireAll(t, Domain, itself, map[string]string{"weave.local.": "weave.local.", ".weave.local": "weave.local", "weave local": "!host name"})
-	requireAll(t, DeviceName, itself, map[string]string{
+	requireAll(t, input.DeviceName, itself, map[string]string{
 		"weave": "weave", " eth1 ": "eth1", "br-0.100": "br-0.100", "": "!interface name", "a/b": "!interface name", "a b": "!interface name",
 		"eth0:1": "!interface name", "..": "!interface name", "sixteen-bytes-xx": "!1 to 15 bytes",
 	})
@@ -70,7 +71,7 @@ func TestAddresses(t *testing.T) {
 		"10.0.0.0/8": "10.0.0.0/8", "10.1.2.3/8": "10.0.0.0/8", "10.1.2.3": "10.1.2.3/32", "[fd00::1]": "fd00::1/128", "fd00::1/64": "fd00::/64",
 		"here": "!CIDR", "10.0.0.0/33": "!CIDR", "fe80::1%eth0": "!CIDR",
 	})
-	requireAll(t, Addr, netip.Addr.String, map[string]string{
+	requireAll(t, input.Addr, netip.Addr.String, map[string]string{
 		"10.0.0.1": "10.0.0.1", "[fd00::1]": "fd00::1", "::ffff:10.0.0.1": "10.0.0.1", "fe80::1%eth0": "fe80::1%eth0", "[fd00::1": "!invalid IP address",
 		"10.0.0.1:80": "!invalid IP address", "host": "!invalid IP address",
 	})
@@ -93,7 +94,7 @@ func TestPeers(t *testing.T) {
 		"0a:00:00:00:00:01": "0a:00:00:00:00:01", "0A-00-00-00-00-01": "0a:00:00:00:00:01", "0a00.0000.0001": "0a:00:00:00:00:01",
 		" 0A::1 ": "0a:00:00:00:00:01", "me": "!six hex groups", "0a:00:00:00:00:00:00:01": "!six hex groups", "0:0:0:0:0:0": "!all zeros", "01::1": "!multicast address",
 	})
-	requireAll(t, Target, itself, map[string]string{
+	requireAll(t, input.Target, itself, map[string]string{
 		"10.0.0.1": "10.0.0.1", " Host-1 ": "host-1", "HOST:6783": "host:6783", "[fd00::1]": "fd00::1", "[FD00::1]:6783": "[fd00::1]:6783",
 		"fe80::1%Eth0": "fe80::1%Eth0", "http://host": "!invalid peer address", "": "!invalid peer address", "0.0.0.0": "!not a unicast",
 		"224.0.0.1:6783": "!not a unicast", "a:b:c": "!invalid peer address", "--min-security": "!looks like a flag",
@@ -110,7 +111,7 @@ func FuzzInput(f *testing.F) {
 			return
 		}
 		for name, read := range map[string]func(string) (string, error){
-			"host name": HostName, "device": DeviceName, "target": Target, "host:port": HostPort,
+			"host name": input.HostName, "device": input.DeviceName, "target": input.Target, "host:port": HostPort,
 			"subnet":  func(s string) (string, error) { p, err := Subnet(s); return p.String(), err },
 			"network": func(s string) (string, error) { p, err := Network(s); return p.String(), err },
 			"peer":    func(s string) (string, error) { p, err := PeerName(s); return p.String(), err },

@@ -1,4 +1,4 @@
-package control
+package httpapi
 
 import (
 	"fmt"
@@ -41,12 +41,12 @@ func TestControlSocket(t *testing.T) {
 // TestLongSocketPath checks that the error names the cause, and that a path works if it is shortened as the error says.
 func TestLongSocketPath(t *testing.T) {
 	path := filepath.Join(labtest.TempDir(t), strings.Repeat("s", 120))
-	_, err := Listen(path)
+	_, err := ListenControl(path)
 	require.Error(t, err)
 	var excess int
 	_, err = fmt.Sscanf(strings.TrimPrefix(err.Error(), "control socket "+path), ": the path is %d bytes too long", &excess)
 	require.NoError(t, err)
-	l, err := Listen(path[:len(path)-excess])
+	l, err := ListenControl(path[:len(path)-excess])
 	require.NoError(t, err)
 	require.NoError(t, l.Close())
 }

@@ -1,4 +1,4 @@
-package control
+package httpapi
 
 import (
 	"context"
@@ -65,15 +65,15 @@ func (c *fileConn) Close() error {
 
 type connKey struct{}
 
-// WithConn stores the connection in the context, where [File] finds it. Use it as
+// WithConn stores the connection in the context, where [SentFile] finds it. Use it as
 // [net/http.Server.ConnContext].
 func WithConn(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, c)
 }
 
-// File returns the file descriptor that the client passed on the request's connection, or nil if it
+// SentFile returns the file descriptor that the client passed on the request's connection, or nil if it
 // passed none. The file stays open until the connection closes.
-func File(ctx context.Context) *os.File {
+func SentFile(ctx context.Context) *os.File {
 	c, ok := ctx.Value(connKey{}).(*fileConn)
 	if !ok {
 		return nil

@@ -1,4 +1,4 @@
-package input
+package userinput
 
 import (
 	"fmt"
@@ -12,7 +12,7 @@ import (
 
 // Subnet parses an IPv4 subnet for address allocation.
 func Subnet(s string) (netip.Prefix, error) {
-	s = Trim(s)
+	s = input.Trim(s)
 	p, err := netip.ParsePrefix(s)
 	switch {
 	case err != nil || !p.Addr().Is4():
@@ -30,9 +30,11 @@ const smallestSubnet6 = 64
 
 // AnySubnet is like [Subnet], but also accepts an IPv6 subnet.
 func AnySubnet(s string) (netip.Prefix, error) {
-	if s = Trim(s); !strings.Contains(s, ":") {
+	s = input.Trim(s)
+	if !strings.Contains(s, ":") {
 		return Subnet(s)
 	}
+
 	p, err := netip.ParsePrefix(s)
 	switch {
 	case err != nil:
@@ -47,11 +49,13 @@ func AnySubnet(s string) (netip.Prefix, error) {
 
 // AnyAddress is like [Address], but also accepts an IPv6 address.
 func AnyAddress(s string, subnet netip.Prefix) (netip.Prefix, error) {
-	if s = Trim(s); !strings.Contains(s, ":") {
+	s = input.Trim(s)
+	if !strings.Contains(s, ":") {
 		return Address(s, subnet)
 	}
+
 	p, err := netip.ParsePrefix(s)
-	if addr, bare := Addr(s); bare == nil && subnet.Contains(addr) {
+	if addr, bare := input.Addr(s); bare == nil && subnet.Contains(addr) {
 		p, err = netip.PrefixFrom(addr, subnet.Bits()), nil
 	}
 	switch {
@@ -65,8 +69,8 @@ func AnyAddress(s string, subnet netip.Prefix) (netip.Prefix, error) {
 
 // Network parses a CIDR or a single IP address, and returns it as a masked prefix.
 func Network(s string) (netip.Prefix, error) {
-	s = Trim(s)
-	if addr, err := Addr(s); err == nil && addr.Zone() == "" {
+	s = input.Trim(s)
+	if addr, err := input.Addr(s); err == nil && addr.Zone() == "" {
 		return netip.PrefixFrom(addr, addr.BitLen()), nil
 	}
 	p, err := netip.ParsePrefix(s)
@@ -76,13 +80,10 @@ func Network(s string) (netip.Prefix, error) {
 	return p.Masked(), nil
 }
 
-// Addr parses an IP address, optionally in brackets.
-func Addr(s string) (netip.Addr, error) { return input.Addr(s) }
-
 // Address parses a container's IPv4 address. The prefix length may be omitted if the address is in
 // subnet, in which case the subnet's prefix length is used.
 func Address(s string, subnet netip.Prefix) (netip.Prefix, error) {
-	s = Trim(s)
+	s = input.Trim(s)
 	p, err := netip.ParsePrefix(s)
 	if addr, bare := netip.ParseAddr(s); bare == nil && subnet.Contains(addr) {
 		p, err = netip.PrefixFrom(addr, subnet.Bits()), nil
@@ -90,33 +91,25 @@ func Address(s string, subnet netip.Prefix) (netip.Prefix, error) {
 	if err != nil || !p.Addr().Is4() {
 		return netip.Prefix{}, fmt.Errorf("invalid address %q: want an IPv4 address with a prefix length, such as 10.32.0.5/12", s)
 	}
-	return p, CheckAddress(p)
+	return p, input.CheckAddress(p)
 }
-
-// CheckAddress returns an error for IPv4 addresses that a container cannot have, including the network and the broadcast address
-// of a subnet. It accepts other address families, which the allocator checks.
-func CheckAddress(p netip.Prefix) error { return input.CheckAddress(p) }
 
 // AddrPort parses an IP address with an optional port. If the port is omitted, the port argument is
 // used.
 func AddrPort(s string, port uint16) (netip.AddrPort, error) {
-	s = Trim(s)
+	s = input.Trim(s)
 	if ap, err := netip.ParseAddrPort(s); err == nil {
 		return ap, nil
 	}
-	if addr, err := Addr(s); err == nil {
+	if addr, err := input.Addr(s); err == nil {
 		return netip.AddrPortFrom(addr, port), nil
 	}
 	return netip.AddrPort{}, fmt.Errorf("invalid IP address or port %q (example: 0.0.0.0:%d)", s, port)
 }
 
-// CheckPeerName returns an error if the name is a multicast MAC address. The peer's name is the MAC address of the bridge, which
-// must be a unicast address.
-func CheckPeerName(name peer.Name) error { return input.CheckPeerName(name) }
-
 // PeerName parses a peer name in any common MAC address notation.
 func PeerName(s string) (peer.Name, error) {
-	s = Trim(s)
+	s = input.Trim(s)
 	if mac, err := net.ParseMAC(s); err == nil && len(mac) == peer.NameSize {
 		s = mac.String()
 	}
@@ -124,16 +117,12 @@ func PeerName(s string) (peer.Name, error) {
 	if err != nil {
 		return 0, err
 	}
-	return name, CheckPeerName(name)
+	return name, input.CheckPeerName(name)
 }
-
-// Target parses a peer's address, given as host or host:port. In the result, host names are in
-// lower case, and an IPv6 address has brackets only if a port follows.
-func Target(s string) (string, error) { return input.Target(s) }
 
 // HostPort parses a listen address: host:port, where host is optional.
 func HostPort(s string) (string, error) {
-	s = Trim(s)
+	s = input.Trim(s)
 	if _, _, err := net.SplitHostPort(s); err != nil {
 		return "", fmt.Errorf("invalid address %q: want host:port", s)
 	}

@@ -1,4 +1,4 @@
-package rpc
+package daemonrpc
 
 import (
 	"context"
@@ -10,7 +10,7 @@ import (
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/gossip/gossiptest"
 	"github.com/overweave/overweave/mesh/peer"
-	meshrpc "github.com/overweave/overweave/mesh/rpc"
+	"github.com/overweave/overweave/mesh/rpc"
 )
 
 func TestCall(t *testing.T) {
@@ -18,10 +18,10 @@ func TestCall(t *testing.T) {
 		bus := gossiptest.New(gossiptest.Config{})
 		a, err := New(bus.Node(gossip.Member{Name: 1}))
 		require.NoError(t, err)
-		b, err := meshrpc.New(meshrpc.Config{Bus: bus.Node(gossip.Member{Name: 2, Nickname: "b"}), Channel: "weaver-rpc"})
+		b, err := rpc.New(rpc.Config{Bus: bus.Node(gossip.Member{Name: 2, Nickname: "b"}), Channel: "weaver-rpc"})
 		require.NoError(t, err)
 		bus.Node(gossip.Member{Name: 3})
-		meshrpc.Handle(b, "double", func(_ context.Context, _ peer.Name, n int) (int, error) { return 2 * n, nil })
+		rpc.Handle(b, "double", func(_ context.Context, _ peer.Name, n int) (int, error) { return 2 * n, nil })
 		go func() { _ = bus.Run(t.Context()) }()
 		go func() { _ = b.Run(t.Context()) }()
 		synctest.Wait()
@@ -30,12 +30,12 @@ func TestCall(t *testing.T) {
 		require.NoError(t, a.Call(t.Context(), 2, "double", 21, &out))
 		require.Equal(t, 42, out)
 		err = a.Call(t.Context(), 2, "halve", 21, &out)
-		require.ErrorIs(t, err, ErrUnsupported)
-		require.EqualError(t, err, "b: the peer's version does not support this request")
+		require.ErrorIs(t, err, rpc.ErrUnknownMethod)
+		require.Equal(t, "cannot report: it does not support the request", Silence(err))
 
 		a.Outage = func(peer.Name) string { return "the link is down" }
 		err = a.Call(t.Context(), 3, "double", 21, &out)
-		require.ErrorIs(t, err, ErrNoAnswer)
+		require.ErrorIs(t, err, rpc.ErrNoAnswer)
 		require.Equal(t, "cannot report: the link is down", Silence(err))
 	})
 }
