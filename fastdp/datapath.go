@@ -79,8 +79,7 @@ func (d *Datapath) Run(ctx context.Context) error {
 // true at most one round trip after the direct path to the peer has stopped working. It becomes false within
 // 0.7 s after the peer's host has failed, and when the tunnel is removed; see [Config.Hold].
 //
-// The result is always false for a peer without a direct tunnel, for Weave Net, and for Overweave 0.6
-// and earlier.
+// The result is always false for a peer without a direct tunnel, and for Weave Net.
 func (d *Datapath) Forwards(name peer.Name) bool {
 	e, ok := d.translator.Entry(name)
 	return ok && e.State == paths.Up

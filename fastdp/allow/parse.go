@@ -23,7 +23,7 @@ var (
 
 	allAddresses = []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)}
 
-	// hostStandIn is how nodes write [Host] for the releases that do not know that peer.
+	// hostStandIn is how nodes write [Host] in their files and messages.
 	hostStandIn = netip.MustParsePrefix("ff00::686f:7374/128")
 )
 
@@ -36,8 +36,8 @@ var (
 // The word "@refuse", beside the rules or beside "none", sets [List.Refuse]. The reserved address ff00::686f:7374 is
 // another spelling of [Host], which nodes use in their files and messages.
 //
-// Letter case does not matter, and an error names the invalid rule. Parse accepts the text form of every list that an
-// earlier release has accepted. A node applies [List.CheckNew] too. Show [List.Warnings] to whoever has typed the text.
+// Letter case does not matter, and an error names the invalid rule. Parse accepts the text form of every list that a
+// node may have stored. A node applies [List.CheckNew] too. Show [List.Warnings] to whoever has typed the text.
 func Parse(text string) (*List, error) {
 	if len(text) > maxText {
 		return nil, errTooMany

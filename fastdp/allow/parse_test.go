@@ -146,7 +146,7 @@ func TestParseErrors(t *testing.T) {
 	}
 }
 
-// slips maps the texts that release 0.6 may have stored to a part of their warning.
+// slips maps the faulty texts that a state file may hold to a part of their warning.
 var slips = map[string]string{
 	"host:80":                  `write "@host"`,
 	"db:53/tcp,udp":            `"udp" is for a workload called udp; write a protocol after a peer`,

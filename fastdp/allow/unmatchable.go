@@ -10,7 +10,7 @@ import (
 // CheckNew returns an error for the first rule that can never match, such as "udp" in "db:53/tcp,udp". The error has
 // the right spelling. A name that no workload has yet is no error.
 //
-// Earlier releases have accepted such rules, so CheckNew skips the rules that previous has too. Either list may be nil.
+// A stored list may have such rules, so CheckNew skips the rules that previous has too. Either list may be nil.
 func (l *List) CheckNew(previous *List) error {
 	if l == nil {
 		return nil

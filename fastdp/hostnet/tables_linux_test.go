@@ -57,7 +57,7 @@ func startBusyHost(t *testing.T) *hostnet.Host {
 	return h
 }
 
-// TestRuleset records all rules of a Host. Earlier releases read some of them after a rollback, so review
+// TestRuleset records all rules of a Host. The last release reads some of them after a rollback, so review
 // every difference before running the test with -update.
 func TestRuleset(t *testing.T) {
 	if !labtest.RequireQuietKernel(t, lab.NFTables) {

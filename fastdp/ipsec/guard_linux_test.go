@@ -46,8 +46,8 @@ func TestKernelQuotesNothing(t *testing.T) {
 	}
 }
 
-// Release 0.5 removes the policies of a tunnel, but does not know the policy that blocks ICMP errors.
-func TestKernelResetAfterRollback(t *testing.T) {
+// Reset removes the policy that blocks ICMP errors even if the policies of the tunnel port are already gone.
+func TestKernelResetRemovesLastPolicy(t *testing.T) {
 	if !labtest.RequireKernel(t, lab.ESP) {
 		return
 	}

@@ -33,7 +33,8 @@ func (r *revalidator) adopt(ctx context.Context) error {
 		r.flows.Adopt(k, actions, f.Stats, now)
 		adopted = append(adopted, k)
 		tunnels = append(tunnels, r.remnants(k, actions)...)
-		// The flows of earlier releases do not clear the packet mark, and a busy flow never expires.
+
+		// After a crash, a flow may still report its frames to a socket that is closed.
 		if len(f.Actions) != len(translate.Encode(actions)) {
 			r.writer.replace(k, f.UFID, actions)
 		}

@@ -14,7 +14,7 @@ import (
 // the flow becomes busy. The kernel forwards the frames whether or not anybody reads the reports.
 //
 // A driver that stops removes the action from all flows. Otherwise the kernel would copy every frame of a
-// resumed stream in vain, and after a rollback release 0.4 would delete the flows instead of adopting them.
+// resumed stream in vain.
 //
 // A driver that crashes cannot do that. The reports therefore have their own socket, which closes with the
 // process, so that they cannot displace the frames that wait for the next driver. In a full mesh, a meter also

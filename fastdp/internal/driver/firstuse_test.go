@@ -33,7 +33,6 @@ func (r *bench) reportingFlows() (n int) {
 	return n
 }
 
-// Release 0.4 does not adopt a flow that reports its frames.
 func TestNoReportsBetweenRuns(t *testing.T) {
 	bubble(t, func(t *testing.T, r *bench) {
 		r.stop()

@@ -34,7 +34,7 @@ func (s *instance) planStandby(ctx context.Context) {
 			break
 		}
 		if len(actions) > 0 && len(actions) <= translate.MaxActions {
-			plan[k] = withoutHops(actions)
+			plan[k] = actions
 		}
 	}
 	if ctx.Err() == nil {
@@ -52,7 +52,6 @@ func (s *instance) installStandby(ctx context.Context) error {
 	s.stopping.Store(true)
 	for _, k := range s.flows.Keys() {
 		w.dropEvicted(k)
-		w.dropHops(k)
 		w.updateReport(k)
 		if err := w.flushFull(ctx); err != nil {
 			return err

@@ -447,36 +447,6 @@ func TestAdopt(t *testing.T) {
 	})
 }
 
-// TestAdoptedFlowsClearMarks starts with flows as earlier releases wrote them, which keep the packet mark.
-func TestAdoptedFlowsClearMarks(t *testing.T) {
-	bubble(t, func(t *testing.T, r *bench) {
-		r.Mesh()
-		r.MissFromB(translate.NewVNI(testbed.ID(testbed.NameB), testbed.ID(testbed.Self)), testbed.Here1, testbed.AtB)
-		r.Miss("a", testbed.AtB, testbed.Here1)
-		r.Settle()
-		r.stop()
-		clearing := func() (flows []odp.Flow) {
-			for f, err := range r.Conn.Flows(t.Context(), r.Index(), odp.DumpOptions{}) {
-				require.NoError(t, err)
-				if len(f.Actions) > 0 && f.Actions[0] == odp.Action(odp.Set{Key: odp.SkbMark(0)}) {
-					flows = append(flows, f)
-				}
-			}
-			return flows
-		}
-		before := clearing()
-		require.NotEmpty(t, before)
-		var batch odp.Batch
-		for _, f := range before {
-			batch.ModifyFlow(r.Index(), odp.Flow{UFID: f.UFID, Match: f.Match, Actions: f.Actions[1:]})
-		}
-		require.NoError(t, r.Conn.Run(t.Context(), &batch))
-		require.Empty(t, clearing())
-		r.start(func(c *Config) { c.Retention.Hold = time.Minute })
-		require.Len(t, clearing(), len(before))
-	})
-}
-
 // TestAdoptWithoutMesh checks that adopted flows to other peers are removed if the mesh does not come back.
 func TestAdoptWithoutMesh(t *testing.T) {
 	bubble(t, func(t *testing.T, r *bench) {

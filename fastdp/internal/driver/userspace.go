@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/fastdp/internal/flowtable"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/internal/link/floodsplit"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -59,36 +58,10 @@ func (h *handler) sendFallback(f *translate.FrameKey, d overlay.Decision, hops f
 		return
 	}
 
-	if hops == "" { // an adopted flow names no hops
+	if hops == "" { // release 0.9 removes the hops from its flows when it stops
 		hops = t.UserspaceHops(d, f.Dst)
 	}
 	if src, known := t.Source(f); known {
 		h.floods().Send(src, hops, packet)
-	}
-}
-
-// withoutHops returns actions whose upcalls name no hops.
-func withoutHops(actions []translate.Action) []translate.Action {
-	actions = slices.Clone(actions)
-	for i := range actions {
-		actions[i].Hops = ""
-	}
-	return actions
-}
-
-// dropHops removes the hops from the upcalls of a flow when the driver stops. After a rollback,
-// releases up to 0.7 would otherwise delete the flow instead of adopting it.
-func (w *writer) dropHops(k translate.FlowKey) {
-	var id odp.UFID
-	var before, after []translate.Action
-	w.flows.Update(k, func(e *flowtable.Entry) {
-		id = e.UFID
-		before = e.Actions
-		after = withoutHops(before)
-		e.Actions = after
-	})
-
-	if !translate.SameActions(before, after) {
-		w.replace(k, id, after)
 	}
 }

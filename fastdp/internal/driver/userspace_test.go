@@ -159,8 +159,7 @@ func TestFloodLeavesUserPortWhileItDrains(t *testing.T) {
 	})
 }
 
-// Earlier releases adopt a flow only if its upcall names no hops.
-func TestStopRemovesHops(t *testing.T) {
+func TestFlowWithHopsIsAdopted(t *testing.T) {
 	bubble(t, func(t *testing.T, r *bench) {
 		r.Mesh()
 		r.Connect(testbed.NameC, addrC, "sleeve")
@@ -172,7 +171,8 @@ func TestStopRemovesHops(t *testing.T) {
 		require.Contains(t, r.Flows()[k], want)
 
 		r.stop()
-		want.Hops = ""
+		r.start(nil)
+		require.Zero(t, r.count.flowsOrphaned.Load())
 		require.Contains(t, r.Flows()[k], want)
 	})
 }

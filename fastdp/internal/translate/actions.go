@@ -137,7 +137,7 @@ func ParseActions(list []odp.Action) (actions []Action, ok bool) {
 			}
 			actions = append(actions, Action{Kind: Userspace, Port: a.PID, Hops: hops})
 		case odp.Set:
-			if i == 0 && a.Key == odp.Key(odp.SkbMark(0)) { // the flows of earlier releases lack this action
+			if i == 0 && a.Key == odp.Key(odp.SkbMark(0)) { // see Encode
 				continue
 			}
 			if i++; i == len(list) {

@@ -33,7 +33,7 @@ const (
 	numKinds
 )
 
-// These names appear in the status of released versions and must not change.
+// These names appear in the status, so they must not change.
 var kindNames = [numKinds]string{"", "source", "to_peer", "from_port", "arrive", "deliver", "spread", "relay", "user"}
 
 // String returns the name of the kind in the status.
@@ -149,7 +149,7 @@ func (k FlowKey) UFID() odp.UFID {
 	return odp.UFID(h.Sum(nil))
 }
 
-// appendTo appends a unique encoding of the key. It must not change, so that the flows of previous versions are recognized.
+// appendTo appends a unique encoding of the key. It must not change, so that the flows of release 0.9 are recognized.
 func (k FlowKey) appendTo(b []byte) []byte {
 	set := byte(0)
 	if k.Proto.Set {

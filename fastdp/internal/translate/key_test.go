@@ -11,7 +11,7 @@ import (
 	"github.com/overweave/overweave/odp"
 )
 
-// TestUFIDs compares UFIDs with those of released versions, whose flows a new version adopts.
+// TestUFIDs compares UFIDs with the UFIDs of release 0.9, whose flows we adopt.
 func TestUFIDs(t *testing.T) {
 	udp := Proto{Set: true, Type: odp.TypeIPv4, IP: odp.ProtoUDP}
 	for want, k := range map[string]FlowKey{

@@ -18,7 +18,7 @@ const (
 	RoleTunnel             // other peers
 )
 
-// These names appear in the status of released versions and must not change.
+// These names appear in the status, so they must not change.
 var roleNames = [...]string{RoleNone: "none", RoleLocal: "local", RoleUser: "user", RoleTunnel: "tunnel"}
 
 // String returns the name of the role in the status.
