@@ -2,11 +2,11 @@ package conntrack
 
 import "github.com/mdlayher/netlink"
 
-// A Mark is the conntrack mark by which release 0.6 recognizes the connections that a rule set has ended. The rules of
-// an [Ended] recognize it too, and kernels before 5.4 rely on it.
+// A Mark is the conntrack mark of the connections that a rule set has ended. Kernels before 5.4 cannot have the set
+// of an [Ended], and rely on the mark alone.
 //
-// An ended connection gets the mark as long as no other program is seen to use marks in the namespace. It then stays
-// ended after a rollback, and if its table is deleted while the daemon is stopped.
+// On other kernels, an ended connection gets the mark as long as no other program is seen to use marks in the
+// namespace. It then stays ended if its table is deleted while the daemon is stopped.
 type Mark uint32
 
 // The marks of network policies, and of the host's own firewall rules.

@@ -15,9 +15,8 @@ import (
 // This file handles the TAP devices that a hypervisor has created. We take such a device for as long
 // as its guest is attached, and then release it instead of deleting it.
 //
-// A taken device has the same alias as our own TAP devices, so release 0.7 keeps serving and
-// protecting its guest after a rollback. That release would overwrite any addition to the alias.
-// The mark that forbids deletion is therefore an alternative name, which needs Linux 5.5.
+// A taken device has the same alias as our own TAP devices, so its guest is served and protected in
+// the same way. The mark that forbids deletion is an alternative name, which needs Linux 5.5.
 
 // takenPrefix starts the alternative name of a taken device. The device's index makes the name unique.
 const takenPrefix = "overweave-existing-"

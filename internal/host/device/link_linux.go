@@ -134,7 +134,7 @@ func (s Settings) configure(l Link, master int) (done Changes, err error) {
 }
 
 // setMulticastRouter makes a bridge port a permanent multicast router port. A bridge that has seen an
-// MLD query, from a container or from an earlier release, sends neighbour solicitations only to group
+// MLD query, for example from a container, sends neighbour solicitations only to group
 // members and router ports. Without this setting, IPv6 addresses on other hosts could not be resolved.
 func setMulticastRouter(index int) error {
 	const permanent = 2 // MDB_RTR_TYPE_PERM

@@ -24,7 +24,7 @@ const sharedFlags = unix.IFA_F_DEPRECATED | unix.IFA_F_NODAD | unix.IFA_F_NOPREF
 // host in one of the bridge's named networks. It skips a missing device.
 //
 // The addresses are deprecated, so the kernel does not choose them as source addresses. They expire
-// after 68 years, so [Addresses6] omits them, in earlier releases too.
+// after 68 years, so [Addresses6] omits them.
 func SetSharedAddresses(bridge string, devices map[netip.Addr]string) (done Changes, err error) {
 	existing, err := complete(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_V6) })
 	if err != nil {

@@ -16,9 +16,9 @@ type bridgedGuard struct {
 	warned bool // the kernel's refusal has been logged
 }
 
-// bridgedTable returns the name of the bridgedGuard's table. The eBPF shortcut ignores tables with this prefix, also
-// in release 0.8, so the table cannot turn the shortcut off after a rollback. The middle part is longer than a
-// device name, so the name differs from the access table of any bridge.
+// bridgedTable returns the name of the bridgedGuard's table. The eBPF shortcut ignores tables with this prefix, so
+// the table cannot turn the shortcut off. The middle part is longer than a device name,
+// so the name differs from the access table of any bridge.
 func bridgedTable(bridge string) string { return ruleset.AccessTables + "decrypted-packets-" + bridge }
 
 // SetBridgedUplink says whether tunnel packets can arrive on a port of a Linux bridge. Like GuardTunnels, it

@@ -263,7 +263,7 @@ func TestRulesGoBelowPolicies(t *testing.T) {
 	}
 }
 
-// TestRulesMoveBelowPolicies checks that rules of an earlier version, which were above the policies, are moved.
+// TestRulesMoveBelowPolicies checks that our rules are moved if the jump to the policies is added below them.
 func TestRulesMoveBelowPolicies(t *testing.T) {
 	h, err := labtest.New(t).Host("a")
 	require.NoError(t, err)

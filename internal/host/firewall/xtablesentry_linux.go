@@ -261,8 +261,8 @@ func (v *xtVersion) accepting(r rule, bridge string) xtRule {
 	e.setConditions(xtIn, r.in, r.from)
 	e.setConditions(xtOut, r.out, r.to)
 
-	// The comment comes first, because release 0.8 takes a rule that begins with the conntrack match
-	// for a rule of Weave Net.
+	// The comment comes first, which tells the rule apart from the rule of Weave Net that begins with
+	// the conntrack match.
 	comment := make([]byte, 256)
 	copy(comment, markPrefix+bridge)
 	e.data = append(e.data, newExtension("comment", 0, comment)...)

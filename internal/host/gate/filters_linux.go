@@ -155,7 +155,7 @@ func placeChecks(p Port, c checks.Port) tchook.Placement {
 func placeSeal(p Port) tchook.Placement {
 	switch {
 	case !p.Lists[AccessRules].listed():
-		// After a rollback, release 0.6 would take a filter for a lost access list, whereas a tcx program stops working.
+		// The next run would take a filter for the seal of a lost access list; see [tchook.Sealed].
 		return tchook.OnlyTCX
 	case p.IngressQdisc:
 		return tchook.PreferTCX

@@ -36,7 +36,7 @@ const allKinds kindSet = 1<<kinds - 1
 
 func (k Kind) bit() kindSet { return 1 << k }
 
-// checked returns the label of a packet that some sources have seen. Release 0.6 uses the same value for access rules.
+// checked returns the label of a packet that some sources have seen.
 func (s *Source) checked(by kindSet) uint32 {
 	return (0x6f77-uint32(by))<<16 | uint32(s.keeper.cfg.PeerPort)
 }

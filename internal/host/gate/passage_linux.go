@@ -57,8 +57,8 @@ func (s *Source) describePassage(b *nft.Batch) {
 		addOpeningChains(b)
 	}
 
-	// The table repeats the spoof guard of the host's guard table. After a rollback, release 0.6 replaces that table and the
-	// tc filters at once, but this table only when it has loaded its lists.
+	// The table repeats the spoof guard of the host's guard table, because the lists rely on it. A daemon that starts
+	// replaces that table and the tc filters at once, but this table only when it has loaded its lists.
 	nftchecks.Guards{Spoof: true, Broadcast: s.cfg.Kind == Policies}.Describe(b)
 	if s.cfg.Kind == AccessRules {
 		b.Set(nftables.Set{Name: nftchecks.SetNoBroadcast, KeyType: nftables.TypeIFName})

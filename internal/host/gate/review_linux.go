@@ -40,8 +40,9 @@ func (s *Source) Review(judge func(Flow) Fate) (ended int, err error) {
 	return changes.Ended, nil
 }
 
-// adoptEnded returns the task that takes over the connections which the previous run has ended. Release 0.6 only
-// marked them, and another program could overwrite those marks at any time.
+// adoptEnded returns the task that reads which connections the previous run has ended, so that their list can be
+// restored after a flush. The judge could not find them all again, because it does not know the rules that were
+// withdrawn, and another program may overwrite their conntrack marks.
 func (s *Source) adoptEnded() func(context.Context) ([]string, error) {
 	done := len(s.cfg.Ports) == 0
 	return func(context.Context) ([]string, error) {

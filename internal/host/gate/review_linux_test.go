@@ -171,8 +171,9 @@ func TestRestartKeepsProtectionUntilListsAreLoaded(t *testing.T) {
 	})
 }
 
-// Release 0.6 only marked the connections that it had ended, and another program may overwrite a mark.
-func TestEndedConnectionStaysEndedAfterUpgrade(t *testing.T) {
+// The judge keeps all connections here, and another program overwrites the marks, so only the list from the
+// previous run can stop the connection.
+func TestEndedConnectionStaysEndedAfterRestartAndFlush(t *testing.T) {
 	if !runsHere(t) {
 		return
 	}
@@ -188,20 +189,21 @@ func TestEndedConnectionStaysEndedAfterUpgrade(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, 1, ended)
 
-	table := nft.NewTable(inetTable, policyTable, 0)
-	ids, err := table.ConnectionIDs("ended")
-	require.NoError(t, err)
-	require.NoError(t, table.ChangeConnectionIDs("ended", nil, ids))
-
 	r.restart()
-	r.addSource(Policies, r.a).restrict(r.a, both)
+	s = r.addSource(Policies, r.a)
+	s.restrict(r.a, both)
 	r.repair()
 
 	require.NoError(t, nft.NewTable(inetTable, "other", 0).Create(func(b *nft.Batch) {
 		b.BaseChain("marks", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, *nftables.ChainPriorityMangle)
 		b.Rule("marks", nft.ClearConnectionMark())
 	}))
-	require.False(t, f.response())
+	require.False(t, f.response(), "without the mark")
+
+	s.deleteTables(inetTable, bridgeTable)
+	r.repair()
+	r.requireOpen()
+	require.False(t, f.response(), "after the flush")
 }
 
 func TestPacketMustPassBothSources(t *testing.T) {

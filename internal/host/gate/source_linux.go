@@ -204,12 +204,9 @@ func (s *Source) commit() error {
 	s.loaded = true
 	s.keeper.cfg.Recheck("") // the seals of the previous run may now be changed
 	s.keeper.loop.Poke()     // a review may be due
-	// In an upgrade from release 0.6, the table that is written first must work with that release's other table.
-	edits := []nft.Edit{{Owner: s.passage}, {Owner: s.rules}}
-	if s.cfg.Kind == Policies {
-		slices.Reverse(edits)
-	}
-	return nftchecks.Unsupported(nft.ChangeAll(edits...), s.feature())
+
+	// The ports must get their label from the rules before the passage requires it.
+	return nftchecks.Unsupported(nft.ChangeAll(nft.Edit{Owner: s.rules}, nft.Edit{Owner: s.passage}), s.feature())
 }
 
 // feature returns the feature that the source's lists belong to.

@@ -47,8 +47,8 @@ func guestAnnouncements(g Guest) (frames [][]byte) {
 }
 
 // gatewayAnnouncement returns a gratuitous ARP request for a guest's gateway, if it has one. A guest
-// that comes from release 0.7 knows the gateway by the MAC address of its previous host. Linux ignores
-// any other change of an ARP entry that is less than a second old.
+// knows the gateway by the MAC address of its previous host if that host's tables were missing. Linux
+// ignores any other change of an ARP entry that is less than a second old.
 func gatewayAnnouncement(g Guest) [][]byte {
 	if !g.Gateway.IsValid() {
 		return nil

@@ -198,8 +198,7 @@ func (g *Gateways) repair(context.Context) (done []string, err error) {
 	return done, errors.Join(g.err, checkARPIgnore(devices...))
 }
 
-// confinementTable returns the name of the table that release 0.7 maintains too. An IPv4 gateway's
-// address may pass to a workload, so these rules must not outlast a rollback.
+// confinementTable returns the name of the table that keeps the gateways' ARP packets on this host.
 func confinementTable(bridge string) string { return "overweave-gateways-" + bridge }
 
 // describeConfinement drops the gateways' ARP packets in both directions, so that a host whose rules have

@@ -22,9 +22,8 @@ import (
 // readdresses the frames that workloads send to it. All later checks see a frame for the host's own
 // interface, so the shared address opens no path that the host's own address does not.
 //
-// Release 0.7 leaves the table in place, so guests keep their gateway after a rollback. That release
-// does not update the table either. A packet is therefore rewritten only if it has the MAC address
-// that the host had when the table was written.
+// Nothing updates the table while the daemon is stopped. A packet is therefore rewritten only if it
+// has the MAC address that the host had when the table was written.
 
 // translatePriority is after the gate has restored the header of a sealed frame, and before its checks.
 const translatePriority = -500

@@ -249,32 +249,24 @@ func TestSealTakesTheChecksAlong(t *testing.T) {
 	require.NotEmpty(t, Sealed([]string{"port"}))
 }
 
-// Release 0.6 deletes the sentinel, and adds filters of its own.
-func TestRollback(t *testing.T) {
+// Remove does not detach a seal. It deletes the sentinel, which the next run creates again.
+func TestRemoveTurnsProgramsOff(t *testing.T) {
 	r := newTCXRig(t, PreferTCX)
 	if r == nil {
 		return
 	}
 	r.protect()
-	require.NoError(t, device.RemovePair(Sentinel("bridge")))
+	r.expect(protected, "at first")
+
+	require.NoError(t, Remove("bridge"))
 	r.expect(open, "without the sentinel")
-	c, err := dial()
-	require.NoError(t, err)
-	defer c.Close()
-	checks, errChecks := checksCode(testChecks)
-	seal, errSeal := ebpfCode(Seal, testSeal())
-	require.NoError(t, errors.Join(errChecks, errSeal))
-	for _, h := range bothHooks(r.port.Index) {
-		require.NoError(t, errors.Join(checks.writeFilter(c, h), seal.writeFilter(c, h)))
-	}
-	r.expect(protected, "with the filters of the old release")
 
 	r.restart()
-	r.port.Placement = Anywhere
 	r.protect()
-	r.expect(protected, "after another upgrade")
+	r.expect(protected, "in the next run")
 	programs, filters := r.roles(Ingress(r.port.Index))
-	require.Equal(t, [][]Role{{Checks}, {Seal}}, [][]Role{programs, filters})
+	require.Equal(t, []Role{Checks, Seal}, programs)
+	require.Empty(t, filters)
 }
 
 // withoutBPF runs f on a thread that lacks the capabilities for eBPF, like a daemon in a user namespace.

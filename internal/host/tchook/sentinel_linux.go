@@ -16,7 +16,7 @@ import (
 const next = -1
 
 // ensureSentinel returns the index of the sentinel of a bridge, and creates the device if it is missing. The device has
-// no alias, because release 0.6 would take a veth device with our alias for the port of a workload.
+// no alias, because a veth device with our alias is taken for the port of a workload.
 func ensureSentinel(c *netlink.Conn, bridge string) (index int, err error) {
 	name := Sentinel(bridge)
 	if index := indexOf(c, name); index != 0 {

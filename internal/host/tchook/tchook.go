@@ -15,8 +15,9 @@
 //   - The checks are so long that the kernel could not list them.
 //   - The caller asks for it with a [Placement].
 //
-// Release 0.6 does not know tcx, so after a rollback it could neither change nor remove our tcx programs. Those programs
-// therefore work only while the device with the name [Sentinel] exists, which that release deletes when it starts.
+// Our tcx programs work only while the device with the name [Sentinel] exists. [Remove] turns the seals and clamps off by
+// deleting that device, and so does release 0.9. A seal that ignored the sentinel would cut its workload off after
+// "weaver downgrade" with that release.
 package tchook
 
 import (

@@ -5,9 +5,9 @@
 // them, or turn them off with the sysctls disable_xfrm and disable_policy. Either guard is sufficient,
 // and no single action removes both.
 //
-// The rules have no table of their own. They belong in the table "inet overweave-BRIDGE", which earlier
-// releases rewrite or delete, so that a rollback leaves no rule behind. The exception is the rule for a host
-// whose uplink is a bridge port, which needs a table of the bridge family.
+// The rules have no table of their own. They belong in the table "inet overweave-BRIDGE", with the host's other
+// firewall rules. The exception is the rule for a host whose uplink is a bridge port, which needs a table of the
+// bridge family.
 package tunnelguard
 
 import "net/netip"

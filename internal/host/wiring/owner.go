@@ -39,8 +39,8 @@ func bridgeLocked(bridge string) bool {
 	return err != nil
 }
 
-// made reports whether a daemon for this bridge created a device. It checks the alias, and for earlier versions, which set none,
-// the stored list.
+// made reports whether a daemon for this bridge created a device. It checks the alias, or else the stored list,
+// because a device that has existed since the first releases has no alias.
 func (b *Bridge) made(links Links, l device.Link) bool {
 	if owner, _ := l.Made(); owner != "" {
 		return owner == b.Name

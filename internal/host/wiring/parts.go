@@ -110,19 +110,17 @@ func (b *Bridge) convert(links Links) error {
 			return fmt.Errorf("remove %s %s of a previous run in mode %s: %w", p.Kind, p.Name, b.wiring.Mode, err)
 		}
 	}
-	recorded := slices.Contains(b.wiring.Made, b.sentinel())
-	if recorded && b.wiring.Mode == b.Mode.stored() {
+
+	if b.wiring.Mode == b.Mode.stored() {
 		return nil
-	}
-	if !recorded {
-		b.wiring.Made = append(b.wiring.Made, b.sentinel())
 	}
 	b.wiring.Mode = b.Mode.stored()
 	return b.save(b.wiring)
 }
 
-// sentinel returns the device that package tchook creates when it first needs tcx. The part is always in the state file.
-// Release 0.6 removes it as a leftover when it starts, and so turns off the tcx programs, which it cannot manage.
+// sentinel returns the device that package tchook creates when it first needs tcx, and removes with the firewall.
+// Release 0.9 lists it in the state file. It must not be taken for a leftover there, because the tcx programs stop
+// filtering without it.
 func (b *Bridge) sentinel() Part { return Part{partPair, tchook.Sentinel(b.Name)} }
 
 // record must be called before a part is created or adopted. It stores new parts, so that they can be removed even after a crash.

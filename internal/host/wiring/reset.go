@@ -11,7 +11,7 @@ import (
 // parts in the state file. Reset calls save when it has removed one.
 func Reset(bridge string, links Links, w Wiring, save func(Wiring) error) error {
 	_, err := device.PinRoutes(bridge, nil, nil)
-	errs := []error{err, removeVXLAN(bridge)} // an earlier version may have left the rules of the tunnels
+	errs := []error{err, removeVXLAN(bridge)} // the rules of the tunnels may have outlasted the anchor
 	b := &Bridge{Name: bridge, devices: namesFor(bridge), wiring: w, save: save, ports: func() []string { return nil }}
 	for _, p := range b.leftBy(links) {
 		err := b.removePart(p)

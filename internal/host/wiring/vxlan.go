@@ -10,12 +10,9 @@ import (
 	"github.com/overweave/overweave/internal/host/device"
 )
 
-// ModeVXLAN and rollbacks.
-//
-// Earlier versions do not know the VXLAN devices of ModeVXLAN, and would be disturbed by their static
-// FDB entries. So the devices depend on an anchor, a veth pair that earlier versions do delete: it is
-// in the stored list of parts, and one of its ends has a name that they clear in ModeBridge. For the
-// same reason the stored mode is ModeBridge.
+// The state file has no mode of its own for ModeVXLAN. It stores ModeBridge, and lists the anchor among
+// the parts. The anchor is a veth pair on which the VXLAN devices depend, so they disappear with it,
+// together with their static FDB entries.
 
 const (
 	anchorPrefix = "vethwe-v"

@@ -26,6 +26,7 @@ import (
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/firewall"
+	"github.com/overweave/overweave/internal/host/tchook"
 	"github.com/overweave/overweave/internal/host/wiring"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
@@ -257,6 +258,24 @@ func TestReset(t *testing.T) {
 		require.NoError(p, wiring.Reset("weave", readLinks(p), p.wiring, p.save))
 		require.Equal(p, before, deviceNames(p))
 		require.Equal(p, wiring.Wiring{Mode: wiring.ModeBridge, Made: []wiring.Part{}, MTU: 1410}, p.wiring)
+	})
+}
+
+// The tcx programs stop filtering without the sentinel, which release 0.9 lists among its parts.
+func TestSentinelIsNoLeftover(t *testing.T) {
+	onNewHost(t, func(p *program) {
+		sentinel := tchook.Sentinel("weave")
+		require.NoError(p, netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: sentinel}, PeerName: "other-end"}))
+		index := readLinks(p).ByName[sentinel].Index
+		p.wiring = wiring.Wiring{Mode: wiring.ModeBridge, Made: []wiring.Part{{Kind: "veth pair", Name: sentinel}}}
+
+		b := p.open(wiring.Config{Name: "weave", NoTAP: true})
+		require.Equal(p, index, readLinks(p).ByName[sentinel].Index)
+
+		// Reset finds the device without the list too.
+		require.NoError(p, b.Port.Close())
+		require.NoError(p, wiring.Reset("weave", readLinks(p), wiring.Wiring{}, p.save))
+		require.NotContains(p, deviceNames(p), sentinel)
 	})
 }
 

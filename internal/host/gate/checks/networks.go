@@ -67,9 +67,9 @@ func SwitchQueries() Chain {
 
 // ForgedQueries returns the check that keeps workloads from sending the switch's queries into other networks.
 //
-// It drops everything from the switch's source addresses that may be a query. Earlier releases deliver
-// queries of any form to members, and conntrack may reassemble fragments into a query before the frame
-// reaches a member's port. A workload may still send reports from those addresses.
+// It drops everything from the switch's source addresses that may be a query, because conntrack
+// may reassemble fragments into a query before the frame reaches a member's port.
+// A workload may still send reports from those addresses.
 func ForgedQueries() Chain {
 	const plain, routerAlert = 0x45, 0x46 // IPv4 headers of 20 and 24 bytes
 	igmpSent := chain("igmp-sent",
