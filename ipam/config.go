@@ -81,10 +81,6 @@ type Config struct {
 	// requires that Targets or the Bus says how many peers to expect. For a cluster of one host, use
 	// Consensus(1).
 	Bootstrap Bootstrap
-	// Birth is the former name of Bootstrap. It is used if Bootstrap is zero.
-	//
-	// Deprecated: use Bootstrap.
-	Birth Birth
 	// Targets returns the number of other peers that the local peer is configured to connect to.
 	// Consensus(0) waits for a majority of those peers and the local peer. With [Seed], a positive
 	// number makes a peer that has no stored ring, and is not the only seed, wait up to ten seconds
@@ -146,11 +142,6 @@ type Bootstrap struct {
 	size  int
 	seeds []peer.Name
 }
-
-// Birth is an alias of Bootstrap.
-//
-// Deprecated: use Bootstrap.
-type Birth = Bootstrap
 
 type bootstrapMode uint8
 
@@ -214,9 +205,6 @@ func (b Bootstrap) isZero() bool { return b.mode == byConsensus && b.size == 0 }
 // withDefaults validates c and fills in the defaults. It leaves Targets nil if the bus does not
 // know the size of the cluster either.
 func (c Config) withDefaults() (Config, error) {
-	if c.Bootstrap.isZero() {
-		c.Bootstrap = c.Birth
-	}
 	if c.Bus == nil {
 		if err := c.checkWithoutBus(); err != nil {
 			return c, err

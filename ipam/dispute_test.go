@@ -44,7 +44,7 @@ func TestGrantDuringRestart(t *testing.T) {
 		b = w.start(2, seed(1, 2, 3))
 		for range 120 {
 			w.pass(time.Second)
-			require.False(w.t, b.Status().Twin)
+			require.False(w.t, b.Status().DuplicateName)
 		}
 		w.bus.Heal()
 		w.pass(5 * time.Minute)

@@ -122,13 +122,3 @@ func TestRenamedHost(t *testing.T) {
 		require.Equal(t, name(1), got)
 	})
 }
-
-// TestDeprecatedBirth still configures the bootstrap.
-func TestDeprecatedBirth(t *testing.T) {
-	inWorld(t, "10.32.0.0/24", gossiptest.Config{}, func(t *testing.T, w *world) {
-		a := w.start(1, func(c *ipam.Config) { c.Birth = ipam.Seed(name(1), name(2)) })
-		st := a.Status()
-		require.Equal(t, []peer.Name{name(1), name(2)}, st.Seeds)
-		require.Equal(t, st.Bootstrap, st.Birth)
-	})
-}

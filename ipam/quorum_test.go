@@ -33,14 +33,13 @@ func TestNewRequiresClusterSize(t *testing.T) {
 		"IPv6":               {configure: func(c *ipam.Config) { c.Universe = netip.MustParsePrefix("fd00::/64") }, refused: true},
 		"bus expects nobody": {configure: func(c *ipam.Config) { c.Bus = emptyBus{c.Bus} }, refused: true},
 
-		"quorum of one":    {configure: consensus(1)},
-		"deprecated field": {configure: func(c *ipam.Config) { c.Birth = ipam.Consensus(1) }},
-		"seed":             {configure: seed(1)},
-		"observer":         {configure: func(c *ipam.Config) { c.Bootstrap = ipam.Observer() }},
-		"manual":           {configure: func(c *ipam.Config) { c.Bootstrap = ipam.Manual() }},
-		"no targets":       {configure: func(c *ipam.Config) { c.Targets = func() int { return 0 } }},
-		"sized bus":        {configure: func(c *ipam.Config) { c.Bus = sizedBus{c.Bus} }},
-		"gossiptest":       {configure: func(c *ipam.Config) { c.Bus = c.Bus.(unsizedBus).Bus }},
+		"quorum of one": {configure: consensus(1)},
+		"seed":          {configure: seed(1)},
+		"observer":      {configure: func(c *ipam.Config) { c.Bootstrap = ipam.Observer() }},
+		"manual":        {configure: func(c *ipam.Config) { c.Bootstrap = ipam.Manual() }},
+		"no targets":    {configure: func(c *ipam.Config) { c.Targets = func() int { return 0 } }},
+		"sized bus":     {configure: func(c *ipam.Config) { c.Bus = sizedBus{c.Bus} }},
+		"gossiptest":    {configure: func(c *ipam.Config) { c.Bus = c.Bus.(unsizedBus).Bus }},
 	} {
 		t.Run(label, func(t *testing.T) {
 			node := gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: name(1)})

@@ -26,11 +26,6 @@ type Status struct {
 
 	State string // one-line summary, worded as in Weave Net 2.8
 
-	// Birth is the former name of Bootstrap, and has the same value.
-	//
-	// Deprecated: use Bootstrap.
-	Birth string
-
 	Seeds      []peer.Name // the peers among which the universe was first divided
 	FreeIPs    uint64      `metric:"gauge"` // free addresses in local ranges
 	ForeignIPs int         // local claims outside the universe
@@ -42,11 +37,6 @@ type Status struct {
 	HoldDown   bool        // allocation is paused only so that peers can claim addresses in use; ends by itself
 	Suspect    bool        // no peer has confirmed the stored or configured ring yet; pauses allocation
 	Fenced     bool        // a majority must confirm the ring after a long absence; pauses allocation
-
-	// Twin is the former name of DuplicateName, and has the same value.
-	//
-	// Deprecated: use DuplicateName.
-	Twin bool
 
 	CutOff     bool      // no majority has been reachable for so long that local ranges may be reclaimed
 	ReclaimOff string    // why dead peers' ranges cannot be reclaimed now; empty if they can
@@ -146,15 +136,13 @@ func (a *Allocator) Status() Status {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	c := a.core
-	bootstrap := c.bootstrap.String() // lists all seeds, so it is formatted only once
 	s := Status{
 		Range:         c.prefix.String(),
 		RangeNumIPs:   c.universe.Size().Uint64(),
 		ActiveIPs:     int(min(c.taken.Len().Uint64(), math.MaxInt)),
 		DefaultSubnet: c.subnet.String(),
 		Entries:       c.entries(),
-		Birth:         bootstrap,
-		Bootstrap:     bootstrap,
+		Bootstrap:     c.bootstrap.String(),
 		Seeds:         slices.Clone(c.ring.Seeds),
 		FreeIPs:       c.free.Len().Uint64(),
 		Peers:         c.peerSpace(),
@@ -166,7 +154,6 @@ func (a *Allocator) Status() Status {
 		Suspect:       c.unconfirmed,
 		Fenced:        c.liveness.Fenced(),
 		CutOff:        c.liveness.CutOff(),
-		Twin:          c.duplicate.Detected(),
 		DuplicateName: c.duplicate.Detected(),
 		Lost:          slices.Clone(c.lost),
 		InDoubt:       c.unverified.all(),
