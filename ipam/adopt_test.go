@@ -101,13 +101,13 @@ func TestStoreForeignClaims(t *testing.T) {
 // TestRestartAnnouncesNewRound: a restart voids the proposal of the previous run, and tells the peers that have agreed to it.
 func TestRestartAnnouncesNewRound(t *testing.T) {
 	c := actor(t, 1, "10.32.0.0/24", Seed(p(1), p(2)))
-	c.reclaimer.Restore(5, nil)
+	c.promises.round = 5
 	before := c.snapshot(nil)
 	c.start(testTime)
 	after := c.snapshot(before)
 	require.True(t, c.dirty.state, "it is published with the first commit")
 	require.NotSame(t, before, after)
-	require.Equal(t, c.reclaimer.Announcement().Round, after.state.Reclaim.Round)
+	require.Equal(t, c.promises.round, after.state.Reclaim.Round)
 	require.Greater(t, after.state.Reclaim.Round, before.state.Reclaim.Round)
 }
 

@@ -276,7 +276,7 @@ func TestWrongNameKeepsTheBlocks(t *testing.T) {
 	require.Empty(t, open(2).Owners())
 	web := allocate6(t, open(2), "web")
 
-	// Release 0.8 keeps a store only if its state is the name, and announces the addresses in other blocks.
+	// This is the format that release 0.9 reads after a rollback.
 	saved, err := store.Load()
 	require.NoError(t, err)
 	require.Equal(t, peer.Name(2).AppendBytes(nil), saved.State)
@@ -290,7 +290,7 @@ func TestWrongNameKeepsTheBlocks(t *testing.T) {
 	want := []ipam.Owned{{Owner: "web", Addrs: []netip.Prefix{web}}}
 	require.Equal(t, want, open(2).Owners())
 
-	// A program on release 0.8 frees an address that it does not know.
+	// In a store that release 0.8 has used, a piece of the set-aside data may have been freed.
 	require.NoError(t, store.Commit(ipam.Change{Delete: []netip.Addr{netip.MustParseAddr("100::2:1")}}))
 	require.Equal(t, want, open(2).Owners())
 }

@@ -22,9 +22,9 @@ const (
 )
 
 // balance gives free addresses to the host with the smallest share if our share is too large.
-// Otherwise this host's failure would take away most free addresses, and with the protocol of release 0.6
-// also the majority. That would affect every cluster of three, in which one host starts with half of the
-// universe, and every host that has reclaimed the ranges of many peers. endangers is [spares.endangers].
+// Otherwise this host's failure would take away most free addresses. That would affect every cluster of
+// three, in which one host starts with half of the universe, and every host that has reclaimed the ranges of
+// many peers. endangers is [spares.endangers].
 func (tr *transfers) balance(now time.Time, endangers func(peer.Name, addr.Range) bool) {
 	now = now.Round(0) // liveness uses the wall clock
 	if tr.blocked(blocksDonation|holdDown|cutOff) != 0 || !tr.liveness.MajorityFor(tr.liveness.Settle(), now) || tr.liveness.Delay(tr.view()) == 0 {

@@ -12,11 +12,11 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// The state of a [BlockAllocator] is its peer name. Release 0.8 clears a store with any other state, so the
+// The state of a [BlockAllocator] is its peer name. The stored format has no room for more, so the
 // set-aside data is stored as text in the owners of extra holdings.
 
 // asideBlock returns the addresses of those holdings. They lie in the discard prefix (RFC 6666), and in the peer's
-// own block, so that release 0.8 neither uses nor announces them. The block has room for more than maxAsideSize.
+// own block, so they cannot collide with real addresses. The block has room for more than maxAsideSize.
 func asideBlock(self peer.Name) netip.Prefix {
 	discard := netip.MustParsePrefix("100::/64")
 	return block.Of(discard, self)
@@ -82,7 +82,7 @@ func splitAside(all []Holding, self peer.Name) (holdings []Holding, aside asideL
 		}
 	}
 
-	// Under release 0.8, a program may have freed some of the pieces. That must not keep it from starting.
+	// If release 0.8 has used the store, a program may have freed some of the pieces. That must not keep it from starting.
 	encoded, err := base64.StdEncoding.DecodeString(text.String())
 	if err == nil {
 		aside, _ = wire.DecodeAside(encoded)

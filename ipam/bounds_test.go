@@ -12,7 +12,6 @@ import (
 
 	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/ipam/internal/paxos"
-	"github.com/overweave/overweave/ipam/internal/reclaim"
 	"github.com/overweave/overweave/ipam/internal/ring"
 	"github.com/overweave/overweave/ipam/internal/wire"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -88,18 +87,18 @@ func TestFaultsOfUnknownSenders(t *testing.T) {
 
 // TestProposalsAreChecked: a received proposal names a sorted, bounded set of peers.
 func TestProposalsAreChecked(t *testing.T) {
-	many := make([]peer.Name, reclaim.MaxPeers+1)
+	many := make([]peer.Name, wire.MaxProposed+1)
 	for i := range many {
 		many[i] = peer.Name(i + 1)
 	}
 	for _, form := range []wire.Codec{new(wire.Gob), wire.Compact{}} {
 		for _, bad := range [][]peer.Name{{2, 2}, {3, 1}, many} {
-			_, err := form.DecodeState(form.EncodeState(wire.State{Reclaim: reclaim.Announcement{Proposal: reclaim.Proposal{Peers: bad}}}))
+			_, err := form.DecodeState(form.EncodeState(wire.State{Reclaim: wire.Announcement{Proposal: wire.Proposal{Peers: bad}}}))
 			require.Error(t, err)
-			_, err = form.DecodeState(form.EncodeState(wire.State{Reclaim: reclaim.Announcement{Promises: map[peer.Name]reclaim.Proposal{7: {Peers: bad}}}}))
+			_, err = form.DecodeState(form.EncodeState(wire.State{Reclaim: wire.Announcement{Promises: map[peer.Name]wire.Proposal{7: {Peers: bad}}}}))
 			require.Error(t, err)
 		}
-		_, err := form.DecodeState(form.EncodeState(wire.State{Reclaim: reclaim.Announcement{Proposal: reclaim.Proposal{Peers: many[:reclaim.MaxPeers]}}}))
+		_, err := form.DecodeState(form.EncodeState(wire.State{Reclaim: wire.Announcement{Proposal: wire.Proposal{Peers: many[:wire.MaxProposed]}}}))
 		require.NoError(t, err)
 	}
 }

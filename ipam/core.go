@@ -39,7 +39,7 @@ type core struct {
 func newCore(cfg Config, members liveness.Members, s stored) (*core, error) {
 	st := newState(cfg, members)
 	c := &core{state: st, boot: newBootstrapper(st, cfg), ownership: &ownership{state: st}, transfers: &transfers{state: st}, takeover: &takeover{state: st}}
-	c.recovery = &recovery{state: st, boot: c.boot, takeRanges: (*ring.Ring).Reclaim, takeInLaps: (*ring.Ring).ReclaimInLaps}
+	c.recovery = &recovery{state: st, boot: c.boot, takeRanges: (*ring.Ring).Reclaim}
 	c.merging = &merging{state: st, boot: c.boot, ownership: c.ownership, transfers: c.transfers, faults: make(map[peer.Name]fault)}
 	c.requests = &requests{state: st, boot: c.boot, ownership: c.ownership, recovery: c.recovery}
 	c.requests.eviction = eviction{wake: make(chan struct{}, 1), expected: make(map[addr.Addr]time.Time)}
@@ -67,7 +67,7 @@ func (c *core) start(now time.Time) {
 		c.unconfirmed = false
 	}
 	if c.liveness.Enabled() {
-		c.reclaimer.Start(now)
+		c.promises.nextRound(now)
 		c.roster.Declare(c.self, c.currentRole())
 		c.announce()
 	}
@@ -151,7 +151,6 @@ func (c *core) receive(from peer.Name, s wire.State, now time.Time) error {
 		}
 	}
 	c.meet(s, now)
-	c.checkReturning(from, s)
 	c.learnUniverse(from, s, now)
 	defer c.checkOverlap(now)
 	ringBefore, usableBefore, blockedBefore := c.ring, c.usable, c.blocked(blocksUse) != 0
@@ -161,7 +160,7 @@ func (c *core) receive(from peer.Name, s wire.State, now time.Time) error {
 	case s.Ring == nil:
 		c.boot.receive(from, s, now)
 	case c.admitRing(s, now):
-		if c.competes(s.Ring) { // the choice depends on the releases of the other ring's hosts
+		if c.competes(s.Ring) { // the choice depends on whether the other ring's hosts announce roles
 			c.recovery.receiveRoster(s, false, false, now.Round(0))
 		}
 		c.merging.chooseRing(offer, now)
@@ -179,11 +178,10 @@ func (c *core) receive(from peer.Name, s wire.State, now time.Time) error {
 	}
 	c.recovery.receiveRoster(s, merged, from == s.CopyOf, now.Round(0))
 	if merged {
-		c.outdate(s)
 		if from == s.CopyOf {
 			c.query.receive(from)
 		}
-		c.recovery.receiveProposal(s, from == s.CopyOf, now.Round(0))
+		c.recovery.receiveConfirmation(s, from == s.CopyOf, now.Round(0))
 	}
 	c.merging.switchRing(now) // the sender may have announced that it will switch too
 	ownChanged := (c.blocked(blocksUse) != 0) != blockedBefore || !slices.Equal(c.usable, usableBefore)
@@ -222,7 +220,6 @@ func (c *core) release(to peer.Name) {
 		return
 	}
 	c.released = true
-	c.reclaimer.Withdraw()
 	c.requests.waiting.fail(fmt.Errorf("ipam: %w", ErrReleased))
 	c.boot.stopVoting()
 	c.disputes = nil
@@ -260,12 +257,11 @@ func (c *core) takeOut() outbox {
 func (c *core) gossiped() wire.State {
 	s := wire.State{
 		Nicknames: maps.Clone(c.nicknames), CopyOf: c.self, Merges: c.bootstrap.mode != bySeed,
-		Delays: c.liveness.Delays(c.self), Reclaim: c.reclaimer.Announcement(), Contact: c.liveness.ContactToAnnounce(),
+		Delays: c.liveness.Delays(c.self), Reclaim: c.promises.announcement(), Contact: c.liveness.ContactToAnnounce(),
 		Subnets: c.subnets.announcement(), Former: c.overlaps.Rings(), Roster: c.rosterState(),
 	}
 	if c.hasRing() {
 		s.Ring, s.Standing = c.ring, c.standing()
-		s.Reclaim.Promises = c.withRosterPromise(s.Reclaim.Promises, c.self)
 		return s
 	}
 	s.Joining = wire.Joining{Peer: c.self, Universe: c.universe}

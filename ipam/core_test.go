@@ -248,19 +248,14 @@ func TestReclaimAfterBootstrap(t *testing.T) {
 // TestReclaimOff: Status says what blocks a reclaim.
 func TestReclaimOff(t *testing.T) {
 	inWorld(t, "10.32.0.0/24", gossiptest.Config{}, func(t *testing.T, w *world) {
-		w.made = (*ipam.Allocator).OmitRoster
 		n := four(w)
 		require.Empty(t, n[0].Status().ReclaimOff)
 		w.kill(name(4))
 		w.pass(9 * time.Minute)
 		require.Empty(t, n[0].Status().ReclaimOff)
-		w.stores[name(1)].Fail(errors.New("full"))
-		w.pass(10 * time.Minute)
-		require.Equal(t, "02:00:00:00:00:01(host1) is responsible for reclaiming the ranges of 02:00:00:00:00:04(host4) but has not done so; check its status", n[1].Status().ReclaimOff)
 		w.memberOnly(77)
 		w.pass(time.Minute)
 		require.Contains(t, n[1].Status().ReclaimOff, "02:00:00:00:00:4d does not support reclaim")
-		w.stores[name(1)].Fail(nil)
 		w.kill(name(2))
 		w.kill(name(3))
 		w.pass(time.Minute)

@@ -412,31 +412,3 @@ func TestReinstalledVotersGetTheirVotesBack(t *testing.T) {
 		})
 	}
 }
-
-// TestCouncilWaitsForAllMembers rolls one host back to the rules of release 0.7, and upgrades it again.
-func TestCouncilWaitsForAllMembers(t *testing.T) {
-	inCluster(t, func(t *testing.T, w *world) {
-		w.found(3)
-		for i := 4; i <= 7; i++ {
-			w.join(i)
-		}
-		w.pass(20 * time.Second)
-		w.requireVoters(1, 2, 3)
-
-		w.kill(name(2))
-		w.made = (*ipam.Allocator).OmitCouncil
-		n := w.start(2, soon(seed(1, 2, 3)))
-		w.pass(2 * time.Minute)
-		w.requireVoters(1, 2, 3, 4, 5, 6, 7)
-
-		commits := n.Status().Commits
-		w.pass(time.Minute)
-		require.LessOrEqual(t, n.Status().Commits, commits+1, "only the last contact is stored")
-
-		w.kill(name(2))
-		w.made = nil
-		w.start(2, soon(seed(1, 2, 3)))
-		w.pass(time.Minute)
-		w.requireVoters(1, 2, 3, 4, 5)
-	})
-}

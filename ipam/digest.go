@@ -77,8 +77,7 @@ func (c *core) isSettled() bool {
 		return false
 	}
 
-	reclaim := c.reclaimer.Announcement()
-	return !c.roster.Busy() && len(reclaim.Peers) == 0 && len(reclaim.Promises) == 0
+	return !c.roster.Busy() && !c.promises.pending()
 }
 
 // sharedPart returns the part of a state on which all settled peers converge.

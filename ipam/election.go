@@ -1,11 +1,9 @@
 package ipam
 
 import (
-	"maps"
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/ipam/internal/reclaim"
 	"github.com/overweave/overweave/ipam/internal/ring"
 	"github.com/overweave/overweave/ipam/internal/roster"
 	"github.com/overweave/overweave/ipam/internal/wire"
@@ -25,37 +23,20 @@ func roleOf(c Config) roster.Role {
 	return roster.Candidate
 }
 
-// usesRoster reports whether this peer takes part in the roster.
-func (st *state) usesRoster() bool { return st.role != roster.Legacy }
-
 // rosterState returns the roster to store or gossip, or nil.
 func (st *state) rosterState() *roster.State {
-	if !st.usesRoster() {
+	if !st.liveness.Enabled() {
 		return nil
 	}
 	return st.roster.State()
 }
 
-// withRosterPromise adds a promise to the given proposer that covers the peers which the roster lists as
-// absent. It is for release 0.6, which knows no roster: an absent peer that returns with that release must
-// not take our ring as a confirmation. The promise has the round 0, which no real proposal has.
-func (st *state) withRosterPromise(promises map[peer.Name]reclaim.Proposal, proposer peer.Name) map[peer.Name]reclaim.Proposal {
-	absent := st.roster.Absent()
-	if len(absent) == 0 {
-		return promises
-	}
-	all := map[peer.Name]reclaim.Proposal{proposer: {Epochs: 1, Peers: absent[:min(len(absent), reclaim.MaxPeers)]}}
-	maps.Copy(all, promises)
-	return all
-}
-
 // currentRole returns the role that this peer announces.
 func (st *state) currentRole() roster.Role {
-	a := st.reclaimer.Announcement()
 	switch {
 	case st.released:
 		return roster.Unavailable
-	case len(a.Peers) > 0 || len(a.Promises) > 0:
+	case st.promises.pending():
 		return roster.Reclaiming
 	}
 	return st.role
@@ -73,14 +54,7 @@ func (st *state) resign(p peer.Name) {
 func (rc *recovery) rosterInput(now time.Time) roster.Input {
 	return roster.Input{
 		View: rc.view(), Liveness: rc.liveness, Role: rc.currentRole(), MayReclaim: rc.blocked(blocksReclaim) == 0, Now: now,
-		Lone: rc.isLone(), Reclaim: rc.takeInLaps, Apply: rc.applyValue,
-	}
-}
-
-// tickRoster does the periodic work of the roster.
-func (rc *recovery) tickRoster(now time.Time) {
-	if rc.usesRoster() {
-		rc.applyRoster(rc.roster.Tick(rc.rosterInput(now)), now)
+		Lone: rc.isLone(), Reclaim: rc.takeRanges, Apply: rc.applyValue,
 	}
 }
 
@@ -88,7 +62,7 @@ func (rc *recovery) tickRoster(now time.Time) {
 // merged into ours, and direct that the peer sent the state itself.
 func (rc *recovery) receiveRoster(s wire.State, merged, direct bool, now time.Time) {
 	switch {
-	case !rc.usesRoster() || rc.released || s.CopyOf == rc.self:
+	case !rc.liveness.Enabled() || rc.released || s.CopyOf == rc.self:
 	case s.Roster == nil:
 		rc.applyRoster(rc.roster.MarkLegacy(s.CopyOf), now)
 	case merged && s.CopyOf != 0:
@@ -140,7 +114,7 @@ func (rc *recovery) applyRoster(fx roster.Effects, now time.Time) {
 func (rc *recovery) rosterReplaced(now time.Time) {
 	rc.log.Debug("voters changed", "voters", rc.names(rc.roster.Voters()))
 	if rc.roster.Active() {
-		rc.reclaimer.Reset()
+		rc.promises.drop()
 	}
 	rc.forgetNicknames() // of the former voters
 	rc.liveness.ForgetConfirmations()
@@ -165,5 +139,8 @@ func (rc *recovery) inherit(gone []peer.Name, now time.Time) {
 		won := rc.winDisputes(p, func(v uint32) uint32 { return ring.LaterLap(v, 1) })
 		rc.log.Info("address ranges reclaimed", "peer", rc.name(p), "disputes", won)
 	}
-	rc.reclaimed(now)
+
+	rc.forgetNicknames()
+	rc.holdDown.Begin(nil, now) // peers that use addresses in these ranges get time to claim them
+	rc.wake(now)
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/ipam/internal/liveness"
 	"github.com/overweave/overweave/ipam/internal/ring"
-	"github.com/overweave/overweave/ipam/internal/roster"
+	"github.com/overweave/overweave/ipam/internal/wire"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -34,26 +34,14 @@ func (a *Allocator) OmitFence() {
 
 // OmitAgreement has a peer reclaim ranges without a vote.
 func (a *Allocator) OmitAgreement() {
-	a.core.reclaimer.Majority = func(liveness.View, func(peer.Name) bool) bool { return true }
-	a.core.roster.Quorum = a.core.reclaimer.Majority
+	a.core.roster.Quorum = func(liveness.View, func(peer.Name) bool) bool { return true }
 }
-
-// OmitRoster has a peer behave like release 0.6, which knows no roster and drops it from the store.
-func (a *Allocator) OmitRoster() {
-	a.core.reclaimer.Restore(a.core.saved().Round, a.core.saved().Promises)
-	a.core.role, a.core.roster = roster.Legacy, roster.Elector{}
-	a.published.Store(a.core.snapshot(nil))
-}
-
-// OmitCouncil has a peer choose voters like release 0.7.
-func (a *Allocator) OmitCouncil() { a.core.roster.NoCouncil = true }
 
 // OmitEpochs has a peer reclaim ranges without a new epoch.
 func (a *Allocator) OmitEpochs() {
 	a.core.recovery.takeRanges = func(r *ring.Ring, from, to peer.Name, _ uint64) (*ring.Ring, []addr.Range) {
 		return r.Transfer(from, to)
 	}
-	a.core.recovery.takeInLaps = a.core.recovery.takeRanges
 }
 
 // OmitSafeQuorum has a vote ignore the number of reachable peers.
@@ -61,6 +49,11 @@ func (a *Allocator) OmitSafeQuorum() { a.core.boot.defaultQuorum = a.core.boot.t
 
 // GossipedRing returns the ring that other peers receive.
 func (a *Allocator) GossipedRing() *ring.Ring { return a.published.Load().state.Ring }
+
+// GossipedPromises returns the promises that other peers receive.
+func (a *Allocator) GossipedPromises() map[peer.Name]wire.Proposal {
+	return a.published.Load().state.Reclaim.Promises
+}
 
 // GossipedSubnets returns the subnets in use that other peers receive.
 func (a *Allocator) GossipedSubnets() (list []netip.Prefix) {

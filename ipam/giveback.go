@@ -122,14 +122,14 @@ func (tr *transfers) recipients() []peer.Name {
 		if p == tr.self || !owned[p].isHost || !tr.members.Reachable(p) {
 			return true
 		}
-		return !tr.isDependable(p) || tr.untraceable(p) || tr.reclaimer.Announcement().Includes(p)
+		return !tr.isDependable(p) || tr.untraceable(p) || tr.promises.cover(p)
 	})
 	tr.rand.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
 	return list
 }
 
-// isDependable reports whether a peer can be expected to stay, and to handle any range. Weave Net and early
-// releases cannot own reclaimed ranges, or would use a network's addresses for their default subnet.
+// isDependable reports whether a peer can be expected to stay, and to handle any range. Weave Net
+// cannot own reclaimed ranges, and would use a network's addresses for its default subnet.
 func (tr *transfers) isDependable(p peer.Name) bool {
 	if tr.isLeaf(p) {
 		return false
@@ -138,7 +138,7 @@ func (tr *transfers) isDependable(p peer.Name) bool {
 		return role == roster.Candidate
 	}
 
-	// Peers have no roles if reclaiming is disabled. Patches came with the same release as roles.
+	// Peers have no roles if reclaiming is disabled. Unlike Weave Net, they still accept patches.
 	return !tr.is4() || tr.acceptsPatches(p)
 }
 

@@ -103,8 +103,9 @@ func divide(size addr.Addr, n int) addr.Addr {
 	return size
 }
 
-// keepMajority shrinks a grant while votes are weighed by address space. The reachable peers, apart from the
-// recipient, must keep a majority of the universe, and one grant may use only half of their margin.
+// keepMajority shrinks a grant until the first voters are elected. The reachable peers, apart from the
+// recipient, must keep a majority of the universe for that election, and one grant may use only half of
+// their margin.
 func (tr *transfers) keepMajority(to peer.Name, grant addr.Range) addr.Range {
 	if tr.roster.Active() || !tr.liveness.Enabled() {
 		return grant

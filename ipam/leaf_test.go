@@ -106,27 +106,6 @@ func TestClusterOfLeaves(t *testing.T) {
 	})
 }
 
-// Release 0.7 does not know who is a leaf. It must still plan the same roster, or the ballots would never end.
-func TestLeavesBesideRelease07(t *testing.T) {
-	inCluster(t, func(t *testing.T, w *world) {
-		w.made = (*ipam.Allocator).OmitCouncil
-		w.found(3)
-		w.made = nil
-		w.joinLeaves(11, 12)
-		w.pass(time.Minute)
-		w.requireVoters(1, 2, 3)
-
-		w.kill(name(3))
-		w.pass(2 * time.Minute)
-		w.requireVoters(1, 2, 11)
-
-		n := w.nodes[name(1)]
-		commits := n.Status().Commits
-		w.pass(time.Minute)
-		require.LessOrEqual(t, n.Status().Commits, commits+3, "only the last contact and the absence are stored")
-	})
-}
-
 // The lease is five minutes, so anti-entropy would tell a leaf too late that it is listed as absent.
 func TestLeafRenewsAShortLeaseByAskingTheVoters(t *testing.T) {
 	inCluster(t, func(t *testing.T, w *world) {

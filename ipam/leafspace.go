@@ -100,7 +100,7 @@ func (p *pool) isShortOfSpares(s smallSubnet) bool {
 }
 
 // trimAsLeaf gives back free addresses if this peer is a leaf with far more of them than it uses. That happens
-// if it has founded the cluster or created a network, and if its donor runs Weave Net or an earlier release.
+// if it has founded the cluster or created a network, and if its donor runs Weave Net.
 func (tr *transfers) trimAsLeaf() {
 	if !tr.isLeaf(tr.self) {
 		return

@@ -13,7 +13,7 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// leafBlindBus hides which peers are leaves. A donor then behaves like release 0.8.
+// leafBlindBus hides which peers are leaves. A donor then behaves like Weave Net.
 type leafBlindBus struct{ gossip.Bus }
 
 func (b leafBlindBus) Member(p peer.Name) (gossip.Member, bool) {
@@ -28,8 +28,8 @@ func TestSleepingLeavesHoldFewAddresses(t *testing.T) {
 		awake time.Duration
 		jobs  int
 	}{
-		"at once":                    {donor: func(*ipam.Config) {}, jobs: 220},
-		"with donors on release 0.8": {donor: func(c *ipam.Config) { c.Bus = leafBlindBus{c.Bus} }, awake: 6 * time.Second, jobs: 160},
+		"at once":                  {donor: func(*ipam.Config) {}, jobs: 220},
+		"with Weave Net as donors": {donor: func(c *ipam.Config) { c.Bus = leafBlindBus{c.Bus} }, awake: 6 * time.Second, jobs: 160},
 	} {
 		t.Run(what, func(t *testing.T) {
 			inShop(t, func(t *testing.T, s *shop) {

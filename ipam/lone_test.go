@@ -30,7 +30,7 @@ func TestLoneHostJoinsCluster(t *testing.T) {
 				w.kill(name(1))
 				lone = w.start(1, nil)
 			}
-			require.True(t, conflict.Unused(lone.GossipedRing()), "earlier releases keep their ring only against an unused ring")
+			require.True(t, conflict.Unused(lone.GossipedRing()), "the other peers must see that the ring is unused")
 
 			w.bus.Heal()
 			w.pass(time.Minute)

@@ -28,7 +28,6 @@ func joining(c *ipam.Config) { c.Targets = func() int { return 1 } }
 // the majority, so its ranges are reclaimed.
 func TestReplacedWithoutRelease(t *testing.T) {
 	inWorld(t, "10.32.0.0/24", gossiptest.Config{}, func(t *testing.T, w *world) {
-		w.made = (*ipam.Allocator).OmitRoster
 		a := w.start(1, soon(func(*ipam.Config) {}))
 		p := w.allocate(a, "x")
 		for i := range 8 {
@@ -276,22 +275,21 @@ func TestTakeOverWorksInEveryState(t *testing.T) {
 	}
 }
 
-// TestGrantsKeepMajority: while owners are unreachable, no peer gets so large a range that the others lose the majority. All
-// addresses are allocated in the end.
+// Until the first voters are elected, vanishing newcomers must not take the majority of the address space with them.
 func TestGrantsKeepMajority(t *testing.T) {
 	inWorld(t, "10.32.0.0/24", gossiptest.Config{}, func(t *testing.T, w *world) {
-		w.made = (*ipam.Allocator).OmitRoster
-		n := four(w)
-		w.kill(name(4))
-		w.pass(time.Minute)
-		guest := w.start(5, soon(joining))
-		for i := range 180 { // of the 192 that are in reach
-			w.allocate(guest, fmt.Sprint(i))
+		four(w)
+		w.restartWithoutRosters(reclaiming, 1, 2, 3)
+
+		for i := 5; i < 10; i++ {
+			w.join(i)
+			w.kill(name(i))
+			w.pass(20 * time.Second)
 		}
-		w.pass(12 * time.Minute)
-		require.EqualValues(t, 256-180, freeIn(w.sorted()...), "the new peer takes part in the reclaim")
-		require.Empty(t, n[0].Status().ReclaimOff)
-		w.requireOneRing()
+
+		s := w.nodes[name(1)].Status()
+		require.Empty(t, s.Voters)
+		require.True(t, s.Majority)
 	})
 }
 
@@ -356,7 +354,6 @@ func TestDisputedRangesDoNotCount(t *testing.T) {
 func TestVoterReturnsAfterBootstrap(t *testing.T) {
 	for _, keepsDisk := range []bool{true, false} {
 		inWorld(t, "10.32.0.0/24", gossiptest.Config{Delay: 2 * time.Second}, func(t *testing.T, w *world) {
-			w.made = (*ipam.Allocator).OmitRoster
 			born := soon(consensus(4))
 			w.bus.Partition([]peer.Name{name(1), name(4)}, []peer.Name{name(2), name(3)})
 			for i := range 4 {
@@ -376,11 +373,9 @@ func TestVoterReturnsAfterBootstrap(t *testing.T) {
 				delete(w.stores, name(3))
 			}
 			d := w.start(3, born)
-			_, err := d.Allocate(w.within(4*time.Minute), "y", netip.Prefix{})
-			require.Error(t, err)
-			require.True(t, d.Status().Fenced)
+			p := w.allocate(d, "y")
+			require.Error(t, first.Claim(w.within(time.Minute), "heir", p), "the address lies in the reclaimed range")
 			w.bus.Heal()
-			w.allocate(d, "y")
 			w.pass(time.Minute)
 			w.requireOneRing()
 		})

@@ -143,11 +143,11 @@ func offerOf(s wire.State) conflict.Offer {
 	return offer
 }
 
-// hasEarlierRelease reports whether a reachable allocator may compare rings only by their seeds. The council came with
-// the other rules, so its flag stands for them. A peer that does not reclaim announces no flag.
-func (m *merging) hasEarlierRelease() bool {
+// isMixed reports whether another reachable allocator announces no role, and so may be Weave Net. Such a peer does
+// not rank rings by their running hosts. A peer that does not reclaim knows no roles at all.
+func (m *merging) isMixed() bool {
 	for p := range m.nicknames {
-		if m.known(p) && !m.roster.KnowsCouncil(p) {
+		if p != m.self && m.known(p) && !m.roster.IsMember(p) {
 			return true
 		}
 	}
@@ -163,7 +163,7 @@ func (m *merging) input(now time.Time) conflict.Input {
 	}
 	return conflict.Input{
 		View: m.view(), Liveness: m.liveness, Standing: m.standing(),
-		Unused: unused, Fixed: m.bootstrap.mode == bySeed, Mixed: m.hasEarlierRelease(), Now: now,
+		Unused: unused, Fixed: m.bootstrap.mode == bySeed, Mixed: m.isMixed(), Now: now,
 	}
 }
 
@@ -230,7 +230,7 @@ func (m *merging) leaveRing(offer conflict.Offer, now time.Time) {
 	m.log.Warn("address ring replaced by a conflicting ring", "peer", m.name(offer.From),
 		"seeds", m.names(offer.Ring.Seeds), "our_seeds", m.names(m.ring.Seeds), "addresses_to_move", m.taken.Len().Uint64())
 	m.disputes = nil
-	m.reclaimer.Reset()
+	m.promises.drop()
 	m.roster.Reset()
 	m.merger.Forget()
 	m.tentative = tentative{}

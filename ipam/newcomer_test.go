@@ -172,16 +172,15 @@ func TestMostHostsOfTrialJoin(t *testing.T) {
 	}
 }
 
-// Release 0.7 goes by the seeds whatever the other hosts do, so they have to follow it.
-func TestSeedsDecideBesideAnEarlierRelease(t *testing.T) {
+// A peer that does not reclaim goes by the seeds whatever the other hosts do, so they have to follow it.
+func TestSeedsDecideBesideAPeerWithoutReclaim(t *testing.T) {
 	inCluster(t, func(t *testing.T, w *world) {
 		w.bus.Partition([]peer.Name{name(1), name(2)})
 		seeds := w.foundByVote(1, 2)
 
 		w.foundByVote(11, 12)
 		w.join(13)
-		w.made = (*ipam.Allocator).OmitCouncil
-		w.join(14)
+		w.join(14, withoutReclaim)
 		w.pass(time.Minute)
 
 		w.bus.Heal()
@@ -297,23 +296,6 @@ func TestFounderOfShortTrialIsNoMajority(t *testing.T) {
 		w.start(1, soon(joining))
 		w.start(4, soon(joining))
 		w.requireRingKept([]peer.Name{name(11)})
-	})
-}
-
-// The trial ran on release 0.7, so its stores say that the other hosts of the trial know only the seeds.
-func TestUpgradedHostsOfTrialJoin(t *testing.T) {
-	inCluster(t, func(t *testing.T, w *world) {
-		w.made = (*ipam.Allocator).OmitCouncil
-		w.foundByVote(1, 2, 3, 4, 5)
-		for _, n := range w.sorted() {
-			w.stop(n.name)
-		}
-
-		w.made = nil
-		seeds := w.foundByVote(11, 12)
-		w.start(1, soon(joining))
-		w.start(2, soon(joining))
-		w.requireRingKept(seeds)
 	})
 }
 

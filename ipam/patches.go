@@ -107,7 +107,7 @@ func (v *snapshot) isRoutine(patches *wire.Patches) bool {
 }
 
 // patchSupport records which peers accept patches. Each peer announces that for one run, identified by its
-// UID, so the announcement ends if the peer restarts with an earlier release. It is safe for concurrent use.
+// UID, so the announcement ends if the peer restarts as Weave Net. It is safe for concurrent use.
 type patchSupport struct {
 	bus gossip.Bus
 

@@ -108,17 +108,17 @@ func TestGrantCostsTheSameInLargeRing(t *testing.T) {
 	})
 }
 
-func TestRollbackEndsPatches(t *testing.T) {
+func TestRestartAsWeaveNetEndsPatches(t *testing.T) {
 	inWorld(t, "10.32.0.0/12", gossiptest.Config{Interval: time.Hour}, func(t *testing.T, w *world) {
 		metered(w)
 		w.stop(name(3)) // the peer relays the broadcasts of the first peer
-		earlier := &meter{hides: true}
-		w.start(3, earlier.install)
+		weave := &meter{hides: true}
+		w.start(3, weave.install)
 		w.pass(time.Second)
 		claimNth(w, 2, 0)
 		claimNth(w, 3, 1)
 		w.requireOneRing()
-		require.Zero(t, earlier.patches.Load())
+		require.Zero(t, weave.patches.Load())
 	})
 }
 

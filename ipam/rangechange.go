@@ -101,7 +101,7 @@ func (c *core) learnUniverse(from peer.Name, s wire.State, now time.Time) {
 	case s.IsQuery():
 		return
 	case sender == 0:
-		// Earlier releases announce no universe. We assume ours, because a peer with the former universe
+		// Weave Net announces no universe. We assume ours, because a peer with the former universe
 		// would have the former ring.
 		sender, theirs = from, c.universe
 	case theirs == c.universe:

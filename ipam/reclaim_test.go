@@ -206,24 +206,6 @@ func TestNoReclaimWithUnsupportingPeer(t *testing.T) {
 	})
 }
 
-// TestProposerFails: a proposer that becomes unreachable is reclaimed itself, with the ranges that it was about to reclaim.
-func TestProposerFails(t *testing.T) {
-	inWorld(t, "10.32.0.0/24", gossiptest.Config{Delay: 3 * time.Second}, func(t *testing.T, w *world) {
-		w.made = (*ipam.Allocator).OmitRoster
-		n := four(w)
-		w.pass(time.Minute)
-		w.kill(name(4))
-		w.eventually(15*time.Minute, "begun", func() bool { return len(n[0].Status().Reclaiming) > 0 })
-		w.kill(name(1)) // which has a quarter, and a quarter pending
-		w.pass(time.Hour)
-		require.EqualValues(t, 128, freeIn(n[1:3]...), "no majority is left")
-		w.start(1, reclaiming)
-		w.pass(30 * time.Minute)
-		require.EqualValues(t, 256, freeIn(w.sorted()...))
-		w.requireOneRing()
-	})
-}
-
 // TestEpochVoidsUnheardGrants: a peer on the losing side of a partition gets a range from another one there. The other side
 // reclaims and allocates it. The peer keeps only the addresses that were not allocated again, whatever its own delay is.
 func TestEpochVoidsUnheardGrants(t *testing.T) {
@@ -271,65 +253,6 @@ func TestNoGrantToUnsupportingPeer(t *testing.T) {
 		}
 		w.pass(time.Hour)
 		require.EqualValues(t, 256-51, freeIn(w.sorted()...), "no range is reclaimed, since one peer does not take part")
-	})
-}
-
-// TestPeerThatSawTheReturnDoesNotAgree: a peer returns for some seconds, which only some peers notice. They have confirmed
-// its ring, and so do not agree to reclaim its ranges.
-func TestPeerThatSawTheReturnDoesNotAgree(t *testing.T) {
-	inWorld(t, "10.32.0.0/24", gossiptest.Config{Gone: time.Minute}, func(t *testing.T, w *world) {
-		w.made = (*ipam.Allocator).OmitRoster
-		four(w)
-		w.pass(time.Minute)
-		w.kill(name(4))
-		w.pass(9 * time.Minute)
-		w.bus.Partition([]peer.Name{name(2), name(3), name(4)})
-		d := w.start(4, reclaiming)
-		w.eventually(20*time.Second, "trusted", func() bool { return !d.Status().Fenced })
-		w.bus.Partition([]peer.Name{name(4)})
-		w.pass(4 * time.Minute)
-		require.NotEmpty(t, w.nodes[name(1)].Status().Reclaiming, "proposed")
-		require.EqualValues(t, 256, freeIn(w.sorted()...), "and not done")
-		require.False(t, d.Status().CutOff)
-		w.pass(8 * time.Minute)
-		require.True(t, d.Status().CutOff)
-		require.Len(t, w.nodes[name(1)].Status().Peers, 3, "done")
-	})
-}
-
-// TestLaterEpochWins: a peer reclaims ranges, is cut off before any other peer hears of it, and gives them away. The next
-// proposer reclaims both in a later epoch.
-func TestLaterEpochWins(t *testing.T) {
-	inWorld(t, "10.32.0.0/24", gossiptest.Config{Delay: 3 * time.Second}, func(t *testing.T, w *world) {
-		w.made = (*ipam.Allocator).OmitRoster
-		start := func(i int, bootstrap func(*ipam.Config)) *node {
-			return w.start(i, func(c *ipam.Config) { bootstrap(c); c.ReclaimAfter = 10 * time.Minute })
-		}
-		for i := range 8 {
-			start(i+1, seed(1, 2, 3, 4, 5, 6, 7, 8))
-		}
-		guest := start(9, func(c *ipam.Config) { c.Bootstrap = ipam.Observer() })
-		w.pass(time.Minute)
-		first, second := w.nodes[name(1)], w.nodes[name(2)]
-		w.kill(name(8))
-		w.eventually(15*time.Minute, "taken over", func() bool { return len(first.Status().Peers) == 7 })
-		require.Len(t, second.Status().Peers, 8, "not heard")
-		w.bus.Partition([]peer.Name{name(1), name(9)})
-		for i := range 40 { // more than one of the two ranges has
-			w.allocate(guest, fmt.Sprint(i))
-		}
-		w.pass(15 * time.Minute)
-		require.EqualValues(t, 256, freeIn(w.sorted()[1:7]...))
-		epochs := make(map[uint32]bool)
-		for _, e := range second.Status().Entries {
-			epochs[e.Version>>26] = true
-		}
-		require.Equal(t, map[uint32]bool{0: true, 2: true}, epochs)
-		w.bus.Heal()
-		w.pass(10 * time.Minute)
-		require.Len(t, guest.Owners(), 40, "no other peer has been given these")
-		w.requireOneRing()
-		require.EqualValues(t, 256-40, freeIn(w.sorted()...))
 	})
 }
 

@@ -7,14 +7,13 @@ import (
 
 	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/ipam/internal/liveness"
-	"github.com/overweave/overweave/ipam/internal/reclaim"
 	"github.com/overweave/overweave/ipam/internal/ring"
 	"github.com/overweave/overweave/ipam/internal/roster"
 	"github.com/overweave/overweave/ipam/internal/wire"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// recovery carries out the decisions of the packages liveness, roster and reclaim. The last two explain
+// recovery carries out the decisions of the packages liveness and roster. The latter explains
 // why no address is allocated twice.
 //
 // It reclaims the ranges of peers that have been unreachable for the reclaim delay. It also handles
@@ -28,9 +27,8 @@ import (
 type recovery struct {
 	*state
 	boot *bootstrapper
-	// takeRanges is Ring.Reclaim, for the protocol of release 0.6, and takeInLaps is Ring.ReclaimInLaps, for the
-	// roster. A test replaces them, to show that epochs are necessary.
-	takeRanges, takeInLaps func(r *ring.Ring, from, to peer.Name, epochs uint64) (*ring.Ring, []addr.Range)
+	// takeRanges is Ring.Reclaim. A test replaces it, to show that epochs are necessary.
+	takeRanges func(r *ring.Ring, from, to peer.Name, epochs uint64) (*ring.Ring, []addr.Range)
 }
 
 // observe records which peers are unreachable, and acts on that. It is called at every tick.
@@ -43,8 +41,8 @@ func (rc *recovery) observe(now time.Time) {
 		return
 	}
 	rc.applyLiveness(rc.liveness.Observe(rc.view(), rc.reliable(), now), now)
-	rc.applyReclaim(rc.reclaimer.Tick(rc.reclaimInput(now)), now)
-	rc.tickRoster(now)
+	rc.tickPromises()
+	rc.applyRoster(rc.roster.Tick(rc.rosterInput(now)), now)
 	for _, p := range rc.checkFence(now) {
 		rc.out.update(p) // a peer that confirms our ring must know our ranges
 		rc.out.queryAll([]peer.Name{p})
@@ -96,72 +94,20 @@ func (rc *recovery) checkLease(now time.Time) {
 	}
 }
 
-// receiveProposal handles the reclaim proposals and promises in another peer's state. direct reports
+// receiveConfirmation handles the state of another peer after its ring has been merged. direct reports
 // that the peer sent the state itself, and that it was not relayed by gossip.
-func (rc *recovery) receiveProposal(s wire.State, direct bool, now time.Time) {
+func (rc *recovery) receiveConfirmation(s wire.State, direct bool, now time.Time) {
 	if !rc.liveness.Enabled() || rc.released || s.CopyOf == 0 || s.CopyOf == rc.self {
 		return
 	}
+
 	rc.checkLease(now) // the state may have brought our first ring, with an inherited last contact
 	if direct && rc.liveness.AwaitsConfirmation() {
 		rc.liveness.Confirm(s.CopyOf, s.Reclaim.Includes(rc.self) || !rc.sharesRoster(s), now)
 		rc.checkFence(now)
 	}
-	rc.applyReclaim(rc.reclaimer.Receive(rc.reclaimInput(now), s.CopyOf, s.Reclaim, direct), now)
-}
 
-// reclaimInput returns the input for a decision about a reclaim by the protocol of release 0.6. That
-// protocol rests while the roster is active or may just have become active.
-func (rc *recovery) reclaimInput(now time.Time) reclaim.Input {
-	may := rc.blocked(blocksReclaim) == 0 && !rc.roster.Active() && !rc.roster.Busy()
-	return reclaim.Input{View: rc.view(), Liveness: rc.liveness, MayReclaim: may, Now: now}
-}
-
-// applyReclaim carries out the effects of a reclaimer's decision.
-func (rc *recovery) applyReclaim(fx reclaim.Effects, now time.Time) {
-	if fx.Announce {
-		rc.announce()
-	}
-	rc.out.broadcast = rc.out.broadcast || fx.Broadcast
-	for _, p := range fx.Send {
-		rc.out.update(p)
-	}
-	rc.out.queryAll(fx.Ask)
-	if len(fx.Withdrawn) > 0 {
-		rc.log.Info("reclaim aborted: the peer returned, or another peer is reclaiming it", "peers", rc.names(fx.Withdrawn))
-	}
-	if len(fx.Unresponsive) > 0 {
-		rc.log.Warn("reclaim blocked: no ring received from some peers", "peers", rc.names(fx.Unresponsive))
-	}
-	if len(fx.Proposed) > 0 {
-		rc.log.Info("reclaim proposed", "peers", rc.names(fx.Proposed))
-	}
-	if fx.Agreed != nil {
-		rc.reclaim(*fx.Agreed, now)
-	}
-	if fx.Announce && rc.usesRoster() {
-		rc.roster.Declare(rc.self, rc.currentRole())
-	}
-}
-
-// reclaim takes the ranges of unreachable peers, after a majority has agreed.
-func (rc *recovery) reclaim(x reclaim.Proposal, now time.Time) {
-	for _, p := range x.Peers {
-		won := rc.winDisputes(p, func(v uint32) uint32 { return ring.Later(v, x.Epochs) })
-		next, moved := rc.takeRanges(rc.ring, p, rc.self, x.Epochs)
-		rc.changeRing(next)
-		since, _ := rc.liveness.AbsentSince(p)
-		rc.log.Info("address ranges reclaimed", "peer", rc.name(p), "ranges", len(moved), "disputes", won,
-			"absent", now.Sub(since).String())
-	}
-	rc.reclaimed(now)
-}
-
-// reclaimed is called after this peer has become the owner of reclaimed ranges.
-func (rc *recovery) reclaimed(now time.Time) {
-	rc.forgetNicknames()
-	rc.holdDown.Begin(nil, now) // peers that use addresses in these ranges get time to claim them
-	rc.wake(now)
+	rc.receiveRound(s)
 }
 
 // noMajority is the most common result of [recovery.reclaimBlocked].
@@ -178,22 +124,43 @@ func (rc *recovery) reclaimBlocked(now time.Time) string {
 	if why := rc.blocked(blocksReclaim); why != 0 {
 		return why.String()
 	}
-	switch x := rc.reclaimer.Obstacle(rc.reclaimInput(now)); x.Kind {
-	case reclaim.NoMajority:
+
+	view := rc.view()
+	if !view.Majority(view.Reachable) {
 		return noMajority
-	case reclaim.Unsupported:
-		return fmt.Sprintf("%s does not support reclaim: it has no allocator, runs Weave Net, or has reclaim disabled", rc.name(x.Peer))
-	case reclaim.NoAnswer:
-		return fmt.Sprintf("%s has not sent its ring", rc.name(x.Peer))
-	case reclaim.NoEpochLeft:
-		if rc.roster.Active() && rc.roster.Role(x.Peer) != roster.Legacy && rc.ring.CanReclaimInLaps(x.Peer) {
-			return ""
-		}
-		return fmt.Sprintf("the ranges of %s were reclaimed too often; upgrade all hosts, or use 'rmpeer'", rc.name(x.Peer))
-	case reclaim.ProposerIdle:
-		return fmt.Sprintf("%s is responsible for reclaiming the ranges of %s but has not done so; check its status", rc.name(x.Proposer), rc.name(x.Peer))
 	}
-	return ""
+	if p, found := rc.liveness.Unsupporting(view); found {
+		return fmt.Sprintf("%s does not support reclaim: it has no allocator, runs Weave Net, or has reclaim disabled", rc.name(p))
+	}
+
+	return rc.blockingOwner(view, now)
+}
+
+// blockingOwner describes an owner whose ranges will not be reclaimed, or that keeps the voters from being
+// elected. It returns "" if there is no such owner.
+func (rc *recovery) blockingOwner(view liveness.View, now time.Time) string {
+	delay := rc.liveness.Delay(view)
+	unfinished := ""
+
+	for _, p := range rc.ring.Owners() {
+		since, absent := rc.liveness.AbsentSince(p)
+		blocksElection := !rc.roster.Active() && rc.roster.BlocksFirstRoster(p)
+
+		// Only a peer itself announces its role, so an absent owner's role will never be corrected.
+		switch {
+		case absent && blocksElection:
+			return fmt.Sprintf("voters cannot be elected while %s is unreachable; use 'rmpeer' if it is gone for good", rc.name(p))
+		case absent && rc.roster.Role(p) == roster.Legacy:
+			return fmt.Sprintf("the ranges of %s cannot be reclaimed automatically; use 'rmpeer' if it is gone for good", rc.name(p))
+		case absent && now.Sub(since) >= delay && !rc.ring.CanReclaim(p):
+			return fmt.Sprintf("the ranges of %s were reclaimed too often; use 'rmpeer'", rc.name(p))
+		case blocksElection && rc.roster.Role(p) == roster.Reclaiming:
+			unfinished = fmt.Sprintf("%s is waiting for a reclaim that an older release began; "+
+				"upgrade all hosts, and use 'rmpeer' for hosts that are gone for good", rc.name(p))
+		}
+	}
+
+	return unfinished
 }
 
 // checkFence lifts the fence if possible, and otherwise returns the peers whose rings are missing.

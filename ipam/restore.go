@@ -3,16 +3,13 @@ package ipam
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"net/netip"
 	"slices"
 	"time"
 
 	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/ipam/internal/paxos"
-	"github.com/overweave/overweave/ipam/internal/reclaim"
 	"github.com/overweave/overweave/ipam/internal/wire"
-	"github.com/overweave/overweave/mesh/peer"
 )
 
 // dirty tracks the changes that the next commit must store.
@@ -75,11 +72,10 @@ func (c *core) saved() wire.SavedState {
 		}
 		return s
 	}
-	reclaims := c.reclaimer.Announcement()
 	s := wire.SavedState{
 		Peer: c.self, Universe: c.prefix,
 		Contact: c.liveness.Contact(), Delays: c.liveness.StoredDelays(),
-		Round: reclaims.Round, Promises: reclaims.Promises,
+		Round: c.promises.round, Promises: c.promises.held,
 		CutOff:  c.liveness.CutOff() && !c.liveness.Returning(),
 		Stale:   c.staleStore,
 		Former:  c.overlaps.Rings(),
@@ -87,9 +83,6 @@ func (c *core) saved() wire.SavedState {
 		Lost:    toWireHoldings(c.lost),
 		Aside:   c.aside,
 		Unnamed: c.isUnnamed(),
-	}
-	if p := c.roster.Proposer(); p != 0 && p != c.self { // after a rollback, the promise lasts until p has sent its ring
-		s.Promises = c.withRosterPromise(s.Promises, p)
 	}
 	if c.hasRing() {
 		s.Ring, s.Disputes, s.Nicknames = c.ring, c.disputes, c.ownerNicknames()
@@ -217,11 +210,10 @@ func (c *core) restoreRing(s wire.SavedState, now time.Time) {
 	c.unconfirmed = true
 	c.staleStore = s.Stale
 	c.liveness.Restore(s.Contact, s.Delays)
-	if s.Roster != nil && c.usesRoster() {
+	if s.Roster != nil && c.liveness.Enabled() {
 		c.roster.Restore(s.Roster)
-		maps.DeleteFunc(s.Promises, func(_ peer.Name, x reclaim.Proposal) bool { return x.Round == 0 }) // see withRosterPromise
 	}
-	c.reclaimer.Restore(s.Round, s.Promises)
+	c.promises = storedPromises(s)
 	c.lost = fromWireHoldings(s.Lost)
 	c.recent.restore(s.Freed)
 	c.absentees.restore(s.Absentees)

@@ -3,6 +3,7 @@ package ipam
 import (
 	"context"
 	"log/slog"
+	"math"
 	"net/netip"
 	"slices"
 	"syscall"
@@ -13,7 +14,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/ipam/internal/conflict"
-	"github.com/overweave/overweave/ipam/internal/reclaim"
 	"github.com/overweave/overweave/ipam/internal/ring"
 	"github.com/overweave/overweave/ipam/internal/roster"
 	"github.com/overweave/overweave/ipam/internal/wire"
@@ -95,7 +95,7 @@ func (r *voterRig) observe(reachable ...peer.Name) {
 func (r *voterRig) stateOf(name peer.Name) wire.State {
 	s := r.gossiped()
 	s.CopyOf = name
-	s.Reclaim = reclaim.Announcement{}
+	s.Reclaim = wire.Announcement{}
 	s.Contact = time.Time{}
 	return s
 }
@@ -109,12 +109,12 @@ func (r *voterRig) editRoster(edit func(*roster.State)) {
 }
 
 func (r *voterRig) promiseToReclaim(name peer.Name) {
-	r.reclaimer.Restore(1, map[peer.Name]reclaim.Proposal{p(2): {Round: 1, Epochs: 1, Peers: []peer.Name{name}}})
+	r.promises.held = map[peer.Name]wire.Proposal{p(2): {Round: 1, Epochs: 1, Peers: []peer.Name{name}}}
 }
 
 // reclaimedBy returns our ring after one peer has reclaimed the ranges of another.
 func (r *voterRig) reclaimedBy(heir, gone peer.Name) *ring.Ring {
-	next, _ := r.ring.ReclaimInLaps(gone, heir, 1)
+	next, _ := r.ring.Reclaim(gone, heir, 1)
 	return next
 }
 
@@ -133,6 +133,14 @@ func TestWhatIsNoConfirmation(t *testing.T) {
 		},
 		"no roster": func(r *voterRig, s wire.State) {
 			s.Roster = nil
+			r.hear(s)
+		},
+		"promise to reclaim us": func(r *voterRig, s wire.State) {
+			s.Reclaim.Promises = map[peer.Name]wire.Proposal{p(4): {Round: 1, Epochs: 1, Peers: []peer.Name{r.self}}}
+			r.hear(s)
+		},
+		"proposal to reclaim us": func(r *voterRig, s wire.State) {
+			s.Reclaim.Proposal = wire.Proposal{Round: 1, Epochs: 1, Peers: []peer.Name{r.self}}
 			r.hear(s)
 		},
 		"earlier roster": func(r *voterRig, s wire.State) {
@@ -201,18 +209,101 @@ func TestReleasedPeerDoesNotVote(t *testing.T) {
 	require.False(t, r.roster.Busy())
 }
 
-func TestOnlyOneProtocolReclaims(t *testing.T) {
+// Release 0.9 proposes a reclaim while the roster has no voters. It can commit that with the promises of other
+// peers, so no voters must be elected in the meantime.
+func TestProposalGetsNoPromiseAndDelaysTheElection(t *testing.T) {
 	r := newVoterRig(t)
-	first := r.stateOf(p(2))
 	r.roster.Reset()
-	require.True(t, r.recovery.reclaimInput(r.now).MayReclaim)
 
-	r.editRoster(func(s *roster.State) { s.Promised = roster.Ballot{Number: 1, Peer: p(2)} })
-	require.False(t, r.recovery.reclaimInput(r.now).MayReclaim, "the first roster may have been decided")
+	s := r.stateOf(p(2))
+	s.Reclaim.Proposal = wire.Proposal{Round: 1, Epochs: 1, Peers: []peer.Name{p(5)}}
+	s.Roster.Members[p(2)] = roster.Member{Role: roster.Reclaiming, Version: 1}
+	r.mesh.list = fivePeers[:4]
+	for end := r.now.Add(2 * time.Hour); r.now.Before(end); r.now = r.now.Add(tick) {
+		r.hear(s)
+		r.recovery.observe(r.now)
+	}
+	require.Empty(t, r.gossiped().Reclaim.Promises)
+	require.False(t, r.roster.Busy())
+	require.Contains(t, r.recovery.reclaimBlocked(r.now), "upgrade all hosts")
 
+	s.Reclaim.Proposal = wire.Proposal{Round: 2}
+	s.Roster.Members[p(2)] = roster.Member{Role: roster.Candidate, Version: 2}
+	r.hear(s)
+	r.recovery.observe(r.now)
+	require.True(t, r.roster.Busy())
+}
+
+func TestWhatEndsPromise(t *testing.T) {
+	hearRound := func(from peer.Name, round uint64) func(*voterRig) {
+		return func(r *voterRig) {
+			s := r.stateOf(from)
+			s.Reclaim.Round = round
+			r.hear(s)
+		}
+	}
+	loseProposer := func(r *voterRig) {
+		r.observe(p(1), p(3), p(4))
+		r.recovery.tickPromises()
+	}
+
+	for name, test := range map[string]struct {
+		event func(*voterRig)
+		ends  bool
+	}{
+		"delayed message":       {event: hearRound(p(2), 0)},
+		"same round":            {event: hearRound(p(2), 1)},
+		"round of another peer": {event: hearRound(p(3), 2)},
+		"unreachable proposer":  {event: loseProposer},
+
+		"later round": {event: hearRound(p(2), 2), ends: true},
+		"removed proposer": {ends: true, event: func(r *voterRig) {
+			r.changeRing(r.reclaimedBy(p(3), p(2)))
+			loseProposer(r)
+		}},
+		"elected voters": {ends: true, event: func(r *voterRig) {
+			s := r.stateOf(p(3))
+			s.Roster.Generation.Number++
+			r.hear(s)
+		}},
+	} {
+		r := newVoterRig(t)
+		r.promiseToReclaim(p(5))
+
+		test.event(r)
+		require.Equal(t, !test.ends, r.gossiped().Reclaim.Includes(p(5)), name)
+		require.Equal(t, test.ends, len(r.saved().Promises) == 0, name)
+	}
+}
+
+// The proposer may never become our neighbour, and only its own state ends the promise.
+func TestPromiseMakesPeerAskTheProposer(t *testing.T) {
+	r := newVoterRig(t)
 	r.promiseToReclaim(p(5))
-	r.hear(first)
-	require.Empty(t, r.reclaimer.Announcement().Promises)
+
+	r.recovery.tickPromises()
+	require.Equal(t, []peer.Name{p(2)}, named(r.takeOut().queries))
+}
+
+func TestAdviceAboutOwnerThatIsNeverReclaimed(t *testing.T) {
+	for advice, spoil := range map[string]func(*voterRig){
+		"cannot be reclaimed automatically; use 'rmpeer'": func(r *voterRig) { r.roster.MarkLegacy(p(5)) },
+		"were reclaimed too often; use 'rmpeer'": func(r *voterRig) {
+			worn := *r.ring
+			worn.Tokens = slices.Clone(worn.Tokens)
+			worn.Tokens[4].Version = math.MaxUint32
+			r.changeRing(&worn)
+		},
+	} {
+		r := newVoterRig(t)
+		for range time.Hour/tick + 1 {
+			r.observe(fivePeers[:4]...)
+		}
+		require.Empty(t, r.recovery.reclaimBlocked(r.now))
+
+		spoil(r)
+		require.Contains(t, r.recovery.reclaimBlocked(r.now), advice)
+	}
 }
 
 func TestRosterEndsWithItsRing(t *testing.T) {

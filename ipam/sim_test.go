@@ -25,7 +25,7 @@ var (
 )
 
 // TestSimulation: clusters of 3 to 20 peers run with loss, duplication, partitions, crashes, restarts with and without a
-// store, claims, takeovers of peers that return, reclaims, full disks, upgrades and rollbacks. Answers hold over restarts. No address is used twice, except
+// store, claims, takeovers of peers that return, reclaims, and full disks. Answers hold over restarts. No address is used twice, except
 // for the reasons in simexceptions_test.go. After all is repaired the peers have one ring, in which every address is in use
 // or can be allocated.
 func TestSimulation(t *testing.T) {
@@ -60,7 +60,6 @@ type plan struct {
 	bootstrap string                          // see below
 	delay     time.Duration                   // after which unreachable peers are reclaimed; negative: never
 	hasty     bool                            // the operator takes over peers while others are down that may have newer rings
-	earlier   float64                         // the probability that a peer starts with the protocol of release 0.6, and likewise of 0.7
 	leaves    float64                         // the probability that a peer starts as a leaf
 	weaken    func(*ipam.Allocator)           // removes a safeguard; nil: none
 	store     func(*ipam.MemStore) ipam.Store // wraps the store of a peer; nil: nothing does
@@ -108,10 +107,7 @@ func drawPlan(seed uint64) plan {
 		}
 	}
 	p.hasty = r.IntN(5) == 0
-	p.earlier = []float64{0, 0, 0, 0.2, 1}[r.IntN(5)]
-	if p.earlier == 0 {
-		p.leaves = []float64{0, 0, 0.4, 1}[r.IntN(4)]
-	}
+	p.leaves = []float64{0, 0, 0.4, 1}[r.IntN(4)]
 	return p.vary(rand.New(rand.NewPCG(seed, 4)))
 }
 
@@ -136,12 +132,12 @@ func simulate(t *testing.T, p plan, events *tally) (wrong string) {
 	inWorld(t, p.cidr, p.net, func(t *testing.T, w *world) {
 		s := &sim{
 			plan: p, world: w, begun: time.Now(), r: rand.New(rand.NewPCG(p.seed, 0)), events: events,
-			releases: rand.New(rand.NewPCG(p.seed, 6)), disks: rand.New(rand.NewPCG(p.seed, 7)),
+			leafRand: rand.New(rand.NewPCG(p.seed, 6)), disks: rand.New(rand.NewPCG(p.seed, 7)),
 			cutRand: rand.New(rand.NewPCG(p.seed, 2)), losses: rand.New(rand.NewPCG(p.seed, 5)), lostStore: make(map[peer.Name]bool), takenOver: make(map[int]bool), wronglyTaken: make(map[int]bool),
 			downAt: make(map[int]time.Time), until: make(map[int]time.Time), removed: make(map[int]bool),
 			promised: make(map[netip.Addr]promise), exceptions: newExceptions(),
 		}
-		w.made = s.prepare
+		w.made = p.weaken
 		s.begin()
 		for range 60 + s.r.IntN(60) {
 			if s.wrong != "" {
@@ -157,21 +153,6 @@ func simulate(t *testing.T, p plan, events *tally) (wrong string) {
 		wrong = s.wrong
 	})
 	return wrong
-}
-
-// prepare chooses the release of a peer that is about to run, and removes the plan's safeguard.
-func (s *sim) prepare(a *ipam.Allocator) {
-	switch draw := s.releases.Float64(); {
-	case draw < s.earlier:
-		s.trace("the next peer runs release 0.6")
-		a.OmitRoster()
-	case draw < 2*s.earlier:
-		s.trace("the next peer runs release 0.7")
-		a.OmitCouncil()
-	}
-	if s.weaken != nil {
-		s.weaken(a)
-	}
 }
 
 // begin starts the peers.
@@ -206,7 +187,7 @@ func (s *sim) up(i int) {
 	delete(s.downAt, i)
 	delete(s.wronglyTaken, i)
 	s.trace("%v starts", name(i))
-	s.world.leaves[i] = s.plan.leaves > 0 && s.releases.Float64() < s.plan.leaves
+	s.world.leaves[i] = s.plan.leaves > 0 && s.leafRand.Float64() < s.plan.leaves
 	s.start(i, func(c *ipam.Config) {
 		c.ReclaimAfter = s.delay
 		c.Log = slog.New(logHandler(func(r slog.Record) { s.logged(i, r) }))

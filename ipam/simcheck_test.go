@@ -203,12 +203,8 @@ func (s *sim) heal() {
 	s.takeAll()
 }
 
-// awaitOneDigest checks that a healed cluster stops exchanging whole states. Earlier releases have no digests.
+// awaitOneDigest checks that a healed cluster stops exchanging whole states.
 func (s *sim) awaitOneDigest() {
-	if s.earlier > 0 {
-		return
-	}
-
 	deadline := time.Now().Add(15 * time.Minute)
 	for {
 		byDigest := map[string][]peer.Name{}

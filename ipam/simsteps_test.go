@@ -35,7 +35,7 @@ type sim struct {
 	until           map[int]time.Time // when a peer may return, at the earliest
 	removed         map[int]bool      // never returns
 	losses          *rand.Rand
-	releases, disks *rand.Rand
+	leafRand, disks *rand.Rand
 	lostStore       map[peer.Name]bool // peers that have lost their store, and kept their ranges
 
 	promised map[netip.Addr]promise // what was answered, and not given back

@@ -40,7 +40,7 @@ const (
 // give it away, so this has to happen before the owner fails.
 //
 // A host that finds a subnet at risk sends an ordinary request for a range to the peer with the most free
-// addresses there. Any release can answer that request, and peers that do not ask never get spare addresses.
+// addresses there. Even Weave Net can answer that request, and peers that do not ask never get spare addresses.
 // Checks run only after the ring, the subnets or the reachable owners have changed.
 type spares struct {
 	*state

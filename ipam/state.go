@@ -10,7 +10,6 @@ import (
 	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/ipam/internal/conflict"
 	"github.com/overweave/overweave/ipam/internal/liveness"
-	"github.com/overweave/overweave/ipam/internal/reclaim"
 	"github.com/overweave/overweave/ipam/internal/ring"
 	"github.com/overweave/overweave/ipam/internal/roster"
 	"github.com/overweave/overweave/ipam/internal/space"
@@ -52,7 +51,7 @@ type state struct {
 	// These fields hold the announcements that we exchange with other peers.
 	roster    roster.Elector
 	role      roster.Role // as configured
-	reclaimer reclaim.Reclaimer
+	promises  promises
 	merger    conflict.Merger
 	tentative tentative
 	announced uint64 // counts the changes to our gossip other than the ring and the nicknames
@@ -166,6 +165,14 @@ func (st *state) reportFree(exact bool) {
 	}
 	st.renewLaps()
 	st.changeTokens(st.ring.Report(st.self, count, significant))
+}
+
+// renewLaps keeps our tokens from running out of versions for reports of free addresses; see package ring. It
+// waits until the change will reach the peers that could reclaim the tokens.
+func (st *state) renewLaps() {
+	if st.liveness.HasMajority() || !st.liveness.Enabled() {
+		st.changeTokens(st.ring.Renew(st.self))
+	}
 }
 
 // allocateTo gives an address to owner. The address must not have another owner.

@@ -59,8 +59,8 @@ type Status struct {
 	// If the other peers are gone for good, call [Allocator.TakeOverUnreachable].
 	MajorityLost bool `json:"majority_lost,omitempty"`
 	// Voters lists the peers that vote on reclaims, by seniority: normally the three or five hosts that have
-	// been in the cluster the longest. It is empty while votes are weighed by address space, because a peer of
-	// release 0.6 or earlier owns a range.
+	// been in the cluster the longest. It is empty, and nothing is reclaimed, until the first voters are
+	// elected. That requires that all owners of ranges support reclaiming.
 	Voters []peer.Name `json:"voters,omitempty"`
 }
 
@@ -163,7 +163,7 @@ func (a *Allocator) Status() Status {
 		Overlap:       c.blocked(overlap|released) == overlap,
 		Exhausted:     c.requests.listExhausted(a.now()),
 	}
-	for _, p := range slices.Concat(c.reclaimer.Announcement().Peers, c.roster.Reclaiming(c.self)) {
+	for _, p := range c.roster.Reclaiming(c.self) {
 		for _, r := range c.ring.Owned(p) {
 			s.Reclaiming = append(s.Reclaiming, Reclaim{prefixString(r), p})
 		}

@@ -3,7 +3,6 @@ package ipam_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net/netip"
 	"testing"
 	"time"
@@ -152,10 +151,9 @@ func TestFindUnreachableRival(t *testing.T) {
 	})
 }
 
-// TestSilentPeerIsReported: the proposer reports the peer that does not send its ring; the others report the proposer.
-func TestSilentPeerIsReported(t *testing.T) {
+// A proposer asks all peers for their rings, but waits only briefly for a peer without a vote.
+func TestSilentPeerDoesNotBlockReclaim(t *testing.T) {
 	inWorld(t, "10.32.0.0/24", gossiptest.Config{}, func(t *testing.T, w *world) {
-		w.made = (*ipam.Allocator).OmitRoster
 		n := four(w)
 		hung := w.start(5, func(c *ipam.Config) { c.Bootstrap, c.ReclaimAfter = ipam.Observer(), 10*time.Minute })
 		w.pass(time.Minute)
@@ -165,11 +163,6 @@ func TestSilentPeerIsReported(t *testing.T) {
 		defer hung.carry.Crash()
 		w.kill(name(4))
 		w.pass(15 * time.Minute)
-		require.Contains(t, n[0].Status().ReclaimOff, fmt.Sprint(hung.name))
-		require.Contains(t, n[1].Status().ReclaimOff, fmt.Sprint(n[0].name))
-		require.Len(t, n[0].Status().Peers, 4)
-		hung.carry.Crash()
-		w.pass(5 * time.Minute)
 		require.Empty(t, n[0].Status().ReclaimOff)
 		require.Len(t, n[0].Status().Peers, 3)
 		w.requireOneRing()

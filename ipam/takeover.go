@@ -122,7 +122,7 @@ func (tk *takeover) take(gone peer.Name, reachable []peer.Name, now time.Time) (
 func (tk *takeover) mayBeginEpoch(gone ...peer.Name) bool {
 	view := tk.view()
 	if !tk.roster.Active() || tk.liveness.Delay(view) == 0 {
-		return false // some peer may not know about epochs or laps
+		return false // some peer may be Weave Net, which knows no epochs
 	}
 
 	// The epoch would override a reclaim by a majority beyond a partition.
@@ -188,8 +188,8 @@ func (tk *takeover) takeRanges(gone peer.Name, inEpoch bool, reachable []peer.Na
 	before := tk.free.Len()
 	won := tk.winDisputes(gone, func(v uint32) uint32 { return max(v, v+ring.DisputeStep) }) // the sum may overflow
 	next, moved := tk.ring.Transfer(gone, tk.self)
-	if (inEpoch || tk.roster.IsReclaiming(gone)) && tk.ring.CanReclaimInLaps(gone) {
-		next, moved = tk.ring.ReclaimInLaps(gone, tk.self, 2) // an open ballot must not undo the takeover
+	if (inEpoch || tk.roster.IsReclaiming(gone)) && tk.ring.CanReclaim(gone) {
+		next, moved = tk.ring.Reclaim(gone, tk.self, 2) // an open ballot must not undo the takeover
 	}
 	if len(moved) == 0 && !won {
 		return 0

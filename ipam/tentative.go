@@ -10,7 +10,7 @@ import (
 // A peer that has just started, or has lost all other peers, cannot know whether the next peer that it meets
 // belongs to the same cluster. Its ring may be left over from a cluster that no longer exists. The ring is
 // therefore tentative until the peer has heard from another peer. The allocator uses a tentative ring as usual,
-// but hides it from earlier releases, and tells the other peers what evidence it has that the ring is in use.
+// but hides it from Weave Net, and tells the other peers what evidence it has that the ring is in use.
 
 // tentative is the state of that mechanism. The zero value means that the ring is not tentative.
 type tentative struct {
@@ -56,7 +56,7 @@ func (st *state) setTentative(next tentative) {
 	st.out.gossip = st.out.gossip || st.standing() != before
 }
 
-// endTentative announces our ring to all releases, unless another ring may still replace it.
+// endTentative announces our ring to all peers, unless another ring may still replace it.
 func (st *state) endTentative() {
 	if !st.merger.Waiting() {
 		st.setTentative(tentative{})

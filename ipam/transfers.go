@@ -71,7 +71,7 @@ func (tr *transfers) deny(to peer.Name, want addr.Range) {
 // grantOrIgnore gives a part of want to a peer, or ignores a request that we may not answer now. It returns false
 // if we have nothing to give to that peer.
 func (tr *transfers) grantOrIgnore(from peer.Name, want addr.Range, now time.Time) bool {
-	if tr.blocked(blocksDonation) != 0 || from == tr.self || tr.reclaimer.Announcement().Includes(from) {
+	if tr.blocked(blocksDonation) != 0 || from == tr.self || tr.promises.cover(from) {
 		return true // our ranges must not give a majority to a peer that is being reclaimed
 	}
 	single := want.Size() == addr.From64(1)

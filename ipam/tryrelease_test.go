@@ -57,8 +57,7 @@ func TestTryReleaseWithoutASuccessor(t *testing.T) {
 		}},
 		"observer": {other: func(s *shop) { s.enter(2, observer) }},
 		"Weave Net": {other: func(s *shop) {
-			s.made = (*ipam.Allocator).OmitRoster
-			s.enter(2, func(c *ipam.Config) { c.Bus = anonymousBus{c.Bus} })
+			s.enter(2, withoutReclaim, func(c *ipam.Config) { c.Bus = anonymousBus{c.Bus} })
 		}},
 		"stopping": {other: func(s *shop) { s.stopping.Store(s.enter(2).name, true) }},
 		"gone": {other: func(s *shop) {

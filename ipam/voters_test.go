@@ -52,6 +52,8 @@ func (w *world) join(i int, tweaks ...func(*ipam.Config)) *node {
 
 func observer(c *ipam.Config) { c.Bootstrap = ipam.Observer() }
 
+func withoutReclaim(c *ipam.Config) { c.ReclaimAfter = -1 }
+
 // requireVoters checks the voters, in the order of seniority, on the running hosts among them.
 func (w *world) requireVoters(list ...int) {
 	w.t.Helper()
@@ -291,72 +293,42 @@ func TestBriefReturnRestartsTheDelay(t *testing.T) {
 	})
 }
 
-// TestRollback rolls hosts back to the protocol of release 0.6, and upgrades them again. Dead hosts are
-// reclaimed at each stage.
-func TestRollback(t *testing.T) {
-	for _, back := range [][]int{{1}, {3}, {1, 2}, {1, 2, 3}} {
-		t.Run(fmt.Sprint(back), func(t *testing.T) {
+// A voter that restarts with reclaiming disabled forgets the roster. The other voters must not wait for it.
+func TestVotersDisableReclaimAndEnableItAgain(t *testing.T) {
+	for _, hosts := range [][]int{{1}, {3}, {1, 2}, {1, 2, 3}} {
+		t.Run(fmt.Sprint(hosts), func(t *testing.T) {
 			inCluster(t, func(t *testing.T, w *world) {
-				w.found(3)
-				for stage, made := range []func(*ipam.Allocator){(*ipam.Allocator).OmitRoster, nil} {
-					w.join(10 + stage)
-					w.pass(time.Minute)
-					w.kill(name(10 + stage))
-					w.made = made
-					for _, i := range back {
+				restart := func(delay time.Duration) {
+					for _, i := range hosts {
 						w.kill(name(i))
-						w.start(i, soon(seed(1, 2, 3)))
+						w.start(i, func(c *ipam.Config) {
+							seed(1, 2, 3)(c)
+							c.ReclaimAfter = delay
+						})
 					}
-					w.made = nil
-					w.pass(13 * time.Minute)
-					w.requireAllReclaimed()
-					for _, n := range w.sorted() {
-						require.Len(t, n.Status().Voters, 3*stage)
+				}
+
+				w.found(3)
+				restart(-1)
+				w.pass(13 * time.Minute)
+				w.requireAllReclaimed()
+				for _, n := range w.sorted() {
+					for _, i := range hosts {
+						require.NotContains(t, n.Status().Voters, name(i))
 					}
+				}
+
+				restart(10 * time.Minute)
+				w.pass(time.Minute) // the hosts are fenced, because their leases were not renewed
+				w.join(10)
+				w.pass(time.Minute)
+				w.kill(name(10))
+				w.pass(13 * time.Minute)
+				w.requireAllReclaimed()
+				for _, n := range w.sorted() {
+					require.Len(t, n.Status().Voters, 3)
 				}
 			})
 		})
 	}
-}
-
-// TestEarlierReleaseJoinsWhileTheDeadOwnMostRanges checks that the voters keep their power until the
-// running hosts own a majority of the address space again.
-func TestEarlierReleaseJoinsWhileTheDeadOwnMostRanges(t *testing.T) {
-	inCluster(t, func(t *testing.T, w *world) {
-		w.found(1)
-		for i := 2; i <= 4; i++ {
-			w.join(i)
-			w.pass(10 * time.Second)
-			w.kill(name(i))
-			w.pass(20 * time.Second)
-		}
-		w.made = (*ipam.Allocator).OmitRoster
-		w.join(5)
-		w.pass(time.Minute)
-		w.requireVoters(1)
-		w.pass(25 * time.Minute)
-		require.Empty(t, w.nodes[name(1)].Status().Voters)
-		w.requireAllReclaimed()
-	})
-}
-
-// TestReclaimedHostReturnsRolledBack has only the senior of two voters know of a reclaim. The reclaimed host
-// returns with release 0.6, and reaches the junior, with which it owns a majority of the address space.
-func TestReclaimedHostReturnsRolledBack(t *testing.T) {
-	inWorld(t, "10.32.0.0/24", gossiptest.Config{Delay: time.Second}, func(t *testing.T, w *world) {
-		w.found(3)
-		w.pass(2 * time.Minute)
-		w.kill(name(3))
-		w.pass(9 * time.Minute)
-		w.eventually(5*time.Minute, "decided", func() bool { return len(w.nodes[name(1)].Status().Peers) == 2 })
-		w.bus.Partition([]peer.Name{name(1)})
-		w.made = (*ipam.Allocator).OmitRoster
-		returned := w.start(3, soon(seed(1, 2, 3)))
-		w.pass(time.Minute)
-		require.True(t, returned.Status().Fenced)
-		w.bus.Heal()
-		w.pass(time.Minute)
-		require.False(t, returned.Status().Fenced)
-		w.requireOneRing()
-	})
 }

@@ -34,7 +34,7 @@ const (
 //
 // All peers compare the rings by the same facts; see [rank.beats]. A switch only adds a host to the
 // winner, so it confirms the choice for the remaining peers. Between two complete clusters of similar
-// size the seeds decide, as they do in earlier releases.
+// size the seeds decide.
 //
 // A Weave Net 2.8 peer never switches, and would be left behind with the losing ring. A peer
 // therefore switches only if all reachable owners of its ring have announced that they support
@@ -78,7 +78,7 @@ type Input struct {
 	Standing Standing
 	Unused   bool // our ring is unused; see [Unused]
 	Fixed    bool // never switch: our seeds are configured, and only an operator knows which list is wrong
-	Mixed    bool // a reachable peer may compare rings only by their seeds, as earlier releases do
+	Mixed    bool // a reachable peer runs Weave Net or does not reclaim; see [rank.beats]
 	Now      time.Time
 }
 

@@ -11,7 +11,7 @@ import (
 )
 
 // Standing is a peer's evidence that its ring is still in use. The zero value describes a peer that shares
-// the ring with running peers, and also any peer of an earlier release. A peer that knows of kept workloads
+// the ring with running peers, and also any Weave Net peer. A peer that knows of kept workloads
 // sets neither Idle nor Expired.
 type Standing struct {
 	// Tentative is set if the peer has been on its own, so that its cluster may no longer exist. The other
@@ -92,14 +92,14 @@ func (r rank) abandoned(other rank) bool {
 	return !r.mostlyPresent()
 }
 
-// beats reports whether r wins against other. mixed says that some peer compares rings only by their seeds.
+// beats reports whether r wins against other. mixed says that some peer does not apply rule 4.
 // The first difference decides:
 //
 //  1. A ring that a reachable host has beats a ring of absent hosts.
 //  2. A ring in use beats an [Unused] ring.
 //  3. The ring of a running cluster beats the ring of a single host.
 //  4. Between running clusters, a ring wins if it is mostly present, and then if it outnumbers the other
-//     ring. This rule does not apply if mixed is set, because it would split a cluster by release.
+//     ring. This rule does not apply if mixed is set, because the peers of one cluster could then disagree.
 //  5. Between single hosts, an abandoned ring loses, then a [Private] ring, and then the worse [Standing].
 //  6. The ring with more seeds wins, and then the lower list of seeds.
 func (r rank) beats(other rank, mixed bool) bool {

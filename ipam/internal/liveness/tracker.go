@@ -1,6 +1,6 @@
 // Package liveness tracks how long each owner of address space has been unreachable, and whether
-// the local peer has itself lost contact with a majority. Package reclaim defines the terms, and it
-// and package roster explain how they prevent duplicate addresses.
+// the local peer has itself lost contact with a majority. Package roster defines the terms, and
+// explains how they prevent duplicate addresses.
 //
 // The package is a failure detector combined with a lease. Other peers may reclaim the ranges of a
 // peer that they have not reached for the whole reclaim delay. Each peer therefore holds its ranges

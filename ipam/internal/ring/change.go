@@ -87,16 +87,10 @@ func (r *Ring) TransferUnreclaimed(from, to peer.Name) (*Ring, []addr.Range) {
 	return r.transfer(from, to, func(v uint32) (uint32, bool) { return raise(v, TakeoverStep), epoch(v) == 0 })
 }
 
-// Reclaim is like Transfer, but advances the tokens by n epochs. It skips the tokens that have
-// fewer than n epochs left.
-func (r *Ring) Reclaim(from, to peer.Name, n uint64) (*Ring, []addr.Range) {
-	return r.transfer(from, to, func(v uint32) (uint32, bool) { return Later(v, n), Later(v, n) > v })
-}
-
-// ReclaimInLaps is like Reclaim, but advances the tokens as [LaterLap] does, and joins adjacent ranges of from.
+// Reclaim is like Transfer, but advances the tokens by n steps of [LaterLap], and joins adjacent ranges of from.
 // The first token of such ranges advances beyond all of them, which makes the other tokens stale. This is the
-// only way in which a ring shrinks.
-func (r *Ring) ReclaimInLaps(from, to peer.Name, n uint64) (*Ring, []addr.Range) {
+// only way in which a ring shrinks. Reclaim skips the tokens that have fewer than n steps left.
+func (r *Ring) Reclaim(from, to peer.Name, n uint64) (*Ring, []addr.Range) {
 	tokens := make([]Token, 0, len(r.Tokens))
 	for rest := r.Tokens; len(rest) > 0; {
 		t, count := rest[0], 1

@@ -1,6 +1,7 @@
 package ring_test
 
 import (
+	"math"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -88,7 +89,7 @@ func TestWorn(t *testing.T) {
 			require.Equal(t, want, ok, "%x", version)
 			require.Equal(t, want, nearLimit == r.Tokens[1])
 			require.Equal(t, epoch > 0, r.Tokens[1].Reclaimed())
-			require.Equal(t, epoch < ring.MaxEpoch, r.CanReclaim(2))
+			require.Equal(t, version < math.MaxUint32, r.CanReclaim(2))
 		}
 	}
 }

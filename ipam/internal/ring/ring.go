@@ -7,7 +7,7 @@
 // whatever order they are merged.
 //
 // The exceptions to that rule take tokens from a dead owner: [Ring.Transfer] at the request of an
-// operator, and [Ring.Reclaim] after a vote (see package reclaim).
+// operator, and [Ring.Reclaim] after a vote (see package roster).
 //
 // A [Ring] is immutable, so it may be shared between goroutines. Operations return a modified copy.
 // The package does no I/O and has no clock.

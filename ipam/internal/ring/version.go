@@ -36,10 +36,8 @@ const MaxEpoch = math.MaxUint32 >> epochBits
 // that it divides, and a token with an older lap than the surrounding range is stale. A reclaim takes
 // two laps, so a range can be reclaimed about 98,000 times.
 //
-// Release 0.6 and earlier releases know no laps. They order the versions correctly, but they start each
-// new token at the first version of its epoch. The first quarter of an epoch is left to such tokens, and
-// only a later epoch makes them stale. Those releases also keep a token that is stale by its lap; see
-// [Ring.Outdate].
+// The first quarter of an epoch has no laps. A stored ring can have tokens there, because releases before 0.7
+// started each new token at the first version of its epoch. Only a later epoch makes such a token stale.
 const (
 	firstLapEpoch = 32
 	firstLap      = 1 << (epochBits - 2) // the offset of the first lap in its epoch
@@ -104,7 +102,7 @@ func Later(version uint32, n uint64) uint32 {
 }
 
 // LaterLap is like [Later], but advances by 2n laps in the epochs that have laps. One lap is skipped,
-// because the old owner may have entered it unnoticed. The old owner must know about laps.
+// because the old owner may have entered it unnoticed.
 func LaterLap(version uint32, n uint64) uint32 {
 	if epoch(version) < firstLapEpoch {
 		return Later(version, n)
@@ -126,9 +124,6 @@ func (t Token) Generation() uint32 {
 	return epoch(t.Version) + firstOf(t)%(1<<epochBits)/lapSize
 }
 
-// InLap reports whether the token's version lies in a lap.
-func (t Token) InLap() bool { return inLap(t.Version) }
-
 // NearVersionLimit returns the first token that has used half of the versions of an epoch without laps. If
 // its owner does not know about epochs and uses up the other half, the token enters the next epoch
 // without a reclaim. Peers that do know about epochs then drop that owner's later grants as stale.
@@ -142,13 +137,8 @@ func (r *Ring) NearVersionLimit() (t Token, ok bool) {
 	return r.Tokens[i], true
 }
 
-// CanReclaim reports whether p has a token that has not reached the last epoch.
+// CanReclaim reports whether p has a token that has not run out of versions for [Ring.Reclaim].
 func (r *Ring) CanReclaim(p peer.Name) bool {
-	return slices.ContainsFunc(r.Tokens, func(t Token) bool { return t.Peer == p && Later(t.Version, 1) > t.Version })
-}
-
-// CanReclaimInLaps is like CanReclaim, for [Ring.ReclaimInLaps].
-func (r *Ring) CanReclaimInLaps(p peer.Name) bool {
 	return slices.ContainsFunc(r.Tokens, func(t Token) bool { return t.Peer == p && LaterLap(t.Version, 1) > t.Version })
 }
 
@@ -156,49 +146,17 @@ func (r *Ring) CanReclaimInLaps(p peer.Name) bool {
 // that [Ring.Report] can go on changing them. The caller must be in contact with the peers that could
 // reclaim its ranges. If nothing changes, Renew returns r itself.
 func (r *Ring) Renew(me peer.Name) *Ring {
-	return r.advance(func(t Token) uint32 {
-		if t.Peer != me || usedOfLap(t.Version) < renewLimit {
-			return t.Version
-		}
-		return max(t.Version, period(t.Version)+lapSize) // the sum overflows in the very last lap
-	})
-}
-
-// Outdate is for the ring old of a peer that knows no laps. If old has tokens in the ranges of me that are
-// stale only by their lap, that peer would keep them and might allocate from them. Outdate returns a ring in
-// which the affected ranges are in the next epoch, which that peer understands. Otherwise it returns r itself.
-func (r *Ring) Outdate(me peer.Name, old *Ring) *Ring {
-	affected := make(map[Token]bool)
-	for _, t := range old.Tokens {
-		if !inLap(t.Version) {
-			continue
-		}
-		around, ok := r.Token(t.At)
-		if ok && around.Peer == me && around.At != t.At && stale(t, around) && epoch(around.Version) == epoch(t.Version) {
-			affected[around] = true
-		}
-	}
-	return r.advance(func(t Token) uint32 {
-		if affected[t] {
-			return Later(t.Version, 1)
-		}
-		return t.Version
-	})
-}
-
-// advance returns a ring in which each token has the version that next returns for it, or r itself if no
-// version changes.
-func (r *Ring) advance(next func(Token) uint32) *Ring {
 	out := r
 	for i, t := range r.Tokens {
-		version := next(t)
-		if version == t.Version {
+		next := period(t.Version) + lapSize // the sum overflows in the very last lap
+		if t.Peer != me || usedOfLap(t.Version) < renewLimit || next < t.Version {
 			continue
 		}
+
 		if out == r {
 			out = r.with(slices.Clone(r.Tokens))
 		}
-		out.Tokens[i].Version = version
+		out.Tokens[i].Version = next
 	}
 	return out
 }

@@ -49,7 +49,7 @@ func TestEarlyReclaimsUseEpochs(t *testing.T) {
 }
 
 // An isolated owner changes its token as often as it can, and grants a part of its range. The reclaim must
-// undo all of that, also in a ring that release 0.6 has worn out.
+// undo all of that, also in the last epoch.
 func TestLapOverridesIsolatedOwner(t *testing.T) {
 	for _, epoch := range []uint64{32, 40, ring.MaxEpoch} {
 		known := worn(epoch)
@@ -62,7 +62,7 @@ func TestLapOverridesIsolatedOwner(t *testing.T) {
 				isolated = toggle(isolated, 2, i)
 			}
 			isolated = grant(t, isolated, 2, 3, span("10.0.0.160", "10.0.0.192"))
-			reclaimed, moved := known.ReclaimInLaps(2, 1, 1)
+			reclaimed, moved := known.Reclaim(2, 1, 1)
 			require.NotEmpty(t, moved)
 			require.Equal(t, text(reclaimed), text(merge(t, reclaimed, isolated, observer)), "epoch %d", epoch)
 			require.Equal(t, text(reclaimed), text(merge(t, isolated, reclaimed, observer)), "epoch %d", epoch)
@@ -72,7 +72,7 @@ func TestLapOverridesIsolatedOwner(t *testing.T) {
 }
 
 func TestRenewedOwnerKeepsReporting(t *testing.T) {
-	first, _ := worn(32).ReclaimInLaps(2, 1, 1)
+	first, _ := worn(32).Reclaim(2, 1, 1)
 	r := grant(t, first, 1, 3, span("10.0.0.160", "10.0.0.192"))
 	for i := range 20_000 {
 		r = toggle(r.Renew(1), 1, i)
@@ -81,25 +81,13 @@ func TestRenewedOwnerKeepsReporting(t *testing.T) {
 	require.Equal(t, text(r), text(merge(t, first, r, observer)), "the grant from an earlier lap stands")
 }
 
-// Release 0.6 starts a new token at the first version of the epoch, whatever the lap is.
-func TestTokenOfEarlierReleaseIsNotStale(t *testing.T) {
-	before, _ := worn(32).ReclaimInLaps(1, 2, 1)
+// In a ring that release 0.6 has stored, a new token has the first version of the epoch, whatever the lap is.
+func TestTokenBelowTheLapsIsNotStale(t *testing.T) {
+	before, _ := worn(32).Reclaim(1, 2, 1)
 	after := grant(t, before, 2, 3, span("10.0.0.64", "10.0.0.128"))
 	after.Tokens[1].Version = ring.Later(0, 32)
 	require.Equal(t, text(after), text(merge(t, before, after, observer)))
 	require.Equal(t, text(after), text(merge(t, after, before, observer)))
-	require.Same(t, before, before.Outdate(2, after))
-}
-
-func TestOutdate(t *testing.T) {
-	isolated := grant(t, worn(32), 2, 3, span("10.0.0.160", "10.0.0.192"))
-	reclaimed, _ := worn(32).ReclaimInLaps(2, 1, 1)
-	require.Same(t, reclaimed, reclaimed.Outdate(1, worn(32)), "no token is stale")
-	require.Same(t, reclaimed, reclaimed.Outdate(4, isolated), "only the owner changes a token")
-	next := reclaimed.Outdate(1, isolated)
-	require.Equal(t, reclaimed.Tokens[0], next.Tokens[0])
-	require.Equal(t, ring.Later(0, 33), next.Tokens[1].Version)
-	require.Same(t, next, next.Outdate(1, isolated))
 }
 
 func TestMergeLawsWithLaps(t *testing.T) {
@@ -108,8 +96,8 @@ func TestMergeLawsWithLaps(t *testing.T) {
 		start := worn(30 + seed%4)
 		c := []*ring.Ring{start, start, start, start}
 		evolve(t, r, c, []int{0, 1, 2, 3})
-		c[0], _ = merge(t, c[0], c[1], 1).ReclaimInLaps(3, 1, 1)
-		c[0], _ = c[0].ReclaimInLaps(4, 1, 1)
+		c[0], _ = merge(t, c[0], c[1], 1).Reclaim(3, 1, 1)
+		c[0], _ = c[0].Reclaim(4, 1, 1)
 		c[1] = merge(t, c[1], c[0], 2)
 		evolve(t, r, c, []int{0, 1})
 		evolve(t, r, c, []int{2, 3})
@@ -122,9 +110,9 @@ func TestMergeLawsWithLaps(t *testing.T) {
 func TestReclaimJoinsAdjacentRanges(t *testing.T) {
 	for _, epoch := range []uint64{0, 30, 40} {
 		before := grant(t, worn(epoch), 2, 3, span("10.0.0.160", "10.0.0.192"))
-		before, _ = before.ReclaimInLaps(3, 2, 1) // the middle range is ahead of its neighbours
+		before, _ = before.Reclaim(3, 2, 1) // the middle range is ahead of its neighbours
 		before = grant(t, before, 2, 4, span("10.0.0.240", "10.0.1.0"))
-		after, moved := before.ReclaimInLaps(2, 1, 1)
+		after, moved := before.Reclaim(2, 1, 1)
 		require.Equal(t, []addr.Range{span("10.0.0.128", "10.0.0.240")}, moved)
 		require.Len(t, after.Tokens, 3, "epoch %d", epoch)
 		require.EqualValues(t, 112, after.Tokens[1].Free)
@@ -133,10 +121,10 @@ func TestReclaimJoinsAdjacentRanges(t *testing.T) {
 	}
 }
 
-// A lap does not override a token that release 0.6 has created, so a merge would bring that token back.
-func TestTokenOfEarlierReleaseIsNotJoined(t *testing.T) {
+// A lap does not override a token below the laps, so a merge would bring that token back.
+func TestTokenBelowTheLapsIsNotJoined(t *testing.T) {
 	before, _ := worn(40).Transfer(1, 2)
-	after, _ := before.ReclaimInLaps(2, 3, 1)
+	after, _ := before.Reclaim(2, 3, 1)
 	require.Len(t, after.Tokens, 2)
 	require.Equal(t, []peer.Name{3}, merge(t, before, after, observer).Owners())
 }

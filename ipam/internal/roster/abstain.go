@@ -10,7 +10,7 @@ import (
 // time. It therefore abstains until it has learned them again from the other voters, or has lost its seat.
 
 // abstention replaces the generation in the state that an abstaining voter sends and stores. It precedes all real
-// generations, so no release counts that state as a vote or a confirmation. A peer without a roster still learns
+// generations, so no peer counts that state as a vote or a confirmation. A peer without a roster still learns
 // who the voters are, and does not weigh votes by address space.
 var abstention = Serial{Number: 0, Peer: 1}
 

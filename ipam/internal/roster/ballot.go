@@ -151,8 +151,9 @@ func (e *Elector) proceed(in *Input, fx *Effects) {
 	}
 }
 
-// hasQuorum reports whether a majority has responded to the current phase. An owner that was rolled back
-// while a ballot was open never responds. It has forgotten its promises, so it counts as having agreed.
+// hasQuorum reports whether a majority has responded to the current phase. An owner that has disabled
+// reclaiming while the first ballot was open never responds. It has forgotten its promises, so it counts as
+// having agreed.
 func (e *Elector) hasQuorum(in *Input) bool {
 	quorum := e.Quorum
 	if quorum == nil {

@@ -75,8 +75,8 @@ func TestHigherBallotEndsOurBallot(t *testing.T) {
 	two.prepare()
 
 	one.exchange(two)
-	require.Equal(t, peer.Name(2), two.Proposer(), "a promise never decreases")
-	require.Equal(t, peer.Name(2), one.Proposer())
+	require.Equal(t, peer.Name(2), two.state.Promised.Peer, "a promise never decreases")
+	require.Equal(t, peer.Name(2), one.state.Promised.Peer)
 
 	one.exchange(three)
 	require.False(t, one.hasDecided())
@@ -202,10 +202,10 @@ func TestVotersTakeTurns(t *testing.T) {
 	one.hear(two)
 	for range patienceTicks {
 		one.tick()
-		require.Equal(t, two.name, one.Proposer())
+		require.Equal(t, two.name, one.state.Promised.Peer)
 	}
 	one.tick()
-	require.Equal(t, one.name, one.Proposer())
+	require.Equal(t, one.name, one.state.Promised.Peer)
 
 	c.down[1] = true
 	c.down[2] = true
@@ -226,7 +226,7 @@ func TestPeerWithoutVoteAsksAboutOpenBallot(t *testing.T) {
 	fx := three.tick()
 	require.Equal(t, names{1, 2}, fx.Ask)
 	require.Equal(t, names{1, 2}, fx.Send, "the voters may not know of the ballot")
-	require.Equal(t, one.name, three.Proposer())
+	require.Equal(t, one.name, three.state.Promised.Peer)
 }
 
 func TestNobodyWaitsForTurnOfLegacyPeer(t *testing.T) {
@@ -239,7 +239,7 @@ func TestNobodyWaitsForTurnOfLegacyPeer(t *testing.T) {
 	for range patienceTicks + 1 {
 		two.tick()
 	}
-	require.Equal(t, two.name, two.Proposer())
+	require.Equal(t, two.name, two.state.Promised.Peer)
 }
 
 func TestLegacyPeerCountsOnlyBeforeFirstRoster(t *testing.T) {
@@ -249,7 +249,7 @@ func TestLegacyPeerCountsOnlyBeforeFirstRoster(t *testing.T) {
 		role          Role
 		formsMajority bool
 	}{
-		{name: "rolled back", role: Legacy, formsMajority: true},
+		{name: "reclaiming disabled", role: Legacy, formsMajority: true},
 		{name: "unreachable", role: Legacy, down: true},
 		{name: "voter", role: Legacy, active: true},
 		{name: "silent", role: Candidate},
@@ -263,7 +263,7 @@ func TestLegacyPeerCountsOnlyBeforeFirstRoster(t *testing.T) {
 			c.down[1] = test.down
 
 			c.nodes[2].prepare()
-			for i := 0; i < responseTicks && !test.active; i++ { // a tick would retire a legacy voter
+			for i := 0; i < responseTicks && !test.active; i++ { // a tick would resign a legacy voter
 				c.nodes[2].tick()
 			}
 			require.Equal(t, test.formsMajority, c.nodes[2].hasDecided())

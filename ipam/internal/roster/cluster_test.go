@@ -51,7 +51,7 @@ func newCluster(size int) *cluster {
 		p := peer.Name(i + 1)
 		all = append(all, p)
 		state.Voters = append(state.Voters, Voter{Peer: p, Term: 1})
-		state.Members[p] = Member{Role: Candidate, Version: 1, Since: 1, Council: true}
+		state.Members[p] = Member{Role: Candidate, Version: 1, Since: 1}
 		delays[p] = delay
 	}
 
@@ -99,14 +99,6 @@ func (c *cluster) setRole(p peer.Name, role Role) {
 	}
 }
 
-// rollBack makes all peers follow the rules of release 0.7.
-func (c *cluster) rollBack() {
-	for p, n := range c.nodes {
-		n.NoCouncil = true
-		n.Declare(p, n.role)
-	}
-}
-
 // deactivate returns the cluster to the time before its first roster.
 func (c *cluster) deactivate() {
 	c.edit(func(s *State) { s.Roster = Roster{} })
@@ -148,7 +140,7 @@ func (n *node) input() Input {
 		Role:       n.role,
 		MayReclaim: n.mayReclaim,
 		Now:        c.now,
-		Reclaim:    (*ring.Ring).ReclaimInLaps,
+		Reclaim:    (*ring.Ring).Reclaim,
 		Apply: func(v *Value) bool {
 			if !n.inUse {
 				n.applied = append(n.applied, v)

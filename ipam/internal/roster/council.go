@@ -22,20 +22,8 @@ const (
 	briefHold = time.Minute
 )
 
-// usesCouncil reports whether all members know the rules of this file. A voter of release 0.7 would undo
-// each of our rosters with a ballot of its own.
-func (e *Elector) usesCouncil() bool {
-	for _, m := range e.state.Members {
-		if m.Role != Legacy && !m.Council {
-			return false
-		}
-	}
-
-	return true
-}
-
-// planCouncil returns the voters of next. It lists the unreachable voters among them as absent.
-func (e *Elector) planCouncil(in *Input, present func(peer.Name) bool, next *Roster) []peer.Name {
+// planVoters returns the voters of next. It lists the unreachable voters among them as absent.
+func (e *Elector) planVoters(in *Input, present func(peer.Name) bool, next *Roster) []peer.Name {
 	// A worker that is switched off each night can be senior to the permanent hosts, and must not get their seats.
 	voters := e.withRole(in, present, Candidate)
 	slices.SortStableFunc(voters, func(p, q peer.Name) int { return trueFirst(e.isProven(in, p), e.isProven(in, q)) })

@@ -2,9 +2,41 @@
 // absent, and when the ranges of an absent owner are reclaimed.
 //
 // The package does no I/O and has no clock. The caller passes the current state to an [Elector], and
-// carries out the [Effects] that it returns. Package reclaim defines the terms delay, lease, cut off,
-// fenced and epoch. It also implements the protocol of release 0.6, which applies while the roster is
-// inactive, that is, while it has no voters.
+// carries out the [Effects] that it returns.
+//
+// # The problem
+//
+// The ring (package ring) divides the address space into ranges. Each range is represented by a
+// token, which has an owner and a version. A peer allocates from its own ranges without asking any
+// other peer, and normally only the owner may change a token. The ranges of a dead peer would
+// therefore be unusable forever, unless another peer takes them over.
+//
+// However, an unreachable peer is not necessarily dead. It may be switched off, suspended or behind
+// a partition, and it may return with an old ring in which it still owns the ranges. If it then
+// allocated from them, the old and the new owner would hand out the same addresses. The protocol
+// prevents that for a peer that rejoins the cluster. A peer that stays isolated keeps allocating, because
+// the survivors of a cluster that has lost its majority must be able to work.
+//
+// A peer that has lost its ranges requests each of its addresses from the new owner, which grants the
+// address unless it has allocated it in the meantime. The allocator reports a refused address as a duplicate.
+//
+// # Terms
+//
+//   - A peer grants a range when it hands a part of its free addresses to a peer that asks for them.
+//   - The store is the file in which a peer keeps its ring and its ballots across restarts.
+//   - The delay is how long a peer must be unreachable before its ranges are reclaimed, by default one
+//     day. If the peers are configured differently, they wait for the longest delay.
+//   - The lease is how long a peer may rely on its ranges without contact with a majority. It is half of
+//     the shortest delay. The other half is a margin for the time that it takes to detect a failure.
+//   - A peer is cut off once its lease has expired. It still allocates from its own ranges and
+//     grants ranges, but it reclaims nothing.
+//   - A peer is fenced when it reaches a majority after having been cut off, or when it restarts or
+//     resumes and finds that its lease has expired. A fenced peer neither allocates addresses nor grants
+//     ranges until a majority has confirmed its ring. Another peer confirms the ring simply by sending
+//     its own ring, which the fenced peer merges. Package liveness tracks both conditions.
+//   - The epoch of a token is the high bits of its version. A reclaim increments the epoch, and
+//     ordinary changes increment only the low bits. A reclaim therefore overrides every change that
+//     the old owner has made without the majority's knowledge.
 //
 // # The roster
 //
@@ -49,6 +81,7 @@
 //     returning peer stays fenced until a later generation no longer lists it.
 //  4. A grant does not evade invariant 3, because the recipient inherits the donor's last contact. A
 //     fenced recipient sends its ring to the peers that confirm it, so every later ballot knows of the grant.
+//     A peer that does not reclaim would ignore the last contact, so it gets no range in a minority.
 //  5. A voter that leaves may resign without a ballot. Its last state spreads with its resignation,
 //     so a peer that no longer counts the voter knows everything that the voter has promised. A dead
 //     voter cannot resign, so its vote ends by a ballot, unless the operator has declared every missing peer dead.
@@ -59,15 +92,12 @@
 //
 // The file reclaim.pml is a model of these rules, which TestModel checks exhaustively.
 //
-// # Earlier releases
+// # The first roster
 //
-// Release 0.7 gives every host a seat. All peers do the same while any member runs that release. It does not
-// know leaves, so a leaf announces the role [Substitute], and then fills vacancies among three seats.
+// A new ring has no voters, and its peers have no agreed list of members. A majority then means peers that
+// together own more than half of the address space, or exactly half including the first address. Such a
+// majority decides the first roster, once all owners have announced a role. The same applies if all voters
+// have resigned. Nothing is reclaimed until then.
 //
-// Release 0.6 weighs votes by address space. A majority of the address space therefore decides the
-// first roster, once all owners have announced that they know rosters. If a peer of an earlier release
-// becomes an owner, the voters decide on an empty roster, as soon as the reachable peers own a majority of
-// the address space again. A voter that was rolled back has forgotten its promises, and counts as resigned.
-// An absent owner that returns with release 0.6 stays fenced while it is listed, because the other peers
-// also announce their list as a promise in that release's protocol.
+// A voter that restarts with reclaiming disabled has forgotten its promises, and counts as resigned.
 package roster

@@ -17,8 +17,6 @@ type Elector struct {
 	// Quorum decides whether enough peers have responded. Nil means [liveness.View.Majority]. A test
 	// replaces it, to show that the vote is necessary.
 	Quorum func(v liveness.View, responded func(peer.Name) bool) bool
-	// NoCouncil makes the peer choose voters and relay members as release 0.7 does. It is for tests.
-	NoCouncil bool
 	// Leaf is announced as [Member.Leaf] of this peer.
 	Leaf bool
 
@@ -76,7 +74,7 @@ func (e *Elector) Restore(s *State) {
 // Reset drops the roster. It is called when the ring is replaced by an unrelated ring.
 func (e *Elector) Reset() {
 	for p, m := range e.state.Members {
-		e.state.Members[p] = Member{Role: m.Role, Council: m.Council, Leaf: m.Leaf}
+		e.state.Members[p] = Member{Role: m.Role, Leaf: m.Leaf}
 	}
 	e.state = State{Members: e.state.Members}
 	e.attempt = nil
@@ -108,14 +106,12 @@ func (e *Elector) IsVoter(p peer.Name) bool {
 	return v != nil && !v.Resigned
 }
 
-// Active reports whether the roster has voters. Otherwise votes are weighed by address space.
+// Active reports whether the roster has voters. Otherwise nothing is reclaimed, and a majority means a
+// majority of the address space.
 func (e *Elector) Active() bool { return len(e.state.Seated()) > 0 }
 
 // Busy reports whether a ballot is open, so that the next roster may have been decided already.
 func (e *Elector) Busy() bool { return e.state.Promised != Ballot{} }
-
-// Proposer returns the peer whose ballot is open, or 0.
-func (e *Elector) Proposer() peer.Name { return e.state.Promised.Peer }
 
 // Absent returns the owners that are listed as absent, in ascending order.
 func (e *Elector) Absent() (list []peer.Name) {
@@ -168,7 +164,7 @@ func (e *Elector) Resign(p peer.Name) bool {
 func (e *Elector) Tick(in Input) (fx Effects) {
 	e.advance(&in, &fx)
 	e.forgetMembers(&in, &fx)
-	e.retireVoters(&in, &fx)
+	e.resignLegacyVoters(&fx)
 	e.endAbstention(&in, &fx)
 	fx.Announce = e.Declare(in.Self, in.Role) || fx.Announce
 
@@ -228,7 +224,9 @@ func (e *Elector) Receive(in Input, from peer.Name, s *State, direct bool) (fx E
 		fx.Announce = true
 	}
 
-	e.mergeMembers(&in, from, s.Members, &fx)
+	for p, m := range s.Members {
+		e.mergeMember(&in, p, m, &fx)
+	}
 	if e.Declare(in.Self, in.Role) {
 		fx.Announce = true
 		fx.Send = append(fx.Send, from)

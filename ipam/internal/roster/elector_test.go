@@ -34,7 +34,7 @@ func TestResetKeepsOnlyRoles(t *testing.T) {
 	one.Reset()
 	require.Zero(t, one.Generation())
 	require.False(t, one.Busy())
-	require.Equal(t, Member{Role: Candidate, Council: true}, one.State().Members[2])
+	require.Equal(t, Member{Role: Candidate}, one.State().Members[2])
 
 	c.down[3] = true
 	two.Reset()
@@ -137,8 +137,7 @@ func TestMergeMember(t *testing.T) {
 	}{
 		{"later role", Member{Role: Unavailable, Version: 1}, Member{Role: Candidate, Version: 2}, Member{Role: Candidate, Version: 2}},
 		{"lower role in a tie", Member{Role: Unavailable, Version: 2}, Member{Role: Candidate, Version: 2}, Member{Role: Unavailable, Version: 2}},
-		{"relayed by release 0.7", Member{Council: true}, Member{}, Member{Council: true}},
-		{"rolled back", Member{Council: true}, Member{Version: 1}, Member{Version: 1}},
+		{"flags in a tie", Member{Proven: true}, Member{Leaf: true}, Member{Proven: true, Leaf: true}},
 		{"new probation", Member{Proven: true}, Member{Version: 1}, Member{Version: 1}},
 		{"earlier first vote", Member{Since: 5}, Member{Since: 7}, Member{Since: 5}},
 		{"only first vote", Member{Since: 5}, Member{}, Member{Since: 5}},
@@ -180,42 +179,17 @@ func TestOtherClusterChangesNoRoles(t *testing.T) {
 	require.Equal(t, Member{Role: Substitute}, one.State().Members[3])
 }
 
-func TestVotersThatRetire(t *testing.T) {
-	withoutRanges := func(c *cluster) { c.ring, _ = c.ring.Transfer(3, 1) }
-	unreachable := func(c *cluster) { c.down[3] = true }
-	legacyOwner := func(c *cluster) {
-		c.setRole(4, Legacy)
-		c.edit(func(s *State) { s.Voters = s.Voters[:3] })
-	}
-	rolledBack := func(c *cluster) { c.setRole(3, Legacy) }
-	unknown := func(c *cluster) { delete(c.nodes[2].state.Members, 3) }
+func TestOnlyVoterThatIsKnownToBeLegacyResigns(t *testing.T) {
+	c := newCluster(4)
+	two := c.nodes[2] // it is not yet its turn to begin a ballot
+	c.setRole(3, Legacy)
+	delete(two.state.Members, 4)
 
-	for _, test := range []struct {
-		name    string
-		steps   []func(*cluster)
-		retires bool
-	}{
-		{"rolled back", []func(*cluster){rolledBack}, true},
-		{"role unknown", []func(*cluster){unknown}, false},
-		{"perhaps removed by release 0.6", []func(*cluster){withoutRanges, unreachable, legacyOwner}, true},
-		{"owner", []func(*cluster){unreachable, legacyOwner}, false},
-		{"reachable", []func(*cluster){withoutRanges, legacyOwner}, false},
-		{"no owner with release 0.6", []func(*cluster){withoutRanges, unreachable}, false},
-	} {
-		t.Run(test.name, func(t *testing.T) {
-			c := newCluster(4)
-			for _, apply := range test.steps {
-				apply(c)
-			}
-
-			two := c.nodes[2] // it is not yet its turn to begin a ballot
-			require.Equal(t, test.retires, two.tick().Announce)
-			require.Equal(t, test.retires, two.state.voter(3).Resigned)
-		})
-	}
+	require.True(t, two.tick().Announce)
+	require.Equal(t, names{1, 2, 4}, two.Voters())
 }
 
-func TestRolledBackVoterIsNotCounted(t *testing.T) {
+func TestLegacyVoterIsNotCounted(t *testing.T) {
 	c, one, _, _ := newTrio()
 	c.setRole(2, Legacy)
 	c.down[3] = true

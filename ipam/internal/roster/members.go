@@ -11,12 +11,13 @@ import (
 type Role uint8
 
 const (
-	// Legacy is a peer that knows no rosters, or about which nothing is known.
+	// Legacy is a peer that takes no part in rosters: it runs Weave Net, it has reclaiming disabled, or nothing
+	// is known about it.
 	Legacy Role = iota
 	// Unavailable is a peer that has left, was removed, abstains, or has not responded to a ballot.
 	Unavailable
-	// Reclaiming is a peer that takes part in a reclaim of package reclaim, which must end before the
-	// first roster is decided.
+	// Reclaiming is a peer that takes part in a reclaim without a roster, as release 0.9 may have begun.
+	// That reclaim must end before the first roster is decided.
 	Reclaiming
 	// Substitute is a peer that may disappear at any time. It only fills a vacancy among few voters.
 	Substitute
@@ -31,7 +32,6 @@ type Member struct {
 	Role    Role
 	Version uint64 // increases with each change of Role or of a flag
 	Since   uint64 // the Unix time at which the voters first saw the peer, or 0
-	Council bool   // the peer knows the rules of the council, which release 0.7 lacks
 	Proven  bool   // the peer has completed its probation
 	Leaf    bool   // the peer is a Substitute that is often offline, or pays for its traffic
 }
@@ -42,14 +42,10 @@ func (m Member) merge(other Member) Member {
 	case other.Version > m.Version:
 		m.Role = other.Role
 		m.Version = other.Version
-		m.Council = other.Council
 		m.Proven = other.Proven
 		m.Leaf = other.Leaf
 	case other.Version == m.Version:
 		m.Role = min(m.Role, other.Role)
-
-		// Release 0.7 drops the flags from the entries that it relays.
-		m.Council = m.Council || other.Council
 		m.Proven = m.Proven || other.Proven
 		m.Leaf = m.Leaf || other.Leaf
 	}
@@ -67,8 +63,11 @@ func (e *Elector) Role(p peer.Name) Role { return e.state.Members[p].Role }
 // IsLeaf reports whether a peer has announced that it is a leaf.
 func (e *Elector) IsLeaf(p peer.Name) bool { return e.state.Members[p].Leaf }
 
-// KnowsCouncil reports whether a peer has announced that it follows the rules of the council.
-func (e *Elector) KnowsCouncil(p peer.Name) bool { return e.state.Members[p].Council }
+// IsMember reports whether a peer has announced a role. Weave Net and peers that do not reclaim announce no role.
+func (e *Elector) IsMember(p peer.Name) bool {
+	_, known := e.state.Members[p]
+	return known
+}
 
 // Declare sets the role of the local peer, and reports whether its entry has changed.
 func (e *Elector) Declare(self peer.Name, role Role) bool {
@@ -78,7 +77,6 @@ func (e *Elector) Declare(self peer.Name, role Role) bool {
 
 	m := e.state.Members[self]
 	m.Role = role
-	m.Council = !e.NoCouncil
 	m.Leaf = e.Leaf
 	return e.setMember(self, m)
 }
@@ -126,7 +124,7 @@ func (e *Elector) UnavailableVoters() (list []peer.Name) {
 // does so, so that the clock of a newcomer has no influence on its seniority.
 func (e *Elector) recordNewcomers(in *Input, fx *Effects) {
 	senior := slices.IndexFunc(in.Voters, in.Reachable)
-	if senior < 0 || in.Voters[senior] != in.Self || !e.usesCouncil() {
+	if senior < 0 || in.Voters[senior] != in.Self {
 		return
 	}
 
@@ -147,7 +145,7 @@ func (e *Elector) putMember(p peer.Name, m Member) {
 }
 
 // remembers reports whether to keep the entry of p. An entry lasts as long as the peer's reclaim
-// delay is known, so a known delay without an entry identifies release 0.6.
+// delay is known, because an owner without an entry is never reclaimed.
 func (e *Elector) remembers(in *Input, p peer.Name) bool {
 	return p == in.Self || in.Liveness.Supports(p) || e.state.voter(p) != nil
 }
@@ -163,39 +161,15 @@ func (e *Elector) forgetMembers(in *Input, fx *Effects) {
 // the roles in another cluster say nothing about who responds to our ballots.
 func (e *Elector) Introduce(in Input, s *State) (fx Effects) {
 	for p, m := range s.Members {
-		if p == in.Self {
-			continue
-		}
-
-		ours, known := e.state.Members[p]
-		switch {
-		case !known:
-			e.mergeMember(&in, p, Member{Role: m.Role, Council: m.Council, Leaf: m.Leaf}, &fx)
-		case ours.Version == 0: // the first introduction may have come from a store of release 0.7
-			e.mergeMember(&in, p, Member{Role: ours.Role, Council: m.Council, Leaf: m.Leaf}, &fx)
+		if p != in.Self && !e.IsMember(p) {
+			e.mergeMember(&in, p, Member{Role: m.Role, Leaf: m.Leaf}, &fx)
 		}
 	}
 	return fx
 }
 
-// mergeMembers merges the entries that the peer from has sent.
-func (e *Elector) mergeMembers(in *Input, from peer.Name, theirs map[peer.Name]Member, fx *Effects) {
-	for p, m := range theirs {
-		e.mergeMember(in, p, m, fx)
-	}
-
-	// A peer that was rolled back to release 0.7 cannot withdraw its own flag.
-	if m := e.state.Members[from]; m.Council && !theirs[from].Council {
-		m.Council = false
-		e.setMember(from, m)
-		fx.Announce = true
-	}
-}
-
+// mergeMember merges the entry for p that another peer has sent.
 func (e *Elector) mergeMember(in *Input, p peer.Name, theirs Member, fx *Effects) {
-	theirs.Council = theirs.Council && !e.NoCouncil
-	theirs.Leaf = theirs.Leaf && !e.NoCouncil
-
 	ours, known := e.state.Members[p]
 	if known {
 		theirs = ours.merge(theirs)
@@ -214,24 +188,13 @@ func (e *Elector) MarkLegacy(p peer.Name) (fx Effects) {
 	return fx
 }
 
-// isLegacyOwner reports whether an owner reclaims ranges and renews its lease by address space.
-func (e *Elector) isLegacyOwner(in *Input, p peer.Name) bool {
-	return e.Role(p) == Legacy && in.Liveness.Supports(p)
-}
-
-// retireVoters resigns the voters that were rolled back. While release 0.6 owns ranges, it also
-// resigns the unreachable voters without ranges, which that release may have reclaimed or removed.
-func (e *Elector) retireVoters(in *Input, fx *Effects) {
+// resignLegacyVoters resigns the voters that have restarted with reclaiming disabled. They have dropped the
+// roster from their stores and respond to no ballot, so the other voters could otherwise lose their majority.
+func (e *Elector) resignLegacyVoters(fx *Effects) {
 	for _, p := range e.state.Seated() {
-		m, known := e.state.Members[p]
-		rolledBack := known && m.Role == Legacy
-		if rolledBack || !in.Reachable(p) && !in.Ring.HasOwner(p) && e.hasLegacyOwner(in) {
+		if e.IsMember(p) && e.Role(p) == Legacy {
 			e.Resign(p)
 			fx.Announce = true
 		}
 	}
-}
-
-func (e *Elector) hasLegacyOwner(in *Input) bool {
-	return slices.ContainsFunc(in.Ring.Owners(), func(p peer.Name) bool { return e.isLegacyOwner(in, p) })
 }

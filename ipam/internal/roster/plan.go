@@ -12,16 +12,19 @@ import (
 const maxGrace = time.Minute
 
 // plan returns the roster that should follow the current roster. present selects the peers that may
-// get a vote. The result has no voters if the protocol of release 0.6 must apply.
+// get a vote. The result has no voters if the first roster cannot be decided yet.
 func (e *Elector) plan(in *Input, present func(peer.Name) bool) Roster {
 	number := e.nextNumber(in.Now)
 	next := Roster{Generation: Serial{number, in.Self}}
 	owners := in.Ring.Owners()
-	if !e.mayBeActive(in, owners) {
+	if !e.Active() && (!in.MayReclaim || slices.ContainsFunc(owners, e.BlocksFirstRoster)) {
 		return next
 	}
+
 	e.planAbsences(in, owners, &next)
-	for _, p := range e.planVoters(in, present, &next) {
+	voters := e.planVoters(in, present, &next)
+	e.sortBySeniority(in, voters)
+	for _, p := range voters {
 		v := Voter{Peer: p, Term: number}
 		if old := e.state.voter(p); old != nil && !old.Resigned {
 			v.Term = old.Term
@@ -37,19 +40,14 @@ func (e *Elector) plan(in *Input, present func(peer.Name) bool) Roster {
 	return next
 }
 
-// mayBeActive reports whether the next roster may have voters.
-func (e *Elector) mayBeActive(in *Input, owners []peer.Name) bool {
-	if e.Active() {
-		// Without a majority of the address space, an empty roster would end all reclaims for good.
-		return !e.hasLegacyOwner(in) || !in.OwnsMajority(in.Reachable)
-	}
-	return in.MayReclaim && !slices.ContainsFunc(owners, func(p peer.Name) bool {
-		return e.Role(p) == Legacy || e.Role(p) == Reclaiming
-	})
+// BlocksFirstRoster reports whether the first roster must wait while p owns a range. Such an owner may renew its
+// lease or reclaim ranges with a majority of the address space, which need not overlap a majority of the voters.
+func (e *Elector) BlocksFirstRoster(p peer.Name) bool {
+	return e.Role(p) == Legacy || e.Role(p) == Reclaiming
 }
 
-// planAbsences adds each unreachable owner to next, as absent or as reclaimed. A peer of an earlier
-// release is never listed, because that would not stop it from renewing its lease.
+// planAbsences adds each unreachable owner to next, as absent or as reclaimed. A [Legacy] peer is
+// never listed, because that would not stop it from using its ranges.
 func (e *Elector) planAbsences(in *Input, owners []peer.Name, next *Roster) {
 	grace := min(in.Liveness.Settle(), maxGrace)
 	for _, p := range owners {
@@ -79,21 +77,7 @@ func (e *Elector) isDue(in *Input, a *Absence) bool {
 		return false
 	}
 	delay := in.Liveness.Delay(in.View)
-	// Peers of release 0.6 that own a majority of the address space may be reclaiming on their own.
-	legacy := func(p peer.Name) bool { return e.isLegacyOwner(in, p) }
-	return delay > 0 && a.Age >= delay && in.Ring.CanReclaimInLaps(a.Peer) && !in.OwnsMajority(legacy)
-}
-
-// planVoters returns the voters of next, by seniority.
-func (e *Elector) planVoters(in *Input, present func(peer.Name) bool, next *Roster) []peer.Name {
-	choose := e.planAllVote
-	if e.usesCouncil() {
-		choose = e.planCouncil
-	}
-
-	voters := choose(in, present, next)
-	e.sortBySeniority(in, voters)
-	return voters
+	return delay > 0 && a.Age >= delay && in.Ring.CanReclaim(a.Peer)
 }
 
 // nextNumber returns the Unix time, or a later number if our clock is behind the current generation.

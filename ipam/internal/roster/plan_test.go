@@ -2,7 +2,6 @@ package roster
 
 import (
 	"math"
-	"slices"
 	"testing"
 	"time"
 
@@ -39,15 +38,14 @@ func TestFirstRosterNeedsAllOwners(t *testing.T) {
 	}
 }
 
-func TestLegacyOwnerEndsRosterOnceAddressSpaceHasMajority(t *testing.T) {
+func TestLegacyOwnerIsNeverListed(t *testing.T) {
 	c := newCluster(4)
 	c.setRole(4, Legacy)
-	require.Empty(t, c.nodes[2].next().Voters)
+	c.disconnect(4, delay)
 
-	c.down[1] = true
-	c.down[4] = true
-	require.NotEmpty(t, c.nodes[2].next().Voters)
-	require.Nil(t, c.nodes[2].next().absence(4), "release 0.6 would ignore that it is listed")
+	next := c.nodes[2].next()
+	require.Equal(t, names{1, 2, 3}, next.Seated())
+	require.Empty(t, next.Absent, "it would ignore that it is listed")
 }
 
 func TestOwnerIsListedAsAbsent(t *testing.T) {
@@ -97,11 +95,6 @@ func TestWhatPreventsReclaim(t *testing.T) {
 		"last lap": func(c *cluster, _ *node) {
 			c.ring.Tokens[3].Version = math.MaxUint32
 		},
-		"release 0.6 may be reclaiming": func(c *cluster, _ *node) {
-			c.ring, _ = c.ring.Transfer(2, 1)
-			c.setRole(1, Legacy)
-			c.down[1] = true
-		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newCluster(4)
@@ -139,22 +132,7 @@ func TestSubstituteOnlyFillsVacancy(t *testing.T) {
 	require.Equal(t, names{2, 3, 1}, c.nodes[2].next().Seated())
 }
 
-func TestSeniorOfFewVotersKeepsVoteDuringReboot(t *testing.T) {
-	c, _, two, _ := newTrio()
-	c.rollBack()
-	c.disconnect(1, 0)
-	require.Equal(t, names{1, 2, 3}, two.next().Seated())
-
-	c.disconnect(1, settle)
-	require.Equal(t, names{2, 3}, two.next().Seated())
-}
-
-func TestVotersOfLargeCluster(t *testing.T) {
-	c := newCluster(MaxVoters + 10)
-	require.Len(t, c.nodes[1].next().Seated(), maxSeats)
-
-	c.rollBack()
-	voters := c.nodes[1].next().Seated()
-	require.Len(t, voters, MaxVoters)
-	require.Greater(t, slices.Max(voters), peer.Name(MaxVoters))
+func TestLargeRosterShrinksToCouncil(t *testing.T) {
+	c := newCluster(MaxVoters)
+	require.Equal(t, names{1, 2, 3, 4, 5}, c.nodes[1].next().Seated())
 }

@@ -56,7 +56,7 @@ func (e *Elector) watchMembers(in *Input) {
 // judgeProbations records the probations that have ended. A long absence begins a new probation, so that
 // a host which is switched off each night does not count as permanent.
 func (e *Elector) judgeProbations(in *Input, fx *Effects) {
-	if !e.usesCouncil() || !e.IsVoter(in.Self) {
+	if !e.IsVoter(in.Self) {
 		return
 	}
 

@@ -236,7 +236,7 @@ end:
          leases = leases | BIT(p); confirmed[p] = 0
        }
     :: d_step {
-         /* In release 0.7, a peer without a vote may propose too. That is safe only while no disk is lost. */
+         /* The code lets only voters propose. That restriction matters only if a disk is lost. */
          p < X && PRESENT(p) && !ABSTAINS(p) && ballots < BALLOTS && (HAS(VOTERS(p), p) || WIPE == N) ->
          printf("%d begins a ballot\n", p);
          ballots++; promised[p] = (promised[p] | 3) + 1 + p; answered[p] = BIT(p)

@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	// MaxVoters is the largest number of voters that release 0.7 chooses.
+	// MaxVoters limits the voters of a roster that is received or loaded. Up to release 0.9, a roster could give
+	// that many hosts a seat. The next ballot reduces it to a council.
 	MaxVoters = 63
 	// MaxPeers limits each of the other lists of peers.
 	MaxPeers = 1 << 16
@@ -33,7 +34,7 @@ type Ballot = Serial
 // A Roster lists the voters and the absent owners.
 type Roster struct {
 	// Generation identifies the roster, and names the peer that has drawn it up. The number is at least
-	// the Unix time, except on a lone host. If an operator's takeover or a rollback has produced two unrelated
+	// the Unix time, except on a lone host. If an operator's takeover or a restored backup has produced two unrelated
 	// rosters, the more recent roster therefore replaces the other.
 	Generation Serial
 	Voters     []Voter     // by seniority

@@ -14,7 +14,6 @@ import (
 	"github.com/overweave/overweave/internal/format/cursor"
 	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/ipam/internal/paxos"
-	"github.com/overweave/overweave/ipam/internal/reclaim"
 	"github.com/overweave/overweave/ipam/internal/ring"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
@@ -41,8 +40,8 @@ import (
 // encoded as a length byte followed by that many bytes, big-endian. A range in a request or a
 // denial is its start and its end, 32 bytes in all.
 //
-// The roster (see roster.go) travels as the nickname of the name 0, because earlier releases skip that
-// entry but reject any other addition.
+// The roster (see roster.go) travels as the nickname of the name 0, because the format has no
+// field for it, and decoders reject any addition.
 
 const (
 	compactVersion = 1
@@ -101,7 +100,7 @@ func (Compact) EncodeState(s State) []byte {
 	return b
 }
 
-func appendProposal(b []byte, x reclaim.Proposal) []byte {
+func appendProposal(b []byte, x Proposal) []byte {
 	return appendNames(binary.AppendUvarint(binary.AppendUvarint(b, x.Round), x.Epochs), x.Peers)
 }
 
@@ -203,11 +202,11 @@ func (Compact) DecodeState(b []byte) (State, error) {
 	s.Age, s.Reclaim.Proposal = d.Uvarint(), d.proposal()
 	for range d.count(peer.NameSize + 3) {
 		if s.Reclaim.Promises == nil {
-			s.Reclaim.Promises = make(map[peer.Name]reclaim.Proposal)
+			s.Reclaim.Promises = make(map[peer.Name]Proposal)
 		}
 		s.Reclaim.Promises[d.nonzeroName()] = d.proposal()
 	}
-	d.Require(len(s.Reclaim.Promises) <= reclaim.MaxPromises)
+	d.Require(len(s.Reclaim.Promises) <= maxPromises)
 	switch {
 	case flags&flagRing != 0:
 		s.Ring, s.CopyOf = d.ring()
@@ -300,9 +299,9 @@ func (d *reader) tokens(at addr.Addr) []ring.Token {
 
 func (d *reader) voter() paxos.Voter { return paxos.Voter{Name: d.name(), UID: peer.UID(d.Uvarint())} }
 
-func (d *reader) proposal() reclaim.Proposal {
-	x := reclaim.Proposal{Round: d.Uvarint(), Epochs: d.Uvarint(), Peers: d.names()}
-	d.Require(x.Check() == nil)
+func (d *reader) proposal() Proposal {
+	x := Proposal{Round: d.Uvarint(), Epochs: d.Uvarint(), Peers: d.names()}
+	d.Require(x.check() == nil)
 	return x
 }
 

@@ -10,7 +10,6 @@ import (
 
 	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/ipam/internal/paxos"
-	"github.com/overweave/overweave/ipam/internal/reclaim"
 	"github.com/overweave/overweave/ipam/internal/ring"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -33,9 +32,9 @@ func compactStates() []State {
 		{
 			Nicknames: map[peer.Name]string{3: "three"}, Ring: granted, CopyOf: 1, Merges: true,
 			Delays: map[peer.Name]time.Duration{1: time.Hour, 3: time.Minute},
-			Reclaim: reclaim.Announcement{
-				Proposal: reclaim.Proposal{Round: 1500000000, Epochs: 3, Peers: []peer.Name{2, 3}},
-				Promises: map[peer.Name]reclaim.Proposal{4: {Round: 9, Epochs: 1, Peers: []peer.Name{2}}, 5: {Round: 1 << 40, Epochs: reclaim.MaxEpochs}},
+			Reclaim: Announcement{
+				Proposal: Proposal{Round: 1500000000, Epochs: 3, Peers: []peer.Name{2, 3}},
+				Promises: map[peer.Name]Proposal{4: {Round: 9, Epochs: 1, Peers: []peer.Name{2}}, 5: {Round: 1 << 40, Epochs: ring.MaxEpoch}},
 			},
 		},
 	}

@@ -12,7 +12,6 @@ import (
 	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/ipam/internal/conflict"
 	"github.com/overweave/overweave/ipam/internal/paxos"
-	"github.com/overweave/overweave/ipam/internal/reclaim"
 	"github.com/overweave/overweave/ipam/internal/ring"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -52,7 +51,7 @@ type wireState struct {
 	Ring      *wireRing
 	Joins     bool                 // State.Merges
 	Reclaim   map[peer.Name]uint64 // State.Delays, in seconds
-	Dying     []peer.Name          // with Round and Epochs, the sender's reclaim.Proposal
+	Dying     []peer.Name          // with Round and Epochs, the sender's Proposal
 	Round     uint64
 	Epochs    uint64
 	Locks     []wireLock
@@ -265,9 +264,9 @@ func checkNames(names ...peer.Name) error {
 	return nil
 }
 
-func fromWireProposal(round, epochs uint64, dying []peer.Name) (reclaim.Proposal, error) {
-	x := reclaim.Proposal{Round: round, Epochs: epochs, Peers: dying}
-	return x, cmp.Or(checkNames(dying...), x.Check())
+func fromWireProposal(round, epochs uint64, dying []peer.Name) (Proposal, error) {
+	x := Proposal{Round: round, Epochs: epochs, Peers: dying}
+	return x, cmp.Or(checkNames(dying...), x.check())
 }
 
 func toWireDelays(delays map[peer.Name]time.Duration) map[peer.Name]uint64 {
@@ -304,7 +303,7 @@ func toWireAge(s State) uint64 {
 	return uint64(max(s.Now-s.Contact.Unix(), 0)) + 1
 }
 
-func toWireLocks(promises map[peer.Name]reclaim.Proposal) (w []wireLock) {
+func toWireLocks(promises map[peer.Name]Proposal) (w []wireLock) {
 	for _, p := range slices.Sorted(maps.Keys(promises)) {
 		x := promises[p]
 		w = append(w, wireLock{p, x.Round, x.Epochs, x.Peers})
@@ -312,14 +311,14 @@ func toWireLocks(promises map[peer.Name]reclaim.Proposal) (w []wireLock) {
 	return w
 }
 
-func fromWireLocks(w []wireLock) (map[peer.Name]reclaim.Proposal, error) {
+func fromWireLocks(w []wireLock) (map[peer.Name]Proposal, error) {
 	if len(w) == 0 {
 		return nil, nil
 	}
-	if len(w) > reclaim.MaxPromises {
+	if len(w) > maxPromises {
 		return nil, errTooMany
 	}
-	promises := make(map[peer.Name]reclaim.Proposal)
+	promises := make(map[peer.Name]Proposal)
 	for _, x := range w {
 		proposal, err := fromWireProposal(x.Round, x.Epochs, x.Dying)
 		if err := cmp.Or(checkNames(x.Proposer), err); err != nil {

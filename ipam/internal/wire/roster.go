@@ -21,8 +21,9 @@ import (
 //	promised  ballot
 //	accepted  ballot
 //	value     roster, and a ring if it has reclaimed peers; only if the accepted ballot is not zero
-//	earlier   list of the members that know no council; release 0.7 omits it, which means all members
-//	unproven  list of the members that are on probation; present only with the previous list
+//	earlier   list of the members that know no council; always empty, and ignored
+//	unproven  list of the members that are on probation; this list and the previous list are missing
+//	          in a store of release 0.7, where all members are on probation
 //	leaves    list of the members that are leaves; may be missing, which means no member
 //
 // A generation and a ballot are a number and a name. Further bytes are ignored, for later releases.
@@ -53,8 +54,12 @@ func encodeRoster(s *roster.State) []byte {
 		}
 	}
 
-	// In a steady cluster all members know the council and are proven, so the lists of exceptions are empty.
-	b = appendNames(b, slices.DeleteFunc(slices.Clone(names), func(p peer.Name) bool { return s.Members[p].Council }))
+	// Release 0.9 gives every host a seat while it believes that some member knows no council, such as a host
+	// that died before it was upgraded. Its ballots and ours would then undo each other. It adopts our
+	// claim that all members know the council, so the list of exceptions must be present and empty.
+	b = appendNames(b, nil)
+
+	// In a steady cluster all members are proven, so this list is empty too.
 	b = appendNames(b, slices.DeleteFunc(slices.Clone(names), func(p peer.Name) bool { return s.Members[p].Proven }))
 	return appendNames(b, slices.DeleteFunc(names, func(p peer.Name) bool { return !s.Members[p].Leaf }))
 }
@@ -97,7 +102,8 @@ func decodeRoster(b []byte) (*roster.State, error) {
 		}
 	}
 	if d.Len() > 0 {
-		d.memberFlags(s.Members)
+		d.names() // the members that know no council
+		d.unproven(s.Members)
 	}
 	if d.Len() > 0 {
 		d.leaves(s.Members)
@@ -130,19 +136,14 @@ func (d *reader) members() map[peer.Name]roster.Member {
 	return members
 }
 
-// memberFlags reads the lists of the members that lack a flag, and sets the flags of all other members.
-func (d *reader) memberFlags(members map[peer.Name]roster.Member) {
-	earlier := d.names()
-	unproven := d.names()
-	slices.Sort(earlier)
-	slices.Sort(unproven)
+// unproven reads the list of the members that are on probation, and marks all other members as proven.
+func (d *reader) unproven(members map[peer.Name]roster.Member) {
+	list := d.names()
+	slices.Sort(list)
 
 	for p, m := range members {
-		_, isEarlier := slices.BinarySearch(earlier, p)
-		_, isUnproven := slices.BinarySearch(unproven, p)
-
-		m.Council = !isEarlier
-		m.Proven = !isUnproven
+		_, onProbation := slices.BinarySearch(list, p)
+		m.Proven = !onProbation
 		members[p] = m
 	}
 }

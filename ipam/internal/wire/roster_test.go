@@ -3,6 +3,7 @@ package wire
 import (
 	"math/rand/v2"
 	"net/netip"
+	"slices"
 	"testing"
 	"time"
 
@@ -33,7 +34,7 @@ func randomRoster(seed uint64) *roster.State {
 	for i := range r.IntN(6) {
 		s.Members[peer.Name(i+1)] = roster.Member{
 			Role: roster.Role(r.IntN(5)), Version: r.Uint64N(100), Since: r.Uint64(),
-			Council: r.IntN(2) == 0, Proven: r.IntN(2) == 0, Leaf: r.IntN(2) == 0,
+			Proven: r.IntN(2) == 0, Leaf: r.IntN(2) == 0,
 		}
 	}
 	if seed%3 > 0 {
@@ -67,7 +68,7 @@ func TestRostersAreReadAsWritten(t *testing.T) {
 	}
 }
 
-// A roster may end in only two other places: where release 0.7 ends it, and before the list of leaves.
+// A roster may end in only two other places: where it ends in a store of release 0.7, and before the list of leaves.
 func TestTruncatedRosters(t *testing.T) {
 	for seed := range uint64(60) {
 		want := randomRoster(seed)
@@ -85,12 +86,23 @@ func TestTruncatedRosters(t *testing.T) {
 			m.Leaf = false
 			want.Members[p] = m
 
-			m.Council = false
 			m.Proven = false
 			withoutFlags.Members[p] = m
 		}
 		require.Equal(t, []*roster.State{withoutFlags, want}, accepted)
 	}
+}
+
+// Release 0.9 may list members that know no council. It keeps to the council only if we contradict it.
+func TestAllMembersAreSaidToKnowTheCouncil(t *testing.T) {
+	ours := encodeRoster(&roster.State{Members: map[peer.Name]roster.Member{7: {Role: roster.Candidate, Proven: true}}})
+	head, lists := ours[:len(ours)-3], ours[len(ours)-3:]
+	require.Equal(t, []byte{0, 0, 0}, lists, "no member is earlier, unproven or a leaf")
+
+	theirs := append(appendNames(slices.Clone(head), []peer.Name{7}), 0, 0)
+	s, err := decodeRoster(theirs)
+	require.NoError(t, err)
+	require.Equal(t, ours, encodeRoster(s))
 }
 
 func TestInvalidRosters(t *testing.T) {

@@ -12,7 +12,6 @@ import (
 	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/ipam/internal/conflict"
 	"github.com/overweave/overweave/ipam/internal/paxos"
-	"github.com/overweave/overweave/ipam/internal/reclaim"
 	"github.com/overweave/overweave/ipam/internal/ring"
 	"github.com/overweave/overweave/ipam/internal/roster"
 	"github.com/overweave/overweave/mesh/peer"
@@ -86,7 +85,7 @@ type SavedState struct {
 	Contact    time.Time                   // the last contact with a majority, in whole seconds
 	Delays     map[peer.Name]time.Duration // the reclaim delays of other peers
 	Round      uint64                      // the round of our last reclaim proposal
-	Promises   map[peer.Name]reclaim.Proposal
+	Promises   map[peer.Name]Proposal
 	Unverified []netip.Addr // allocated addresses that may no longer be ours
 	CutOff     bool
 	Stale      bool      // the store was lost or restored from a backup, and has not been verified since
@@ -94,7 +93,7 @@ type SavedState struct {
 	Disputes   conflict.Disputes
 	Nicknames  map[peer.Name]string // of the other owners in Ring; nil if empty
 	Former     []*ring.Ring         // as in [State]; only for IPv4
-	Roster     *roster.State        // nil without a ring, or if an earlier release has written the store
+	Roster     *roster.State        // nil without a ring, with reclaiming disabled, or in a store from before release 0.7
 	Freed      []Freed              // the recently freed addresses of small subnets
 	Absentees  []Absentee           // in the order of names
 	Aside      []Aside              // oldest first

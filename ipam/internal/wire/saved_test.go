@@ -10,7 +10,6 @@ import (
 	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/ipam/internal/conflict"
 	"github.com/overweave/overweave/ipam/internal/paxos"
-	"github.com/overweave/overweave/ipam/internal/reclaim"
 	"github.com/overweave/overweave/ipam/internal/ring"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -23,7 +22,7 @@ func FuzzDecodeSaved(f *testing.F) {
 	f.Add(EncodeSaved(SavedState{Peer: 1, Universe: netip.MustParsePrefix("10.32.0.0/12"), Claims: paxos.Claims{{Name: 1, UID: 2}: {}}}))
 	f.Add(EncodeSaved(SavedState{
 		Peer: 1, Universe: netip.MustParsePrefix("10.32.0.0/12"), Ring: r, Contact: savedTime, CutOff: true,
-		Promises:   map[peer.Name]reclaim.Proposal{4: {Round: 9, Epochs: 2, Peers: []peer.Name{2, 3}}},
+		Promises:   map[peer.Name]Proposal{4: {Round: 9, Epochs: 2, Peers: []peer.Name{2, 3}}},
 		Unverified: []netip.Addr{netip.MustParseAddr("10.32.0.9")}, Lost: []Holding{{"x", netip.MustParsePrefix("10.32.0.9/12")}},
 		Disputes: testDisputes(netip.MustParsePrefix("10.32.0.0/12")),
 	}))
@@ -67,7 +66,7 @@ func TestSavedRoundTrip(t *testing.T) {
 		{Peer: 1, Universe: universe, Aside: testAside(), Unnamed: true},
 		{
 			Peer: 1, Universe: universe, Contact: savedTime, CutOff: true, Stale: true, Round: 7, Delays: map[peer.Name]time.Duration{2: time.Hour},
-			Promises: map[peer.Name]reclaim.Proposal{4: {Round: 9, Epochs: 2, Peers: []peer.Name{2, 3}}},
+			Promises: map[peer.Name]Proposal{4: {Round: 9, Epochs: 2, Peers: []peer.Name{2, 3}}},
 			Lost:     []Holding{{"x", netip.MustParsePrefix("10.32.0.9/12")}},
 			Freed:    []Freed{{netip.MustParsePrefix("10.32.7.9/24"), time.Hour}},
 		},

@@ -8,9 +8,9 @@ import (
 
 var errNested = errors.New("ipam: decode state: nested tentative state")
 
-// wireTentative is a wireState that wraps the state of a peer whose ring is tentative. Earlier releases
-// compare rings only by their seeds, and might give up a working ring for the tentative ring. They do not
-// know the field Tentative, so they take the message for a request for their state.
+// wireTentative is a wireState that wraps the state of a peer whose ring is tentative. Weave Net closes the
+// connection over a ring with other seeds. It does not know the field Tentative, so it takes the message for a
+// request for its state.
 type wireTentative struct {
 	Now       int64
 	Tentative []byte // an encoded wireState

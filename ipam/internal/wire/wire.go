@@ -12,7 +12,6 @@ import (
 	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/ipam/internal/conflict"
 	"github.com/overweave/overweave/ipam/internal/paxos"
-	"github.com/overweave/overweave/ipam/internal/reclaim"
 	"github.com/overweave/overweave/ipam/internal/ring"
 	"github.com/overweave/overweave/ipam/internal/roster"
 	"github.com/overweave/overweave/mesh/peer"
@@ -43,13 +42,13 @@ type State struct {
 	CopyOf    peer.Name                   // the peer whose copy of the ring this is; 0 if unknown
 	Merges    bool                        // the sender supports switching to a better ring; only with a ring
 	Delays    map[peer.Name]time.Duration // the known reclaim delays
-	Reclaim   reclaim.Announcement
+	Reclaim   Announcement
 	Contact   time.Time // for encoding: the sender's last contact with a majority; zero to omit it
 	Age       uint64    // after decoding: the seconds since that contact, plus 1; 0 if omitted
-	Subnets   []Subnet  // only in [Gob]; earlier releases reject any addition to [Compact]
+	Subnets   []Subnet  // only in [Gob]; a decoder of [Compact] rejects any addition
 	Joining   Joining   // only in [Gob], and only without a ring; zero if the sender does not say
 
-	// Roster is nil if the sender runs an earlier release, or does not reclaim.
+	// Roster is nil if the sender runs Weave Net, or does not reclaim.
 	Roster *roster.State
 
 	// Standing is set only with a ring, and is only in [Gob].
