@@ -43,7 +43,7 @@ func ReadCluster(r io.Reader) (*Cluster, error) {
 }
 
 func (c *Cluster) add(kind string, raw []byte) (err error) {
-	if _, values, _ := measure(raw); (kind == "Service" || kind == "Node") && values > maxObjectValues {
+	if (kind == "Service" || kind == "Node") && countValues(raw) > maxObjectValues {
 		return fmt.Errorf("%s is too large: the limit is %d values", kind, maxObjectValues)
 	}
 	switch kind {

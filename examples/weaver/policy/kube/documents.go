@@ -3,9 +3,11 @@ package kube
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"regexp"
 	"unicode/utf8"
 
@@ -51,29 +53,36 @@ func documents(text []byte) ([]document, error) {
 }
 
 func jsonDocuments(text []byte) (docs []document, err error) {
-	for line := 1; ; {
-		rest := bytes.TrimLeft(text, " \t\n")
-		if len(rest) == 0 {
+	d := newJSONDecoder(text)
+	line, start := 1, 0
+	for {
+		next := len(text) - len(bytes.TrimLeft(text[d.InputOffset():], " \t\n"))
+		if next == len(text) {
 			return docs, nil
 		}
 		if len(docs) == maxObjects {
 			return nil, errTooManyObjects
 		}
-		line += lineBreaks(text[:len(text)-len(rest)])
-		n, _, err := measure(rest)
-		if err != nil {
-			return nil, err
+		line += lineBreaks(text[start:next])
+		start = next
+
+		if _, err := skipValue(d); err != nil {
+			return nil, locateJSONError(text, d.InputOffset(), err)
 		}
-		if syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(rest[:n], new(rawJSON))); ok {
-			if line += lineBreaks(rest[:syntax.Offset]); syntax.Error() == "unexpected end of JSON input" {
-				return nil, fmt.Errorf("line %d: %w; the file may be truncated", line, syntax)
-			}
-			return nil, fmt.Errorf("line %d: invalid JSON: %w", line, syntax)
-		}
-		docs = append(docs, document{line, rest[:n]})
-		line += lineBreaks(rest[:n])
-		text = rest[n:]
+		docs = append(docs, document{line, text[start:d.InputOffset()]})
 	}
+}
+
+// locateJSONError adds the line to an error that has stopped a decoder at an offset.
+func locateJSONError(text []byte, offset int64, err error) error {
+	if syntax, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
+		offset = syntax.ByteOffset
+		err = fmt.Errorf("invalid JSON: %w", syntax.Err)
+	}
+	if errors.Is(err, io.ErrUnexpectedEOF) {
+		err = fmt.Errorf("%w; the file may be truncated", err)
+	}
+	return fmt.Errorf("line %d: %w", 1+lineBreaks(text[:offset]), err)
 }
 
 func lineBreaks(text []byte) int { return bytes.Count(text, []byte("\n")) }
@@ -86,33 +95,47 @@ func (r *rawJSON) UnmarshalJSON(b []byte) error {
 	return nil
 }
 
-// measure returns the length of the JSON object at the start of text and the number of values in
-// it. It does not validate the text, and returns its whole length if the object does not end.
-func measure(text []byte) (length, values int, err error) {
-	depth, quoted, stringStart := 0, false, 0
-	for i := 0; i < len(text); i++ {
-		switch c := text[i]; {
-		case quoted && i-stringStart > maxObjectSize:
-			return 0, 0, fmt.Errorf("too large: a string is longer than %d MiB", maxObjectSize>>20)
-		case quoted && c == '\\':
-			i++
-		case c == '"':
-			quoted, stringStart = !quoted, i
-		case quoted:
-		case c == ',':
-			values++
-		case c == '{' || c == '[':
-			values++
-			if depth++; depth > maxDepth {
-				return 0, 0, errTooDeep
-			}
-		case c == '}' || c == ']':
-			if depth--; depth <= 0 {
-				return i + 1, values, nil
-			}
+// newJSONDecoder returns a decoder that does not copy text. It leaves duplicate keys to
+// unmarshalStrict, whose errors name the object.
+func newJSONDecoder(text []byte) *jsontext.Decoder {
+	return jsontext.NewDecoder(bytes.NewBuffer(text), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+}
+
+// skipValue reads a top-level value, and returns the number of values inside it. An empty object or
+// array counts as if it contained one value.
+func skipValue(d *jsontext.Decoder) (values int, err error) {
+	for {
+		_, tokens := d.StackIndex(d.StackDepth())
+		offset := d.InputOffset()
+		token, err := d.ReadToken()
+		if err != nil {
+			return 0, err
+		}
+
+		switch kind := token.Kind(); {
+		case d.StackDepth() > maxDepth:
+			return 0, errTooDeep
+		case kind == '"' && d.InputOffset()-offset > maxObjectSize:
+			return 0, fmt.Errorf("too large: a string is longer than %d MiB", maxObjectSize>>20)
+		case kind == '}':
+			values += max(1, int(tokens/2)) // names are tokens too
+		case kind == ']':
+			values += max(1, int(tokens))
+		}
+
+		if d.StackDepth() == 0 {
+			return values, nil
 		}
 	}
-	return len(text), values, nil
+}
+
+// countValues returns the number of values in an object of a document.
+func countValues(object []byte) int {
+	values, err := skipValue(newJSONDecoder(object))
+	if err != nil {
+		return math.MaxInt // a string from YAML is too long; all else was checked with the document
+	}
+	return values
 }
 
 func yamlDocuments(text []byte) (docs []document, err error) {
@@ -183,6 +206,9 @@ func checkYAML(text []byte) error {
 
 // A yamlEncoder converts the documents of one file to JSON, with a common budget for expanding
 // their aliases.
+//
+// Package sigs.k8s.io/yaml cannot replace it. That package expands 104 kB of aliases to 51 MB, and
+// its strict mode refuses a key that overrides a merged key.
 type yamlEncoder struct {
 	out    []byte
 	values int

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"log/slog"
 	"os"
 	"time"
 
@@ -46,18 +45,6 @@ func Watch(ctx context.Context, file string, sync func(policy.Objects, Problems)
 		case <-tick.C:
 		}
 	}
-}
-
-// Follow is like [Watch], but only logs errors. It returns nil when ctx is canceled.
-//
-// Deprecated: Use Watch, which lets the caller show that the file is not in effect.
-func Follow(ctx context.Context, file string, log *slog.Logger, sync func(policy.Objects, Problems)) error {
-	Watch(ctx, file, sync, func(err error) {
-		if err != nil {
-			log.Warn("policy file rejected", "file", file, "err", err)
-		}
-	})
-	return nil
 }
 
 type watcher struct {

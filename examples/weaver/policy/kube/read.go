@@ -21,11 +21,6 @@ import (
 // Problems lists, for each policy, the fields that are not enforced as written.
 type Problems map[policy.NamespacedName][]string
 
-// MaxFile is an upper bound on the size of the input of [Read], in bytes.
-//
-// Deprecated: Read applies lower limits, which depend on the format.
-const MaxFile = 1 << 30
-
 const (
 	// maxJSON admits several thousand pods as kubectl prints them.
 	maxJSON    = 128 << 20
@@ -212,7 +207,7 @@ func (p *parser) addList(raw []byte, itemKind string, depth int) error {
 }
 
 func (p *parser) addObject(raw []byte, kind string) error {
-	_, values, _ := measure(raw) // the depth of the whole document was checked
+	values := countValues(raw)
 	if len(raw) > maxObjectSize || values > maxObjectValues {
 		return fmt.Errorf("%s is too large: the limits are %d MiB and %d values", kind, maxObjectSize>>20, maxObjectValues)
 	}

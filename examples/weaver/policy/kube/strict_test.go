@@ -91,6 +91,9 @@ func TestPartlyUnderstoodInputIsRejected(t *testing.T) {
 
 		`{"kind": "List", "items": [{"kind": "Pod"`:                          "may be truncated",
 		`{"kind": "List", "items": [], "items": []}`:                         `duplicate field "items"`,
+		"{\"kind\": \"Secret\"}\n\n{\"kind\":\n\"Pod\" 1}":                   "line 4: invalid JSON",
+		"{\"kind\":\n\"Secret\"}\n\n{\"kind\": \"Pd\"}":                      `document at line 4: unsupported kind "Pd"`,
+		"{\"kind\":\n\"\x1b\"}":                                              `line 2: invalid JSON: invalid character '\x1b'`,
 		`{"kind": "List", "item": []}`:                                       `unknown field "item"`,
 		`{"kind": "PodList", "metadata": {"continue": "x"}, "items": []}`:    "one page of a longer list",
 		`{"kind": "Pod", "metadata": {"name": "a"}, "spec": {}, "spec": {}}`: `duplicate field "spec"`,
@@ -98,6 +101,17 @@ func TestPartlyUnderstoodInputIsRejected(t *testing.T) {
 		_, _, err := kube.Read(strings.NewReader(text))
 		require.ErrorContains(t, err, want, text)
 	}
+}
+
+func TestLimitOfValuesInOneObject(t *testing.T) {
+	pod := func(values int) string {
+		return `{"kind":"Pod","metadata":{"name":"a"},"spec":{"future":[` + strings.Repeat("0,", values-6) + `0]}}`
+	}
+
+	_, _, err := kube.Read(strings.NewReader(pod(50_000)))
+	require.NoError(t, err)
+	_, _, err = kube.Read(strings.NewReader(pod(50_001)))
+	require.ErrorContains(t, err, "Pod is too large")
 }
 
 func TestExpensiveInputIsRejected(t *testing.T) {
@@ -117,6 +131,7 @@ func TestExpensiveInputIsRejected(t *testing.T) {
 		"merge keys":   {merges, "expanding YAML aliases"},
 		"long aliases": {"a: &a " + strings.Repeat("x", 1<<20) + "\nb: [" + strings.Repeat("*a,", 1000) + "]", "expanding YAML aliases"},
 		"wide YAML":    {"a: [" + strings.Repeat("x,", 1<<20) + "]", "keys and list items"},
+		"long string":  {`{"kind":"Secret","data":"` + strings.Repeat("x", 17<<20) + `"}`, "a string is longer than 6 MiB"},
 		"wide object":  {`{"kind":"Pod","spec":{"containers":[` + strings.Repeat("{},", 1<<19) + "{}]}}", "Pod is too large"},
 	} {
 		var before, after runtime.MemStats
