@@ -39,6 +39,7 @@ const (
 	bbolt    = "go.etcd.io/bbolt"
 	miekg    = "github.com/miekg/dns"
 	gvisor   = "gvisor.dev/gvisor"
+	xtext    = "golang.org/x/text"
 	xsync    = "golang.org/x/sync" // small, and permitted everywhere
 )
 
@@ -64,17 +65,17 @@ var budgets = []budget{
 	{"mesh/gossip/... mesh/rpc", bus, btree},
 	{"mesh/overlay/overlaytest", frames, "github.com/stretchr/testify"},
 	{"mesh/overlay/...", frames, ""},
-	{"mesh/keyring", bus + " mesh/rpc crypto/...", btree + " " + curves},
+	{"mesh/keyring", bus + " mesh/rpc crypto/...", btree + " " + curves + " " + xtext},
 	{"mesh/...", "mesh mesh/overlay crypto/... " + bus, btree + " golang.org/x/sys " + curves},
 
 	// ipam and dns run over any bus, and know nothing of each other.
 	{"ipam/...", bus + " mesh/rpc ipam", btree + " " + bbolt},
 	{"dns", bus, btree},
-	{"dns/...", "", miekg + " golang.org/x/net golang.org/x/sys"}, // the server works with any zone
+	{"dns/...", "", miekg + " golang.org/x/net golang.org/x/sys " + xtext}, // the server works with any zone
 
 	// The compositions. A station is portable and needs no netlink; a node has no TCP/IP stack.
-	{"sleeve/station/...", public + " !fastdp/... !odp/...", strings.Join([]string{btree, bbolt, curves, portmaps, gvisor, "golang.org/x/net golang.org/x/sys"}, " ")},
-	{"fastdp/node/...", public + " !sleeve/station/... !sleeve/port/netstack", strings.Join([]string{btree, bbolt, curves, portmaps, miekg, kernel}, " ")},
+	{"sleeve/station/...", public + " !fastdp/... !odp/...", strings.Join([]string{btree, bbolt, curves, portmaps, gvisor, xtext, "golang.org/x/net golang.org/x/sys"}, " ")},
+	{"fastdp/node/...", public + " !sleeve/station/... !sleeve/port/netstack", strings.Join([]string{btree, bbolt, curves, portmaps, miekg, xtext, kernel}, " ")},
 
 	// Overlays meet the mesh only at the contract. Large dependencies have packages of their own.
 	{"sleeve/port/netstack", frames, gvisor},

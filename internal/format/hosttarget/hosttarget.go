@@ -69,8 +69,8 @@ func WithoutAlternates(targets []string) (list []string) {
 	return list
 }
 
-// Addresses returns the preferred address of each target. Release 0.8 and Weave Net understand only this form.
-// They must not get the public addresses, because they would dial them with a weaker handshake.
+// Addresses returns the preferred address of each target. Weave Net understands only this form.
+// It must not get the public addresses, because it would dial them with a weaker handshake.
 func Addresses(targets []string) []string {
 	if targets == nil {
 		return nil

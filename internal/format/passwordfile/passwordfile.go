@@ -34,7 +34,7 @@ var ErrAmbiguous = fmt.Errorf("it has several lines, but looks like one document
 type Contents struct {
 	// Listed holds the passwords, of which there is at least one. The first is for dialling.
 	Listed []string
-	// Former holds the passwords that older peers take from the same file, unless they are in Listed.
+	// Former holds the passwords that Weave Net takes from the same file, unless they are in Listed.
 	Former []string
 	// Ambiguous is true if several lines of text were taken as one password.
 	Ambiguous bool
@@ -63,13 +63,13 @@ func (c *Contents) addFormer(password string) {
 
 // A File is the location of the file of --password-file.
 //
-// The file has one password per line. Older peers take a whole Kubernetes Secret as one password, and it
+// The file has one password per line. Weave Net takes a whole Kubernetes Secret as one password, and it
 // may hold anything, such as a PEM block whose first line is public knowledge. Splitting such a file would
 // admit attackers, so a file that looks like a single document is split only if it starts with the marker.
 type File struct {
 	Path string
-	// Secret is true for a mounted Kubernetes Secret. Older peers get the Secret from an environment
-	// variable, so to them even a trailing newline is part of the password.
+	// Secret is true for a mounted Kubernetes Secret. Weave Net gets the Secret from an environment
+	// variable, so to Weave Net even a trailing newline is part of the password.
 	Secret bool
 }
 
@@ -169,8 +169,8 @@ func isDocument(lines []string) bool {
 	return slices.ContainsFunc(lines, publicLine.MatchString) || wrappedKey.MatchString(strings.Join(lines, "\n"))
 }
 
-// Format returns the text of a file with the given passwords. It omits the marker if it can, so that earlier
-// versions can read a file with one password.
+// Format returns the text of a file with the given passwords. It omits the marker if it can, so that a file
+// with one password still works for Weave Net, as in --password "$(cat FILE)".
 func Format(passwords []string) string {
 	if p := passwords[0]; len(passwords) == 1 && survives(p+"\n", p) {
 		return p + "\n"

@@ -73,7 +73,7 @@ func TestSecretKeepsItsNewline(t *testing.T) {
 	require.Equal(t, [][]byte{[]byte("secret"), []byte("secret\n")}, c.Keyring())
 }
 
-// FuzzParse checks that every valid file still yields the password that earlier versions took from it.
+// FuzzParse checks that every valid file still yields the password that Weave Net takes from it.
 func FuzzParse(f *testing.F) {
 	f.Add("aaaaaaaaaaaaaaaa\nbbbbbbbbbbbbbbbb\n")
 	f.Add(Marker + "\n\"a\"")

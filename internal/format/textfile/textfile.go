@@ -1,12 +1,11 @@
 // Package textfile reads text that people write: configuration files, passwords and standard input.
 //
 // Every function takes a size limit and returns the text without a byte-order mark and with "\n"
-// line endings, converted from UTF-16 or UTF-32 if necessary. Bytes in a legacy character set are
+// line endings, converted from UTF-16 if a mark says so. Bytes in a legacy character set are
 // passed through. Errors name the cause, and the path if there is one.
 package textfile
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -97,40 +96,22 @@ func checkType(info fs.FileInfo, streams bool) error {
 // ReadAll returns the text that r yields, which must end within limit bytes. It has no timeout.
 func ReadAll(r io.Reader, limit int) ([]byte, error) {
 	tooLarge := fmt.Errorf("%w: the limit is %s", ErrTooLarge, formatSize(limit))
+
+	// Without this check, polling an oversized file would read up to the limit each time.
 	if f, ok := r.(*os.File); ok {
 		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() && info.Size() > int64(limit) {
 			return nil, tooLarge
 		}
 	}
-	// The chunks are joined only once the input is known to fit, so that endless input costs no
-	// more memory than the limit.
-	var chunks [][]byte
-	total := 0
-	for {
-		chunk := make([]byte, min(max(total, 512), 1<<20, limit+1-total))
-		n, err := fill(r, chunk)
-		chunks = append(chunks, chunk[:n])
-		total += n
-		switch {
-		case total > limit:
-			return nil, tooLarge
-		case err == io.EOF:
-			return decode(bytes.Join(chunks, nil))
-		case err != nil:
-			return nil, err
-		}
-	}
-}
 
-// fill reads until b is full. Unlike io.ReadFull it returns the reader's own error, so that a
-// truncated HTTP body (io.ErrUnexpectedEOF) is not mistaken for the end of the text.
-func fill(r io.Reader, b []byte) (n int, err error) {
-	for n < len(b) && err == nil {
-		var more int
-		more, err = r.Read(b[n:])
-		n += more
+	raw, err := io.ReadAll(io.LimitReader(r, int64(limit)+1))
+	if len(raw) > limit {
+		return nil, tooLarge
 	}
-	return n, err
+	if err != nil {
+		return nil, err
+	}
+	return decode(raw)
 }
 
 func formatSize(n int) string {

@@ -23,11 +23,10 @@ func TestEncodings(t *testing.T) {
 		"a\r\nb\rc\n\r\n":               "a\nb\nc\n\n",
 		"\xff\xfen\x00\xfc\x00":         "nü",
 		"\xfe\xff\x00n\x00\xfc":         "nü",
-		"n\x00\r\x00\n\x00":             "n\n",
-		"\x00n\x00a":                    "na",
+		"\xff\xfen\x00\r\x00\n\x00":     "n\n",
 		"\xff\xfe=\xd8\x00\xde":         "😀",
-		"\xff\xfe\x00\x00n\x00\x00\x00": "n",
-		"\x00\x00\xfe\xff\x00\x00\x00n": "n",
+		"\xef\xbb\xbf\xfc after a mark": "\xfc after a mark",
+		"\ufeffa\ufffd":                 "a\ufffd",
 		"\xfcmlaut in Latin-1":          "\xfcmlaut in Latin-1",
 	} {
 		text, err := ReadAll(strings.NewReader(raw), 100)
@@ -37,15 +36,21 @@ func TestEncodings(t *testing.T) {
 }
 
 func TestRejectedText(t *testing.T) {
-	for raw, want := range map[string]string{
-		"\xff\xfen\x00a":          "middle of a character",
-		"one\ntwo\x00":            "line 2 contains a NUL byte",
-		"\x1f\x8b\x08":            "compressed",
-		strings.Repeat("a", 1025): "too large: the limit is 1 KiB",
+	for name, c := range map[string]struct{ raw, want string }{
+		"half a UTF-16 character": {"\xff\xfen\x00a", "damaged UTF-16"},
+		"unpaired surrogates":     {"\xff\xfe\x00\xdc\x00\xdc", "damaged UTF-16"},
+		"UTF-16LE without a mark": {"n\x00a\x00", "unsupported encoding"},
+		"UTF-16BE without a mark": {"\x00n\x00a", "unsupported encoding"},
+		"UTF-32LE":                {"\xff\xfe\x00\x00n\x00\x00\x00", "unsupported encoding"},
+		"UTF-32BE":                {"\x00\x00\xfe\xff\x00\x00\x00n", "unsupported encoding"},
+		"NUL":                     {"one\ntwo\x00", "line 2 contains a NUL byte"},
+		"gzip":                    {"\x1f\x8b\x08\x00", "compressed"},
+		"oversized":               {strings.Repeat("a", 1025), "too large: the limit is 1 KiB"},
 	} {
-		_, err := ReadAll(strings.NewReader(raw), 1024)
-		require.ErrorContains(t, err, want)
+		_, err := ReadAll(strings.NewReader(c.raw), 1024)
+		require.ErrorContains(t, err, c.want, name)
 	}
+
 	_, err := ReadAll(io.MultiReader(strings.NewReader("a"), iotest.ErrReader(io.ErrUnexpectedEOF)), 10)
 	require.ErrorIs(t, err, io.ErrUnexpectedEOF)
 }

@@ -48,7 +48,7 @@ func TestSample(t *testing.T) {
 	require.Equal(t, c, parse(t, "---\n"+byHand.Replace(sample(t))+"---\n"))
 }
 
-// Release 0.8 exports such text without quotes.
+// Backups that release 0.8 has stored contain such text without quotes.
 func TestFullWidthTextIsKept(t *testing.T) {
 	c := parse(t, strings.Replace(sample(t), "id: db", "id: ｄｂ", 1))
 	require.Equal(t, "ｄｂ", c.Hosts[0].Workloads[0].ID)

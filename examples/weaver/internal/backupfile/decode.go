@@ -17,7 +17,7 @@ import (
 )
 
 // The YAML library can decode into structs itself, but it takes an empty value for a missing value,
-// and names no line for an invalid address.
+// which would lift an access list. It also names no line for an invalid address.
 
 // decode stores a node in v, and records the lines of the values below path.
 func (f *File) decode(n *yaml.Node, path string, v reflect.Value) error {
