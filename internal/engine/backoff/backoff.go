@@ -1,4 +1,6 @@
 // Package backoff computes the delays between the attempts of an operation that keeps failing.
+//
+// It is so small that a library would add a requirement to every importer for little gain.
 package backoff
 
 import (

@@ -1,5 +1,7 @@
 // Package ratelimit provides a token bucket for state machines, which have no clock of their own,
 // and a limit on password guessing that is built from such buckets.
+//
+// The bucket is so small that x/time/rate would add a requirement to every importer for little gain.
 package ratelimit
 
 import "time"

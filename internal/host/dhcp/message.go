@@ -10,6 +10,9 @@ import (
 	"github.com/overweave/overweave/internal/link/checksum"
 )
 
+// The server needs only a few messages and options, so a DHCP library would add a requirement for
+// little gain.
+
 // The UDP ports of DHCP.
 const ServerPort, ClientPort = 67, 68
 

@@ -1,4 +1,6 @@
 // Package ethtool turns offloads of network devices on and off: linux/ethtool.h.
+//
+// It needs only a few ioctls, so a library would add a requirement for little gain.
 package ethtool
 
 import (

@@ -16,6 +16,7 @@ import (
 
 // The kernel's interface for iptables-legacy consists of socket options, which read and replace a
 // table as a whole. See linux/netfilter_ipv4/ip_tables.h and linux/netfilter_ipv6/ip6_tables.h.
+// The libraries for iptables run the program, which the host may not have.
 const (
 	xtGetInfo, xtGetEntries     = 64, 65
 	xtSetReplace, xtAddCounters = 64, 65

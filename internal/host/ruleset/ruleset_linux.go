@@ -1,4 +1,5 @@
-// Package ruleset evaluates a host's nftables rules, whoever wrote them.
+// Package ruleset evaluates a host's nftables rules, whoever wrote them. The nftables libraries
+// can read and write rules, but not evaluate them.
 //
 // It evaluates the rules for a class of packets of which only some bits are known, so a rule matches
 // always, never or possibly. That answers two questions:

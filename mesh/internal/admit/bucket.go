@@ -9,7 +9,8 @@ const (
 )
 
 // bucket is the token bucket of section 7.8 of docs/protocol/weavenet-mesh.md. It allows a burst of
-// bucketCapacity connections, and then one connection per interval.
+// bucketCapacity connections, and then one connection per interval. It follows Weave Net's test
+// vector, which a library's bucket need not do.
 type bucket struct {
 	interval time.Duration
 	next     time.Time // when the next token is available

@@ -1,4 +1,6 @@
 // Package nla encodes and decodes netlink attributes without allocating.
+//
+// The netlink libraries allocate for each message, which is too costly for every upcall and flow.
 package nla
 
 import (

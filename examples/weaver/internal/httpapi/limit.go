@@ -52,6 +52,8 @@ func LimitControl(s *http.Server, l net.Listener) {
 	})
 }
 
+// limit sets the limits of all servers. By itself, net/http accepts any number of connections, and
+// waits for a slow client forever.
 func limit(s *http.Server, conns, header int) {
 	s.ReadHeaderTimeout, s.IdleTimeout, s.MaxHeaderBytes = ReadTimeout, idleTimeout, header
 	s.ConnState = (&connTable{max: conns, conns: map[net.Conn]*connInfo{}}).update

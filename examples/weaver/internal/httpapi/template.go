@@ -10,8 +10,9 @@ import (
 	"text/template"
 )
 
-// Package text/template cannot be canceled and has no limits, so a client's template is rewritten:
-// every loop iteration, template call, argument and result is charged to a budget, as is the output.
+// Weave Net's status port takes templates from any host, and package text/template cannot be
+// canceled and has no limits. A client's template is therefore rewritten: every loop iteration,
+// template call, argument and result is charged to a budget, as is the output.
 
 const (
 	maxSource = 8 << 10

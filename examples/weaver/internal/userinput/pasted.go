@@ -10,8 +10,9 @@ import (
 
 // Word processors, wikis and chat programs replace spaces, hyphens and quotes by characters that look
 // the same. Neither a shell nor systemd nor YAML takes those characters for syntax, so a pasted flag
-// would become part of a value or of a peer's name. The errors in this file never contain the text,
-// because it may be a password.
+// would become part of a value or of a peer's name. The parsers of flags and YAML accept that, and
+// a lost password flag would leave the traffic unencrypted. The errors in this file never contain
+// the text, because it may be a password.
 
 // These are the contents of character classes.
 const (

@@ -12,6 +12,8 @@ const notifyTimeout = 5 * time.Second
 
 // notify sends one notification, with a file unless that is nil. It uses a new socket each time, because
 // systemd replaces its own socket when it is re-executed.
+//
+// The function SdNotify of go-systemd cannot pass a file descriptor.
 func (c Config) notify(state string, file *os.File) error {
 	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
