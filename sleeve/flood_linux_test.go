@@ -19,6 +19,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/sleeve"
+	v2 "github.com/overweave/overweave/sleeve/internal/v2"
 )
 
 // recorder is a socket that keeps copies of the first datagrams.
@@ -101,7 +102,7 @@ func (s *numbered) requireDelivery() {
 // Memory does not grow, and all datagrams are counted by reason.
 func TestBlast(t *testing.T) {
 	labtest.Heavy(t)
-	for _, which := range []string{sleeve.Name, sleeve.Name2} {
+	for _, which := range []string{sleeve.Name, v2.Name} {
 		t.Run(which, func(t *testing.T) { testBlast(t, which) })
 	}
 }
@@ -114,7 +115,7 @@ func testBlast(t *testing.T, which string) {
 	a := newEnd(t, nameA, socketA.LocalAddr(), record)
 	b := udpEnd(t, nameB, "127.0.0.2")
 	victim := b.Overlay.(*sleeve.Overlay)
-	if which == sleeve.Name2 {
+	if which == v2.Name {
 		a, b = sleeve2(a), sleeve2(b)
 	}
 	c := overlaytest.Connect(a, b, 77, testKey)
@@ -137,7 +138,7 @@ func testBlast(t *testing.T, which string) {
 	require.Less(t, heapInUse(), heap+8<<20)
 	count := func() (counts []uint64) {
 		all, drops := victim.Status(), c.B.Link.Status().Drops
-		return []uint64{all.Strangers, all.Short, drops["not_authentic"], drops["replayed"]}
+		return []uint64{all.UnknownLink, all.Short, drops["not_authentic"], drops["replayed"]}
 	}
 	require.Eventually(t, func() bool { return !slices.Contains(count(), 0) }, time.Minute, 10*time.Millisecond)
 	total := uint64(0)

@@ -329,7 +329,7 @@ func TestStrangers(t *testing.T) {
 		}
 		synctest.Wait()
 		status := p.a.Overlay.(*sleeve.Overlay).Status()
-		require.Equal(t, sleeve.Status{Local: addrA.String(), Links: 1, Short: 2, UnknownLink: 1, Strangers: 1}, status)
+		require.Equal(t, sleeve.Status{Local: addrA.String(), Links: 1, Short: 2, UnknownLink: 1}, status)
 	})
 }
 

@@ -24,6 +24,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/sleeve"
+	v2 "github.com/overweave/overweave/sleeve/internal/v2"
 	"github.com/overweave/overweave/sleeve/port"
 )
 
@@ -62,8 +63,8 @@ func newNode(t *testing.T, h *lab.Host, name, last peer.Name, under string, whic
 	require.NoError(t, err)
 	var o overlay.Overlay
 	o = start(t, name, socket)
-	if which == sleeve.Name2 {
-		o = o.(*sleeve.Overlay).Sleeve2()
+	if which == v2.Name {
+		o = o.(*sleeve.Overlay).Overlays()[0]
 	}
 	n.Switch, err = overlay.NewSwitch(overlay.SwitchConfig{Self: name, Overlays: []overlay.Overlay{o}, Port: n.tap})
 	require.NoError(t, err)

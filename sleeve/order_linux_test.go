@@ -15,6 +15,7 @@ import (
 
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/sleeve"
+	v2 "github.com/overweave/overweave/sleeve/internal/v2"
 )
 
 // TestFlowsStayInOrder sends UDP flows through eight TAP queues. Each flow mixes whole packets with
@@ -22,7 +23,7 @@ import (
 func TestFlowsStayInOrder(t *testing.T) {
 	const flows = 8
 	rounds := labtest.Size(t, 10, 100)
-	for _, which := range []string{sleeve.Name, sleeve.Name2} {
+	for _, which := range []string{sleeve.Name, v2.Name} {
 		t.Run(which, func(t *testing.T) {
 			h := newHosts(t)
 			a, b := newNode(t, h.a, 1, 2, "10.0.1.1", which), newNode(t, h.r, 2, 2, "10.0.1.2", which)

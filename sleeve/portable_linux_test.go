@@ -10,27 +10,8 @@ import (
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
-	"github.com/overweave/overweave/sleeve"
 	"github.com/overweave/overweave/sleeve/internal/udp"
 )
-
-// portable is the socket of systems other than Linux.
-type portable struct{ *udp.Portable }
-
-func (p portable) ReadBatch(queue int, msgs []sleeve.Message) (int, error) {
-	m := []udp.Message{udp.Message(msgs[0])}
-	n, err := p.Portable.ReadBatch(queue, m)
-	msgs[0] = sleeve.Message(m[0])
-	return n, err
-}
-
-func (p portable) WriteBatch(msgs []sleeve.Message) (int, error) {
-	list := make([]udp.Message, len(msgs))
-	for i, m := range msgs {
-		list[i] = udp.Message(m)
-	}
-	return p.Portable.WriteBatch(list)
-}
 
 func TestConformancePortable(t *testing.T) {
 	labtest.Heavy(t)
@@ -40,7 +21,7 @@ func TestConformancePortable(t *testing.T) {
 		socket, err := udp.ListenPortable(netip.AddrPortFrom(netip.MustParseAddr(at), 0))
 		require.NoError(t, err)
 		t.Cleanup(func() { require.NoError(t, socket.Close()) })
-		return newEnd(t, self, socket.LocalAddr(), portable{socket})
+		return newEnd(t, self, socket.LocalAddr(), socket)
 	}
 	for name, which := range map[string]func(overlaytest.End) overlaytest.End{
 		"sleeve": func(e overlaytest.End) overlaytest.End { return e }, "sleeve2": sleeve2,

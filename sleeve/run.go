@@ -91,7 +91,7 @@ func newReadBatch() []Message {
 func (r *reader) run(ctx context.Context) error {
 	failures := 0
 	for {
-		n, err := r.backlog.Read(toInternal(r.messages))
+		n, err := r.backlog.Read(r.messages)
 		switch {
 		case errors.Is(err, net.ErrClosed):
 			return err

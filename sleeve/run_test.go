@@ -26,7 +26,7 @@ func TestRunNotCalled(t *testing.T) {
 		idle, err := sleeve.New(sleeve.Config{Self: nameA, Socket: conn, Log: slog.New(slog.NewTextHandler(&log, nil))})
 		require.NoError(t, err)
 		other := memoryEnd(t, network, nameB, addrB)
-		for i, o := range []overlay.PortedOverlay{idle, idle.Sleeve2()} {
+		for i, o := range []overlay.PortedOverlay{idle, idle.Overlays()[0].(overlay.PortedOverlay)} {
 			require.Equal(t, addrA.Port(), o.MeshPort())
 			c := overlaytest.Connect(overlaytest.End{Overlay: o, Self: nameA, Addr: addrA}, other, uint64(i+1), nil)
 			require.NoError(t, c.A.Prepare())

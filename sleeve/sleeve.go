@@ -12,7 +12,6 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/sleeve/internal/link"
-	"github.com/overweave/overweave/sleeve/internal/udp"
 	v1 "github.com/overweave/overweave/sleeve/internal/v1"
 	v2 "github.com/overweave/overweave/sleeve/internal/v2"
 )
@@ -104,7 +103,7 @@ func New(c Config) (*Overlay, error) {
 		return nil, fmt.Errorf("sleeve: Config.UplinkRate: %w", err)
 	}
 
-	local := &link.Local{Self: c.Self, Conn: linkConn{c.Socket}, Log: c.Log}
+	local := &link.Local{Self: c.Self, Conn: c.Socket, Log: c.Log}
 	if c.UplinkRate != 0 {
 		local.Pacer = link.NewPacer(c.UplinkRate)
 	}
@@ -130,7 +129,7 @@ func New(c Config) (*Overlay, error) {
 		local.SendSingly = socket.socket.SendSingly
 	}
 	if socket, ok := c.Socket.(PunchConn); ok {
-		local.WriteTTL = func(m udp.Message, ttl int) error { return socket.WriteTTL(Message(m), ttl) }
+		local.WriteTTL = socket.WriteTTL
 		local.OpenSocket = func() (link.Socket, error) {
 			spare, err := socket.OpenSpare()
 			return internalSocket(spare), err
@@ -140,6 +139,14 @@ func New(c Config) (*Overlay, error) {
 		conn: c.Socket, local: local, v1: v1.New(local), v2: v2.New(local),
 		stopped: make(chan struct{}), guesses: new(ratelimit.Guesses),
 	}, nil
+}
+
+// internalSocket unwraps a Socket, so that the internal packages can read it without blocking.
+func internalSocket(c Conn) link.Socket {
+	if s, ok := c.(*Socket); ok {
+		return s.socket
+	}
+	return c
 }
 
 // Overlays returns the overlays that share the socket, in order of preference, for
@@ -181,14 +188,9 @@ type Status struct {
 	Local string `json:"local"` // address and port of the socket
 	Links int    `json:"links"` // confirmed links of the overlay "sleeve"; links of "sleeve2" are not counted
 	Short uint64 `json:"short"` // received datagrams that were too short to have a header
-	// UnknownLink counts received datagrams that belong to no link. JSON has it as "strangers", through
-	// the field Strangers.
-	UnknownLink uint64 `json:"-"`
-	// Strangers counts received datagrams that belong to no link.
-	//
-	// Deprecated: use UnknownLink, which has the same value.
-	Strangers  uint64 `json:"strangers"`
-	ReadErrors uint64 `json:"read_errors"` // failed reads from the socket
+	// UnknownLink counts received datagrams that belong to no link.
+	UnknownLink uint64 `json:"strangers"`
+	ReadErrors  uint64 `json:"read_errors"` // failed reads from the socket
 	// Offloads maps each socket offload to "in use" or to the reason why it is not. It is nil if
 	// the socket has no offloads.
 	Offloads map[string]string `json:"offloads,omitempty"`
@@ -196,9 +198,8 @@ type Status struct {
 
 // Status returns the state of the overlay.
 func (o *Overlay) Status() Status {
-	unknown := o.unknown.Load()
 	return Status{
 		Local: o.conn.LocalAddr().String(), Links: o.v1.NumLinks(), Offloads: o.local.ReportOffloads(),
-		Short: o.short.Load(), ReadErrors: o.readErrors.Load(), UnknownLink: unknown, Strangers: unknown,
+		Short: o.short.Load(), ReadErrors: o.readErrors.Load(), UnknownLink: o.unknown.Load(),
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/sleeve"
+	v2 "github.com/overweave/overweave/sleeve/internal/v2"
 	"github.com/overweave/overweave/sleeve/sleevetest"
 )
 
@@ -263,11 +264,11 @@ func TestSleeve2Fallback(t *testing.T) {
 			require.Equal(t, name, bundles[0].Status().Overlay)
 			require.Equal(t, name, bundles[1].Status().Overlay)
 		}
-		uses(sleeve.Name2)
+		uses(v2.Name)
 		sockets[1].set(true)
 		uses(sleeve.Name)
 		sockets[1].set(false)
-		uses(sleeve.Name2)
+		uses(v2.Name)
 		count := map[overlay.EventKind]int{}
 		for range len(events) {
 			count[(<-events).Kind]++

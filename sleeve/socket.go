@@ -57,12 +57,12 @@ func (s *Socket) Queues() int { return s.socket.Queues() }
 
 // ReadBatch implements [Conn].
 func (s *Socket) ReadBatch(queue int, msgs []Message) (int, error) {
-	return s.socket.ReadBatch(queue, toInternal(msgs))
+	return s.socket.ReadBatch(queue, msgs)
 }
 
 // WriteBatch implements [Conn].
 func (s *Socket) WriteBatch(msgs []Message) (int, error) {
-	return s.socket.WriteBatch(toInternal(msgs))
+	return s.socket.WriteBatch(msgs)
 }
 
 // PathMTU implements [Conn].
@@ -75,7 +75,7 @@ func (s *Socket) LocalAddr() netip.AddrPort { return s.socket.LocalAddr() }
 func (s *Socket) ReadsClass() bool { return s.socket.ReadsClass() }
 
 // WriteTTL implements [PunchConn]. It works only on Linux.
-func (s *Socket) WriteTTL(m Message, ttl int) error { return s.socket.WriteTTL(udp.Message(m), ttl) }
+func (s *Socket) WriteTTL(m Message, ttl int) error { return s.socket.WriteTTL(m, ttl) }
 
 // OpenSpare implements [PunchConn].
 func (s *Socket) OpenSpare() (Conn, error) {

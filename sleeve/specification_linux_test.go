@@ -51,14 +51,14 @@ func TestSpecification(t *testing.T) {
 		"6.2 short; 6.3 no link": func(t *testing.T, h *hosts) {
 			p := newScriptedPeer(t, h, true, nil)
 			p.send(p.datagram(0, record(nameB, nameA, ordinary))) // its link is not confirmed yet
-			require.Eventually(t, func() bool { return p.overlay.Status().Strangers == 1 }, time.Minute, time.Millisecond)
+			require.Eventually(t, func() bool { return p.overlay.Status().UnknownLink == 1 }, time.Minute, time.Millisecond)
 			p.up()
 			p.send([]byte("short"))
 			p.send(append(peer.Name(0x020000000077).AppendBytes(nil), record(nameB, nameA, ordinary)...))
 			require.Empty(t, p.until())
 			st := p.overlay.Status()
 			require.EqualValues(t, 1, st.Short)
-			require.EqualValues(t, 2, st.Strangers)
+			require.EqualValues(t, 2, st.UnknownLink)
 		},
 		"6.4 any source": func(t *testing.T, h *hosts) {
 			p := newScriptedPeer(t, h, true, testKey)

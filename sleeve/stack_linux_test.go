@@ -15,6 +15,7 @@ import (
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/sleeve"
+	v2 "github.com/overweave/overweave/sleeve/internal/v2"
 )
 
 // TestThreeHostsInLine has the host in the middle relay, over a second link with a smaller MTU:
@@ -22,7 +23,7 @@ import (
 //	1 === 1500 === 2 === 1300 === 3
 func TestThreeHostsInLine(t *testing.T) {
 	labtest.Heavy(t)
-	for _, which := range []string{sleeve.Name, sleeve.Name2} {
+	for _, which := range []string{sleeve.Name, v2.Name} {
 		for name, key := range map[string]*[32]byte{"clear": nil, "sealed": testKey} {
 			t.Run(which+" "+name, func(t *testing.T) {
 				h := newHosts(t)
@@ -49,8 +50,8 @@ func TestThreeHostsInLine(t *testing.T) {
 func TestManyStreams(t *testing.T) {
 	labtest.Heavy(t)
 	h := newHosts(t)
-	a, b := newNode(t, h.a, 1, 2, "10.0.1.1", sleeve.Name2), newNode(t, h.b, 2, 2, "10.0.2.1", sleeve.Name2)
-	bundles := joinNodes(t, a, b, sleeve.Name2, testKey)
+	a, b := newNode(t, h.a, 1, 2, "10.0.1.1", v2.Name), newNode(t, h.b, 2, 2, "10.0.2.1", v2.Name)
+	bundles := joinNodes(t, a, b, v2.Name, testKey)
 	var streams []*stream
 	for i := range 16 {
 		s := startStream(t, []*node{a, b}[i%2], []*node{b, a}[i%2])
@@ -66,15 +67,15 @@ func TestManyStreams(t *testing.T) {
 // TestIPv6Underlay has an underlay with IPv6 only, and a path MTU that the router reports.
 func TestIPv6Underlay(t *testing.T) {
 	labtest.Heavy(t)
-	for _, which := range []string{sleeve.Name, sleeve.Name2} {
+	for _, which := range []string{sleeve.Name, v2.Name} {
 		for name, key := range map[string]*[32]byte{"clear": nil, "sealed": testKey} {
 			t.Run(which+" "+name, func(t *testing.T) {
 				h := newHosts6(t)
 				a, b := newNode(t, h.a, 1, 2, "fd01::1", which), newNode(t, h.b, 2, 2, "fd02::1", which)
 				bundles := joinNodes(t, a, b, which, key)
-				want := map[string]int{sleeve.Name: 1300 - 62 - 20, sleeve.Name2: 1300 - 76 - 20}[which]
+				want := map[string]int{sleeve.Name: 1300 - 62 - 20, v2.Name: 1300 - 76 - 20}[which]
 				if key != nil {
-					want = map[string]int{sleeve.Name: 1300 - 86 - 20, sleeve.Name2: 1300 - 84 - 20}[which]
+					want = map[string]int{sleeve.Name: 1300 - 86 - 20, v2.Name: 1300 - 84 - 20}[which]
 				}
 				for _, bundle := range bundles {
 					require.Eventually(t, func() bool { return bundle.Status().MTU == want }, time.Minute, 25*time.Millisecond)
@@ -111,9 +112,9 @@ func TestUnderlayMTUChanges(t *testing.T) {
 	labtest.Heavy(t)
 	t.Parallel() // with the one below: both wait more than they do
 	h := newHosts(t)
-	a, b := newNode(t, h.a, 1, 2, "10.0.1.1", sleeve.Name2), newNode(t, h.b, 2, 2, "10.0.2.1", sleeve.Name2)
+	a, b := newNode(t, h.a, 1, 2, "10.0.1.1", v2.Name), newNode(t, h.b, 2, 2, "10.0.2.1", v2.Name)
 	require.NoError(t, h.toB.SetMTU(1500))
-	bundles := joinNodes(t, a, b, sleeve.Name2, testKey)
+	bundles := joinNodes(t, a, b, v2.Name, testKey)
 	mtu := func(pmtu int) func() bool {
 		return func() bool {
 			got := bundles[0].Status().MTU
@@ -170,7 +171,7 @@ func TestBadUnderlay(t *testing.T) {
 	if !labtest.RequireKernel(t, lab.Netem) {
 		return
 	}
-	for _, which := range []string{sleeve.Name, sleeve.Name2} {
+	for _, which := range []string{sleeve.Name, v2.Name} {
 		t.Run(which, func(t *testing.T) {
 			h := newHosts(t)
 			a, b := newNode(t, h.a, 1, 2, "10.0.1.1", which), newNode(t, h.b, 2, 2, "10.0.2.1", which)

@@ -33,8 +33,8 @@
 // Two stations can still get the same name during a network partition, or if gossip is slow. As soon as
 // they hear of each other, the station that got the name later gives it up. It picks a different name if
 // Config.Hostname is empty. Otherwise it fails: [Node.Done] is closed, and [Node.Close] returns
-// ErrNameTaken. A running station never gives up its name for a container, or for a station of
-// release 0.6 or earlier; the name then resolves to both addresses.
+// ErrNameTaken. A running station never gives up its name for a container; the name then
+// resolves to both addresses.
 //
 // # Addresses
 //

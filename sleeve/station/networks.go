@@ -70,7 +70,7 @@ func (n *Node) leaveNamed(ctx context.Context) error {
 	}
 	limited, cancel := context.WithTimeout(ctx, topologyDelay)
 	defer cancel()
-	_ = n.networks.WaitSync(limited) // times out if all peers run a release without named networks
+	_ = n.networks.WaitSync(limited) // times out if no other peer has named networks, as with Weave Net
 	return n.freeStored(ctx)
 }
 

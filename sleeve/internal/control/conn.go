@@ -49,7 +49,7 @@ func (c *Conn) Send(tag byte, payload []byte) error {
 }
 
 // WriteLoop writes queued messages until a write fails or ctx is done. It always returns an error.
-// While the queue is idle, it writes empty messages, which the ReadLoop of every release ignores.
+// While the queue is idle, it writes empty messages, which ReadLoop ignores.
 func (c *Conn) WriteLoop(ctx context.Context) error {
 	for {
 		var message []byte

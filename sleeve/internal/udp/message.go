@@ -7,7 +7,8 @@ import "net/netip"
 // MaxDatagram is the length of the longest UDP payload over IPv4, in bytes.
 const MaxDatagram = 65507
 
-// Message is a datagram or a GRO batch of datagrams. Its fields are documented at sleeve.Message.
+// Message is a datagram or a GRO batch of datagrams. Its fields are documented at sleeve.Message, which is an
+// alias of this type.
 type Message struct {
 	Data         []byte
 	Remote       netip.AddrPort

@@ -111,7 +111,7 @@ func TestFlowLabels(t *testing.T) {
 		e.a.session = &session{labelSeed: 1, wrapper: wrapper{buffers: &e.a.overlay.envelopes, relay: func(envelopes []overlay.Frame) {
 			for _, f := range envelopes {
 				copy(f.Data, ether.EnvelopeHeader)
-				require.Equal(t, capabilities != 0, f.Data[16]&0x80 != 0, "an earlier release drops labelled envelopes")
+				require.Equal(t, capabilities != 0, f.Data[16]&0x80 != 0, "a peer without the capability drops labelled envelopes")
 			}
 			relay.Add(time.Time{}, source, envelopes)
 		}}}
