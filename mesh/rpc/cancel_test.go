@@ -29,8 +29,8 @@ func startPolling(t *testing.T) (a, b *Service, ended chan time.Time) {
 	return a, b, ended
 }
 
-// callLikeOldRelease sends a request without any notice.
-func callLikeOldRelease(t *testing.T, a *Service, id uint64) {
+// callWithoutNotice sends a request as if its notice were lost.
+func callWithoutNotice(t *testing.T, a *Service, id uint64) {
 	require.NoError(t, a.sender.Unicast(t.Context(), 2, message{kind: request, id: id, method: "poll", body: []byte("0")}.encode()))
 }
 
@@ -62,8 +62,9 @@ func TestHandlerEndsWithCaller(t *testing.T) {
 			a.cfg.Timeout = 7 * time.Second
 			require.ErrorIs(t, a.Call(within(t, time.Minute), 2, "poll", 0, nil), ErrNoAnswer)
 		}},
-		"an old caller leaves": {time.Hour, func(t *testing.T, a, b *Service) {
-			callLikeOldRelease(t, a, 1)
+		"the caller leaves": {time.Hour, func(t *testing.T, a, b *Service) {
+			callWithoutNotice(t, a, 1)
+			require.NoError(t, a.sender.Unicast(t.Context(), 2, notice(1, 24*time.Hour).encode()))
 			time.Sleep(time.Hour)
 			receiver{b}.OnPeerGone(1)
 		}},
@@ -100,22 +101,26 @@ func TestAbandonedCallsFreeTheirSlots(t *testing.T) {
 	})
 }
 
-// TestOldCallersGiveWay makes a call before and after the handlers of old callers have become overdue.
-func TestOldCallersGiveWay(t *testing.T) {
-	for _, pause := range []time.Duration{time.Second, time.Minute} {
-		synctest.Test(t, func(t *testing.T) {
-			a, b, ended := startPolling(t)
-			began := time.Now()
-			for id := range b.cfg.MaxHandlers {
-				callLikeOldRelease(t, a, uint64(id))
-			}
+func TestHandlerEndsIfNoticeIsLost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, _, ended := startPolling(t)
+		began := time.Now()
+		callWithoutNotice(t, a, 1)
 
-			time.Sleep(pause)
-			require.Empty(t, ended, "the callers may have a longer timeout")
-			require.NoError(t, a.Call(t.Context(), 2, "ping", 0, nil))
-			require.WithinDuration(t, began.Add(max(pause, defaultTimeout)), <-ended, 100*time.Millisecond)
-		})
-	}
+		require.WithinDuration(t, began.Add(defaultTimeout), <-ended, 100*time.Millisecond)
+	})
+}
+
+func TestLateNoticeReplacesTheTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, _, ended := startPolling(t)
+		callWithoutNotice(t, a, 1)
+		time.Sleep(time.Second)
+
+		deadline := time.Now().Add(time.Minute)
+		require.NoError(t, a.sender.Unicast(t.Context(), 2, notice(1, time.Minute).encode()))
+		require.WithinDuration(t, deadline, <-ended, 100*time.Millisecond)
+	})
 }
 
 // TestStubbornHandlers checks that MaxHandlers also holds for handlers that ignore their context.

@@ -13,7 +13,7 @@ import (
 
 var (
 	errAbandoned = errors.New("the caller has given up or left")
-	errOverdue   = errors.New("too many requests, and this request has exceeded the timeout")
+	errOverdue   = errors.New("the request has exceeded the timeout, and the caller's deadline is unknown")
 )
 
 // An incoming is a request from another peer, from its arrival until its handler has returned.
@@ -30,7 +30,7 @@ type incoming struct {
 	queued   bool        // the request counts towards the limits of the queue
 	deadline time.Time   // from the caller's notice
 	expiry   *time.Timer // nil until the caller sends a notice
-	overdue  *time.Timer // runs from the start of the handler, if there has been no notice
+	overdue  *time.Timer // runs from the start of the handler until a notice arrives
 }
 
 type incomingKey struct {
@@ -41,15 +41,14 @@ type incomingKey struct {
 // An incomingSet limits the requests that wait for a handler, and cancels the requests whose callers no
 // longer wait. It is safe for concurrent use.
 type incomingSet struct {
-	timeout     time.Duration // how long a caller is assumed to wait if it sends no notice
+	timeout     time.Duration // how long a caller is assumed to wait if its notice is lost
 	maxHandlers int
 	arrived     chan struct{} // signals that takeNew has a result
 
 	mu          sync.Mutex
 	requests    map[incomingKey]*incoming
-	fresh       []*incoming        // not yet returned by takeNew
-	overdue     map[*incoming]bool // handled for longer than timeout, without a notice
-	admitted    int                // requests that are queued or being handled
+	fresh       []*incoming // not yet returned by takeNew
+	admitted    int         // requests that are queued or being handled
 	queuedBytes int
 	unmatched   unmatchedNotices
 }
@@ -60,7 +59,6 @@ func newIncomingSet(c Config) *incomingSet {
 		maxHandlers: c.MaxHandlers,
 		arrived:     make(chan struct{}, 1),
 		requests:    map[incomingKey]*incoming{},
-		overdue:     map[*incoming]bool{},
 	}
 }
 
@@ -96,7 +94,6 @@ func (s *incomingSet) add(from peer.Name, m message) error {
 
 	s.requests[key] = r
 	s.fresh = append(s.fresh, r)
-	s.makeRoom()
 	chans.Wake(s.arrived)
 	return nil
 }
@@ -116,8 +113,10 @@ func (s *incomingSet) start(r *incoming) {
 
 	r.queued = false
 	s.queuedBytes -= len(r.body)
+
+	// The notice may have been lost. A handler that waits for its context would then keep its slot forever.
 	if r.expiry == nil {
-		r.overdue = time.AfterFunc(s.timeout, func() { s.markOverdue(r) })
+		r.overdue = time.AfterFunc(s.timeout, func() { r.cancel(errOverdue) })
 	}
 }
 
@@ -126,7 +125,6 @@ func (s *incomingSet) remove(r *incoming) {
 	defer s.mu.Unlock()
 
 	delete(s.requests, incomingKey{r.from, r.id})
-	delete(s.overdue, r)
 	if !r.refused {
 		s.admitted--
 	}
@@ -165,6 +163,9 @@ func (r *incoming) expire(wait time.Duration) {
 	case wait <= 0:
 		r.cancel(errAbandoned)
 	case r.expiry == nil:
+		if r.overdue != nil {
+			r.overdue.Stop()
+		}
 		r.deadline = time.Now().Add(wait)
 		r.patience.Reset(patience(wait))
 		r.expiry = time.AfterFunc(wait, func() { r.cancel(errAbandoned) })
@@ -180,29 +181,4 @@ func (s *incomingSet) peerGone(name peer.Name) {
 			r.cancel(errAbandoned)
 		}
 	}
-}
-
-// markOverdue records that a handler has run for the timeout.
-func (s *incomingSet) markOverdue(r *incoming) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.requests[incomingKey{r.from, r.id}] == r {
-		s.overdue[r] = true
-		s.makeRoom()
-	}
-}
-
-// makeRoom cancels the overdue requests without a notice if other requests need their slots. Their
-// callers run an older release, and have probably given up. The caller of makeRoom holds s.mu.
-func (s *incomingSet) makeRoom() {
-	if s.admitted <= s.maxHandlers {
-		return
-	}
-
-	for r := range s.overdue {
-		if r.expiry == nil {
-			r.cancel(errOverdue)
-		}
-	}
-	clear(s.overdue)
 }

@@ -36,8 +36,7 @@ func (m message) encode() []byte {
 }
 
 // noticeMethod marks a notice, which tells a peer how long the caller of a request will still wait. A
-// notice has the kind failure, because older releases silently ignore a response to no call of theirs,
-// but log an unknown kind.
+// notice has the kind failure.
 const noticeMethod = "wait"
 
 func notice(id uint64, wait time.Duration) message {
@@ -52,7 +51,7 @@ func (m message) wait() (time.Duration, bool) {
 	return time.Duration(binary.BigEndian.Uint64(m.body)), true
 }
 
-// handlerMethod marks a handler's failure that has the same text as a refusal. Older releases ignore the mark.
+// handlerMethod marks a handler's failure that has the same text as a refusal.
 const handlerMethod = "handler"
 
 // fail returns the response to a request whose handler has failed.

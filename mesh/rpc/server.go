@@ -40,8 +40,8 @@ type handler func(ctx context.Context, from peer.Name, body []byte) (any, error)
 // goroutine, and from may be the local peer. If f fails or panics, the caller gets an error.
 //
 // The context of f ends when f returns, when the caller cancels the call, times out or leaves the mesh,
-// and when [Service.Run] stops. A caller that runs an older release cannot signal a cancellation or a
-// timeout. Its call is cancelled after Config.Timeout if another request needs the slot.
+// and when [Service.Run] stops. If the message with the caller's deadline is lost, the context ends after
+// Config.Timeout, or after 5 seconds if that is zero.
 func Handle[In, Out any](s *Service, method string, f func(ctx context.Context, from peer.Name, in In) (Out, error)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -139,8 +139,6 @@ func (s *Service) Close() error {
 //
 // If all of the peer's handlers are busy, the request waits in the peer's queue. If that queue is full, or
 // the call is about to time out there, the error wraps [gossip.ErrOverloaded], and the handler has not run.
-// A peer with an older release has no queue, and reports overload at once. With such a peer, a handler's
-// own error "too many requests" also counts as overload.
 func (s *Service) Call(ctx context.Context, to peer.Name, method string, in, out any) error {
 	m, err := s.exchange(ctx, to, method, in)
 	switch {
@@ -199,7 +197,7 @@ func (s *Service) roundTrip(ctx context.Context, to peer.Name, m message) (messa
 		return message{}, cmp.Or(context.Cause(ctx), err)
 	}
 	deadline, _ := ctx.Deadline()
-	_ = s.sender.Unicast(ctx, to, notice(m.id, time.Until(deadline)).encode()) // the call works without it
+	_ = s.sender.Unicast(ctx, to, notice(m.id, time.Until(deadline)).encode()) // otherwise the peer's own timeout applies
 	select {
 	case response := <-c.response:
 		return response, nil
