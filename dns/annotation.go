@@ -47,8 +47,7 @@ const (
 //
 // Lookups omit an unhealthy address only while the name has a better address, such as a healthy
 // address on a reachable peer. Programs whose health checks call each other by name can therefore
-// recover after they have all failed. Earlier releases and Weave Net treat every address as
-// healthy.
+// recover after they have all failed. Weave Net treats every address as healthy.
 //
 // The setting lasts until the table stops, or until [Table.Unregister] is called for the owner or the
 // address without a name. The errors are the same as for [Table.Register].
@@ -65,8 +64,7 @@ func (t *Table) SetHealth(owner string, addr netip.Addr, h Health) error {
 
 // SetReverse selects the name that [Table.Reverse] returns for addr. It has an effect only while
 // this peer has registered the name with the same owner and address. An empty name restores the
-// default. The setting ends in the same way as a [Table.SetHealth] setting. Earlier releases and
-// Weave Net ignore it.
+// default. The setting ends in the same way as a [Table.SetHealth] setting. Weave Net ignores it.
 func (t *Table) SetReverse(owner string, addr netip.Addr, name string) error {
 	if name != "" {
 		name = reversePrefix + lower(fqdn(name)) + reverseSuffix

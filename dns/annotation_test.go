@@ -87,7 +87,7 @@ func TestSetReverse(t *testing.T) {
 
 	_, sent, _, err := decode(table.state.Encode()[0], vectorClock)
 	require.NoError(t, err)
-	require.Equal(t, "admin.weave.local.", sent[0].Hostname, "older peers answer reverse lookups with the first name")
+	require.Equal(t, "admin.weave.local.", sent[0].Hostname, "Weave Net answers reverse lookups with the first name")
 
 	require.NoError(t, table.SetReverse("c", addrOf(1), ""))
 	require.Equal(t, "db.weave.local.", reverse())

@@ -45,7 +45,7 @@ func TestWildcardOnTheWire(t *testing.T) {
 	msg := table.state.Encode()[0]
 	_, sent, _, err := decode(msg, vectorClock)
 	require.NoError(t, err)
-	require.Equal(t, "zebra.weave.local.", sent[0].Hostname, "older peers answer reverse lookups with the first name")
+	require.Equal(t, "zebra.weave.local.", sent[0].Hostname, "Weave Net answers reverse lookups with the first name")
 
 	var kept []string
 	restarted, err := New(Config{Bus: &recorder{self: peer1}, Keep: func(e Entry) bool { kept = append(kept, e.Hostname); return true }})
@@ -55,7 +55,7 @@ func TestWildcardOnTheWire(t *testing.T) {
 	require.Contains(t, kept, "*.apps.weave.local.")
 	require.Equal(t, "*.apps.weave.local.", restarted.Entries()[1].Hostname)
 
-	restarted.put(Entry{"*.apps.weave.local.", peer2, "registered by an older peer", addrOf(2), 0, 0})
+	restarted.put(Entry{"*.apps.weave.local.", peer2, "registered by Weave Net", addrOf(2), 0, 0})
 	addrs, _ := restarted.Lookup("x.apps.weave.local")
 	require.Equal(t, []netip.Addr{addrOf(1), addrOf(2)}, addrs)
 }

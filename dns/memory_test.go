@@ -27,7 +27,7 @@ type host struct {
 	bus        *gossiptest.Bus
 	name       peer.Name
 	memory     Memory
-	old        bool      // it ignores unicasts, as Weave Net and release 0.6 do
+	old        bool      // it ignores unicasts, as Weave Net does
 	forwarding *sync.Map // the names of the hosts for which Config.Forwards is true
 	stop       func()
 }

@@ -33,8 +33,8 @@ const (
 	verifyInterval = 250 * time.Millisecond
 	// requestInterval is the time between two requests to a peer. It also limits how long a unicast may block.
 	requestInterval = time.Second
-	// maxRequests is the number of unanswered requests after which a reachable peer is taken to run Weave Net
-	// or an earlier release. Gossip has had enough time to deliver its entries by then.
+	// maxRequests is the number of unanswered requests after which a reachable peer is taken to run Weave Net.
+	// Gossip has had enough time to deliver its entries by then.
 	maxRequests = 5
 )
 

@@ -55,7 +55,7 @@ func (m *byNeighbour) put(n *neighbour, value []byte) {
 // offer schedules an offer to a neighbour, and reports whether both ends can compare digests. It replaces
 // a large update: a peer that learns much at once has usually just joined, and its neighbours have the data.
 func (r *reconciler) offer(n *neighbour) bool {
-	if !r.digests.Load() || !n.exchangesDigests() {
+	if !r.digests.Load() || !n.Delta {
 		return false
 	}
 	r.channel.inbox.update(func(b *backlog) { b.sendState(n) })
@@ -95,7 +95,7 @@ func (r *reconciler) fetchViaRelays() {
 func (r *reconciler) fetch(chosen func(*neighbour) bool) {
 	digest := r.digestOf(r.state())
 	for _, n := range r.channel.view.Load().neighbours {
-		if n.exchangesDigests() && chosen(n) {
+		if n.Delta && chosen(n) {
 			r.send(n, wire.DeltaPull, digest)
 		}
 	}
@@ -155,7 +155,7 @@ func (r *reconciler) process(b backlog) {
 		if !b.toAnybody && !c.leadsToSubscribers(n) {
 			continue
 		}
-		if len(digest) == 0 || !n.exchangesDigests() || leaving || !r.send(n, wire.DeltaOffer, hash) {
+		if len(digest) == 0 || !n.Delta || leaving || !r.send(n, wire.DeltaOffer, hash) {
 			c.send(n, 0, whole)
 		}
 	}

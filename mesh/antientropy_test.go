@@ -123,7 +123,7 @@ func TestLargeUpdate(t *testing.T) {
 		"sender has joined":     {receiver: "abc", want: "d"},
 		"receiver pulled all":   {sender: "abc", want: update},
 		"neither has a digest":  {want: update},
-		"older receiver":        {sender: "abc", receiver: "abc", old: true, want: update},
+		"Weave Net receiver":    {sender: "abc", receiver: "abc", old: true, want: update},
 		"broadcast, not gossip": {sender: "abc", receiver: "abc", broadcast: true, want: update},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -214,13 +214,12 @@ func TestPullWaitsWhileBytesArrive(t *testing.T) {
 	})
 }
 
-// Earlier releases have topology deltas, but ignore offers.
-func TestOlderNeighbourGetsCompleteState(t *testing.T) {
+func TestWeaveNetNeighbourGetsCompleteState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := meshtest.NewNetwork(time.Millisecond)
 		startLetterPeer(t, inMemory(n, 1), "abc")
 		synctest.Wait()
-		c := joinAs(t, n, wire.Features{Name: name(9), ConnID: 1, Delta: true})
+		c := join(t, n, name(9), 1)
 		require.NoError(t, c.SetReadDeadline(time.Now().Add(time.Second)))
 		for want := wire.EncodeMessage(wire.TagGossip, "letters", name(1), 0, []byte("abc")); ; {
 			msg, err := c.s.In.Next()

@@ -14,9 +14,9 @@ func TestOrdinaryAddressIsHardlyProbed(t *testing.T) {
 		target, dials int
 		older         bool
 	}{
-		"published":           {target: 2, dials: 1},
-		"NAT":                 {target: 102, dials: 2},
-		"older peer with NAT": {target: 102, dials: 1, older: true},
+		"published":               {target: 2, dials: 1},
+		"NAT":                     {target: 102, dials: 2},
+		"Weave Net peer with NAT": {target: 102, dials: 1, older: true},
 	} {
 		t.Run(what, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

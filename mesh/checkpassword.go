@@ -11,7 +11,7 @@ import (
 )
 
 // CheckPassword tests whether the peer at the other end of conn would accept a password, which may be empty. It
-// performs a handshake, but does not join the mesh; an older peer records a refused connection. The
+// performs a handshake, but does not join the mesh; Weave Net records a refused connection. The
 // arguments have the same meaning as in [Config].
 //
 // The result is the kind of handshake that a router would use. The error wraps [ErrPassword] if the passwords

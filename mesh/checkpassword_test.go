@@ -19,16 +19,16 @@ func TestCheckPassword(t *testing.T) {
 		want     Security
 		err      error
 	}{
-		"same password":        {secured("", "a"), "a", "", SecurityPAKE, nil},
-		"second password":      {secured("", "a", "b"), "b", SecurityPAKE, SecurityPAKE, nil},
-		"wrong password":       {secured("", "a"), "b", "", "", ErrPassword},
-		"older peer":           {olderPeer("a"), "a", SecurityLegacy, SecurityLegacy, nil},
-		"older peer, wrong":    {olderPeer("a"), "b", SecurityLegacy, "", ErrPassword},
-		"older peer refused":   {olderPeer("a"), "a", "", "", ErrNoPAKE},
-		"no password here":     {secured("", "a"), "", "", "", ErrPassword},
-		"no password there":    {secured(""), "a", "", "", ErrNoPassword},
-		"no password admitted": {secured(""), "a", SecurityNone, SecurityNone, nil},
-		"no passwords":         {secured(""), "", "", SecurityNone, nil},
+		"same password":          {secured("", "a"), "a", "", SecurityPAKE, nil},
+		"second password":        {secured("", "a", "b"), "b", SecurityPAKE, SecurityPAKE, nil},
+		"wrong password":         {secured("", "a"), "b", "", "", ErrPassword},
+		"Weave Net peer":         {weaveNetPeer("a"), "a", SecurityLegacy, SecurityLegacy, nil},
+		"Weave Net peer, wrong":  {weaveNetPeer("a"), "b", SecurityLegacy, "", ErrPassword},
+		"Weave Net peer refused": {weaveNetPeer("a"), "a", "", "", ErrNoPAKE},
+		"no password here":       {secured("", "a"), "", "", "", ErrPassword},
+		"no password there":      {secured(""), "a", "", "", ErrNoPassword},
+		"no password admitted":   {secured(""), "a", SecurityNone, SecurityNone, nil},
+		"no passwords":           {secured(""), "", "", SecurityNone, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -55,7 +55,7 @@ type Config struct {
 	// FailureTimeout is how long this peer may be frozen or cut off before the other peers report
 	// [PeerFailed]. Pauses of less than half that time go unreported. Zero means 5 seconds; other values
 	// must be between 100 milliseconds and an hour. If it is negative, this peer is reported only after
-	// its connections have timed out, as older peers are.
+	// its connections have timed out, as Weave Net peers are.
 	FailureTimeout time.Duration
 	// Listen is the address and TCP port to listen on. Port 0 picks a free port, and an unspecified
 	// address such as [::] means all addresses. A specific address is also used as the source of
@@ -66,13 +66,13 @@ type Config struct {
 	// free. Run closes it. Listen defaults to its address.
 	//
 	// Open the listener with Multipath TCP disabled (see [net.ListenConfig.SetMultipathTCP]). Otherwise
-	// the router may be unable to limit the segment size, and connections from older versions can stall
+	// the router may be unable to limit the segment size, and connections from Weave Net can stall
 	// on paths that drop large packets silently.
 	Listener net.Listener
 	// Advertise is the address at which other peers should dial this peer, for example the published port
 	// of a container. It is also the only address in [Peer.Addrs]. Port 0 means the listening port. By
 	// default, peers dial the address from which this peer's connections come, and fall back to its
-	// local addresses. Older peers always dial the source address, but use the advertised port.
+	// local addresses. Weave Net ignores this setting.
 	Advertise netip.AddrPort
 	// Password is the shared secret of the mesh, which authenticates the peers and encrypts their traffic.
 	// Use a random password, such as the result of [crypto/rand.Text].
@@ -128,8 +128,8 @@ type Config struct {
 	ConnLimit int
 	// FullMesh is the largest number of peers at which this peer still connects to every other
 	// peer. A larger mesh is sparse: each peer keeps 10 to 14 connections, over which all messages
-	// are relayed, plus a connection to each older peer. Zero means 32. If it is negative, the peer
-	// connects to all peers until it reaches ConnLimit.
+	// are relayed, plus a connection to each peer that needs a full mesh, as Weave Net does. Zero
+	// means 32. If it is negative, the peer connects to all peers until it reaches ConnLimit.
 	//
 	// In a sparse mesh, the Switch has to open direct paths on demand. FullMesh is therefore
 	// treated as negative if there is a Switch that has no [overlay.SessionOverlay], or if a
@@ -299,7 +299,7 @@ func (c *Config) checkAdvertise() error {
 // profile returns the details that the local peer publishes at first.
 func (c *Config) profile() topology.Profile {
 	return topology.Profile{
-		Meta: c.Meta, Timeout: max(0, c.FailureTimeout), Detours: true, Sparse: c.FullMesh > 0, Advertised: c.Advertise.IsValid(),
+		Meta: c.Meta, Timeout: max(0, c.FailureTimeout), Sparse: c.FullMesh > 0, Advertised: c.Advertise.IsValid(),
 		Leaf: c.Leaf,
 	}
 }

@@ -319,7 +319,7 @@ func (c *connector) features(n *neighbour) wire.Features {
 		CheckOnly: n.target.Probe,
 	}
 	if f.Delta {
-		f.Streams, f.Patches, f.Digests, f.Replaces = true, true, true, n.replaces
+		f.Replaces = n.replaces
 		f.Refusals = true
 		f.Level = wire.Level
 		f.Cluster = c.cfg.Cluster
@@ -329,8 +329,8 @@ func (c *connector) features(n *neighbour) wire.Features {
 		f.Details = c.introduction(own, n)
 	}
 	if c.cfg.Switch != nil {
-		f.Overlays, f.Failover = c.cfg.Switch.Offer(), !c.cfg.NoDeltas
-		f.BPDUs, f.Restarts = true, !c.cfg.NoDeltas
+		f.Overlays = c.cfg.Switch.Offer()
+		f.BPDUs = true
 	}
 	return f
 }
@@ -351,8 +351,7 @@ func (c *connector) introduction(own *topology.Entry, n *neighbour) topology.Det
 // prepare creates the neighbour's topology link and, if both ends have a data plane, its
 // overlay links. Old Weave Net peers have a data plane although they list no overlays.
 func (c *connector) prepare(n *neighbour) (err error) {
-	n.membership = n.Delta && n.Session.Remote.Details != ""
-	if n.membership {
+	if n.Delta {
 		profile := n.Session.Remote.Details.Profile()
 		n.timeout = profile.Timeout
 		n.leaf = profile.Leaf
@@ -364,12 +363,12 @@ func (c *connector) prepare(n *neighbour) (err error) {
 	sw, remote := c.cfg.Switch, &n.Session.Remote
 	if sw == nil || remote.Delta && remote.Overlays == "" {
 		remote.Raw = nil // only overlays need the map, which takes a kilobyte
-		if n.membership && n.IdleHeartbeats == nil {
+		if n.Delta && n.IdleHeartbeats == nil {
 			n.IdleHeartbeats = func() int { return idleHeartbeats(len(c.view.Load().neighbours)) }
 		}
 		return nil
 	}
-	n.fastFailover = remote.Failover && !c.cfg.NoDeltas
+	n.fastFailover = n.Delta
 	p := overlay.Params{
 		Self: c.cfg.Name, Remote: remote.Name, Local: n.Local, RemoteAddr: n.Remote, Outbound: n.Outbound,
 		ConnUID: n.Session.ConnUID, Features: remote.Raw, FastFailover: n.fastFailover,

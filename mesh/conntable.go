@@ -62,7 +62,7 @@ func (t *connTable) add(n *neighbour, now time.Time) error {
 		t.tree.Announce(now, name)
 	}
 	t.tree.Add(n.tree, fresh)
-	if n.membership {
+	if n.Delta {
 		t.detector.Add(name, n, n.timeout, n.leaf)
 	}
 	// Even a peer that was reachable may have missed data that was sent over a connection that just
@@ -92,7 +92,7 @@ func (t *connTable) addEntry(f *wire.Features) error {
 // checkLimit refuses a connection only if there are far too many, because the shedder will close a
 // less useful one. A Weave Net peer would immediately redial a connection that was shed, so it may
 // exceed the limit only if it is fresh, which means that it has no other way into the mesh. A leaf
-// treats all peers like that, and so turns away the older peers that dial it.
+// treats all peers like that, and so turns away the Weave Net peers that dial it.
 func (t *connTable) checkLimit(n *neighbour, fresh bool) error {
 	exempt, count := fresh || n.Delta, len(t.neighbours)
 	if t.cfg.Leaf {

@@ -95,11 +95,11 @@ func TestRouterRefusesLegacyHandshakeByDefault(t *testing.T) {
 		other func(*Config)
 		want  error
 	}{
-		"Weave Net":                    {"", olderPeer("a"), ErrNoPAKE},
-		"Weave Net, another password":  {"", olderPeer("b"), ErrNoPAKE},
-		"Weave Net without a password": {"", olderPeer(), ErrNoPassword},
+		"Weave Net":                    {"", weaveNetPeer("a"), ErrNoPAKE},
+		"Weave Net, another password":  {"", weaveNetPeer("b"), ErrNoPAKE},
+		"Weave Net without a password": {"", weaveNetPeer(), ErrNoPassword},
 		"no password":                  {"", secured(""), ErrNoPassword},
-		"Weave Net admitted":           {SecurityLegacy, olderPeer("a"), nil},
+		"Weave Net admitted":           {SecurityLegacy, weaveNetPeer("a"), nil},
 	} {
 		t.Run(what, func(t *testing.T) {
 			connectEitherWay(t, secured(tt.level, "a"), tt.other, func(t *testing.T, r *running) {
@@ -118,7 +118,7 @@ func TestRouterRefusesLegacyHandshakeByDefault(t *testing.T) {
 // A program that follows the guide may wait without a deadline, so it must learn of the refusal.
 func TestWaitSyncReportsWeaveNet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, r := connectPair(t, olderPeer("a"), secured("", "a"))
+		_, r := connectPair(t, weaveNetPeer("a"), secured("", "a"))
 
 		began := time.Now()
 		require.ErrorIs(t, r.WaitSync(within(t, time.Minute)), ErrNoPAKE)

@@ -29,11 +29,11 @@ func TestMessagesLeaveSilentConnections(t *testing.T) {
 		edges, cut edges
 		older      int // speaks only Weave Net's protocol
 	}{
-		"full mesh":    {8, full, edges{{1, 2}}, 0},
-		"frozen relay": {4, square, edges{{1, 3}, {2, 3}}, 0},
-		"second hop":   {4, square, edges{{2, 3}}, 0},
-		"ring":         {6, edges{{1, 2}, {2, 3}, {3, 4}, {4, 5}, {5, 6}, {1, 6}}, edges{{1, 2}}, 0},
-		"older relay":  {3, edges{{1, 2}, {1, 3}, {2, 3}}, edges{{1, 2}}, 3},
+		"full mesh":       {8, full, edges{{1, 2}}, 0},
+		"frozen relay":    {4, square, edges{{1, 3}, {2, 3}}, 0},
+		"second hop":      {4, square, edges{{2, 3}}, 0},
+		"ring":            {6, edges{{1, 2}, {2, 3}, {3, 4}, {4, 5}, {5, 6}, {1, 6}}, edges{{1, 2}}, 0},
+		"Weave Net relay": {3, edges{{1, 2}, {1, 3}, {2, 3}}, edges{{1, 2}}, 3},
 	} {
 		t.Run(title, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -80,7 +80,7 @@ func TestMessagesLeaveSilentConnections(t *testing.T) {
 				require.Less(t, time.Since(start), defaultFailureTimeout)
 				time.Sleep(defaultFailureTimeout - time.Since(start))
 				_, arrived := maps[2].Get("key")
-				require.True(t, arrived || c.older != 0, "broadcasts take a detour unless an older peer would disagree about the tree")
+				require.True(t, arrived || c.older != 0, "broadcasts take a detour unless a Weave Net peer would disagree about the tree")
 			})
 		})
 	}

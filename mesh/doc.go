@@ -80,7 +80,6 @@
 //     connection.
 //   - The topology is the graph of all peers and their connections. Every peer has a copy.
 //   - Frames are Ethernet frames, which the optional data plane carries; see [Config.Switch].
-//   - An older peer runs Weave Net, or a release of this package without the feature in question.
 //
 // # Passwords
 //

@@ -1,7 +1,6 @@
 package mesh
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"slices"
@@ -92,37 +91,33 @@ func TestCopyIsRefused(t *testing.T) {
 	}
 }
 
-// TestCopyOfOlderVersion protects originals that do not understand probes.
-func TestCopyOfOlderVersion(t *testing.T) {
-	for what, delta := range map[string]bool{"released Overweave": true, "Weave Net": false} {
-		t.Run(what, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				n := meshtest.NewNetwork(time.Millisecond)
-				one, _ := victims(t, n)
-				original := joinAs(t, n, wire.Features{Name: name(9), ConnID: 1, Delta: delta})
-				go func() {
-					for {
-						msg, err := original.s.In.Next()
-						if err != nil {
-							return
-						}
-						m, _ := wire.ParseMessage(msg[0], msg[1:])
-						if delta && bytes.HasPrefix(msg, []byte{wire.TagDelta, wire.DeltaPing}) {
-							msg[1] = wire.DeltaPong
-						} else if delta || m.Tag != wire.TagUnicast || m.Dst != name(1) {
-							continue
-						}
-						frame, _ := original.s.Out.Append(nil, msg)
-						_, _ = original.Write(frame)
-					}
-				}()
-				time.Sleep(time.Second)
-				clone := start(t, copyOf(n, 9, 8, 1))
-				require.ErrorContains(t, clone.WaitDuplicate(within(t, time.Second)), `already used by "scripted"`)
-				require.Equal(t, "scripted", one.Status().Connections[1].Nickname)
-			})
-		})
-	}
+// TestCopyOfWeaveNetPeer protects an original that does not understand probes.
+func TestCopyOfWeaveNetPeer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := meshtest.NewNetwork(time.Millisecond)
+		one, _ := victims(t, n)
+		original := join(t, n, name(9), 1)
+
+		// Weave Net relays a unicast that is addressed to its sender.
+		go func() {
+			for {
+				msg, err := original.s.In.Next()
+				if err != nil {
+					return
+				}
+				m, _ := wire.ParseMessage(msg[0], msg[1:])
+				if m.Tag == wire.TagUnicast && m.Dst == name(1) {
+					frame, _ := original.s.Out.Append(nil, msg)
+					_, _ = original.Write(frame)
+				}
+			}
+		}()
+		time.Sleep(time.Second)
+
+		clone := start(t, copyOf(n, 9, 8, 1))
+		require.ErrorContains(t, clone.WaitDuplicate(within(t, time.Second)), `already used by "scripted"`)
+		require.Equal(t, "scripted", one.Status().Connections[1].Nickname)
+	})
 }
 
 // TestOldCopyKeepsTrying has a copy that cannot understand the refusal.

@@ -34,7 +34,7 @@ var errMayHaveJoined = errors.New("the peer may have joined the channel")
 
 // NobodyJoined implements optional.ChannelSender.
 //
-// The filters are not enough. They lag behind, they sometimes match falsely, and older peers publish no
+// The filters are not enough. They lag behind, they sometimes match falsely, and Weave Net publishes no
 // filter. Each peer is therefore asked, and its filter counts only if it does not respond.
 func (c *channel) NobodyJoined(ctx context.Context, except []peer.Name) bool {
 	g := c.view.Load().graph
@@ -83,12 +83,12 @@ func (c *channel) MissingTargets() (err error) {
 	return err
 }
 
-// LegacyPeers implements optional.ChannelSender. Maps came with the same release as streams. Only a handshake
-// is proof, because Weave Net strips the details from the entries that it relays.
+// LegacyPeers implements optional.ChannelSender. Only a handshake is proof, because Weave Net
+// strips the details from the entries that it relays.
 func (c *channel) LegacyPeers() (names []peer.Name) {
 	for name, n := range c.view.Load().neighbours {
 		announcesExtensions := n.Session.Version > 1
-		if announcesExtensions && !n.Session.Remote.Streams {
+		if announcesExtensions && !n.Session.Remote.Delta {
 			names = append(names, name)
 		}
 	}

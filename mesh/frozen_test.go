@@ -28,7 +28,7 @@ func TestLastVersionOfFrozenPeer(t *testing.T) {
 		for !m.rs[1].topo.Own().Details.HasSuspects() {
 			time.Sleep(100 * time.Millisecond)
 		}
-		late, _ := wire.AppendDelta(nil, []*topology.Entry{m.rs[3].topo.Own()}, true, nil)
+		late, _ := wire.AppendDelta(nil, []*topology.Entry{m.rs[3].topo.Own()}, nil)
 		require.NoError(t, m.rs[2].view.Load().neighbours[name(1)].Out.Send(late))
 		time.Sleep(time.Until(start.Add(reportTime)))
 		for _, r := range m.rs[:3] {

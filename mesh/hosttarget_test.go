@@ -420,7 +420,7 @@ func TestPublicAddressGetsOnlyThePAKE(t *testing.T) {
 	}
 }
 
-func TestOlderPeerAtThePrivateAddress(t *testing.T) {
+func TestWeaveNetPeerAtThePrivateAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCloud(t)
 		a, b := c.add(1, 1, 1), c.add(2, 1, 2)

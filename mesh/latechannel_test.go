@@ -74,8 +74,8 @@ func TestLateChannelCatchesUp(t *testing.T) {
 	}
 }
 
-// TestLateChannelBehindAnOlderRelay: the relay neither passes pulls on nor repeats gossip that it has seen.
-func TestLateChannelBehindAnOlderRelay(t *testing.T) {
+// TestLateChannelBehindAWeaveNetRelay: the relay neither passes pulls on nor repeats gossip that it has seen.
+func TestLateChannelBehindAWeaveNetRelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := meshtest.NewNetwork(time.Millisecond)
 		var rs []*running

@@ -238,7 +238,7 @@ func TestLeafTriesFirewalledServersRarely(t *testing.T) {
 }
 
 // Weave Net does not relay the details of an entry, so other hosts learn only from the handshake that a peer is a leaf.
-func TestLeafBehindOlderHubsIsNotRedialled(t *testing.T) {
+func TestLeafBehindWeaveNetHubsIsNotRedialled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const server, leaf = 3, 4
 		co := newCompany(t, 4)

@@ -256,7 +256,7 @@ func (r roster) connected(e *topology.Entry) bool {
 	return e == r.graph.Own() || r.graph.Reaches(e.Name)
 }
 
-// peer describes an entry. An older peer does not publish its addresses, so the result has the
+// peer describes an entry. Weave Net does not publish its addresses, so the result has the
 // address at which one of its neighbours sees it.
 func (r roster) peer(e *topology.Entry) Peer {
 	profile := e.Details.Profile()

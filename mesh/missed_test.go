@@ -102,7 +102,7 @@ func TestLargeFilterIsAnnouncedRarely(t *testing.T) {
 }
 
 // The source takes a peer that it knows only by name for a subscriber, while the relay still has that
-// peer's previous filter. Here the source is an older peer, which sends everything.
+// peer's previous filter. Here the source is a Weave Net peer, which sends everything.
 func TestRelayServesItsFirstSubscriberAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := settledMesh(t, 3, func(i int, c *Config) {

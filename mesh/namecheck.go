@@ -66,7 +66,7 @@ func instanceOf(n *neighbour) identity.Instance {
 	return identity.Instance{UID: f.UID, Nickname: f.Nickname, Address: addr.String(), Started: f.Started, Joined: f.Joined}
 }
 
-// check decides whether a connection may be added. If both ends support it, they exchange their
+// check decides whether a connection may be added. Unless either end is Weave Net, they exchange their
 // verdicts first, so that a copy learns why it is refused and never considers itself connected.
 func (g *nameGuard) check(n *neighbour) error {
 	if n.name() == g.cfg.Name {
@@ -83,7 +83,7 @@ func (g *nameGuard) check(n *neighbour) error {
 	} else {
 		verdict = append(verdict, g.checkShortID(n)...)
 	}
-	if n.Delta && n.Session.Remote.Started != 0 {
+	if n.Delta {
 		err = cmp.Or(err, g.exchangeVerdicts(n, verdict))
 	}
 	return err
@@ -124,7 +124,7 @@ func (g *nameGuard) checkOwnName(n *neighbour) error {
 		return reason.ErrSelf
 	}
 	c := identity.Judge(g.cfg.Name, g.self(n), other)
-	if other.Started == 0 { // an older version, so neither side can tell which is the copy
+	if other.Started == 0 { // Weave Net, so neither side can tell which is the copy
 		return fmt.Errorf("%w: %s", reason.ErrOurName, publicConflict(c, time.Time{}).users())
 	}
 	g.report(c, n)
@@ -226,17 +226,14 @@ func (g *nameGuard) incumbent(n *neighbour) (via *neighbour, uid peer.UID) {
 	return via, uid
 }
 
-// probe asks the named peer for a sign of life. Older versions ignore the question, but if they are
-// neighbours, they can be made to send something back.
+// probe asks the named peer for a sign of life. A Weave Net peer ignores the question, but if it is a
+// neighbour, it can be made to send something back.
 func (g *nameGuard) probe(via *neighbour, name peer.Name) {
 	g.unicast(via, name, identity.Message{Kind: identity.Probe, Conflict: identity.Conflict{Name: name}})
 	if via.name() != name || via.Session.Remote.Started != 0 {
 		return
 	}
-	if via.Delta {
-		via.Ping(func() { g.answer(name, instanceOf(via)) })
-		return
-	}
+
 	// Weave Net has no ping, but it relays a unicast that is addressed to its sender.
 	g.unicast(via, g.cfg.Name, identity.Message{Kind: identity.Alive, Conflict: identity.Conflict{Name: name, Original: instanceOf(via)}})
 }

@@ -30,13 +30,12 @@ type neighbour struct {
 	freeShortID  *peer.ShortID   // set if the neighbour knows another peer with the local short ID
 	auth         *auth.Session   // nil if the connection is unencrypted
 	trusted      bool            // the remote address is in a trusted subnet
-	membership   bool            // both ends support it
 	timeout      time.Duration   // the neighbour's failure timeout; zero if it does not want to be watched
 	backup       bool            // the connection uses a backup uplink of this host
 	public       bool            // this end has dialled a public address, and would prefer a private address
 	leaf         bool            // the neighbour is a leaf
 	cutOff       bool            // the end that dialled had lost most of the mesh
-	fastFailover bool            // both data planes support it
+	fastFailover bool            // both ends have a data plane and the extensions, which include stop notices
 	tree         *plumtree.Link  // carries topology updates
 	bundle       *overlay.Bundle // carries frames; nil if either end has no data plane
 
@@ -75,12 +74,6 @@ func (n *neighbour) Congestion() time.Duration {
 	return 0
 }
 
-// exchangesDigests reports whether both ends support offers and pulls.
-func (n *neighbour) exchangesDigests() bool { return n.Delta && n.Session.Remote.Digests }
-
-// announcesStops reports whether both ends support stop notices.
-func (n *neighbour) announcesStops() bool { return n.fastFailover && n.Session.Remote.Restarts }
-
 // supersedes reports whether either end opened the connection in order to replace old.
 func (n *neighbour) supersedes(old *neighbour) bool {
 	uid := max(n.replaces, n.Session.Remote.Replaces)
@@ -115,7 +108,7 @@ func (n *neighbour) dialInfo() dial.Conn {
 	return dial.Conn{
 		Name: n.name(), UID: n.Session.Remote.UID, Addr: n.Remote, Outbound: n.Outbound, Port: n.Session.Remote.Port,
 		Target: n.target.Key, Direct: n.target.Direct, Published: n.target.Publisher != 0 && n.replaces == 0,
-		Details: n.Session.Remote.Details, AcceptsProbes: n.Session.Remote.Refusals, Nickname: n.Session.Remote.Nickname,
+		Details: n.Session.Remote.Details, AcceptsProbes: n.Session.Remote.Delta, Nickname: n.Session.Remote.Nickname,
 	}
 }
 

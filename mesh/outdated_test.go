@@ -18,8 +18,7 @@ func TestOnlyOutdatedReleasesAreRefused(t *testing.T) {
 		features wire.Features
 		refused  bool
 	}{
-		"0.1":                         {wire.Features{Delta: true}, true},
-		"0.7":                         {wire.Features{Delta: true, Patches: true, Digests: true, Streams: true, Started: 1}, true},
+		"0.7":                         {wire.Features{Delta: true, Started: 1}, true},
 		"0.8 and 0.9":                 {wire.Features{Delta: true, Refusals: true}, false},
 		"Weave Net":                   {wire.Features{}, false},
 		"NoDeltas with a switch":      {wire.Features{BPDUs: true, Port: DefaultPort}, false},
@@ -36,7 +35,9 @@ func TestOnlyOutdatedReleasesAreRefused(t *testing.T) {
 					session, err := h.Run(conn, conn)
 					require.NoError(t, err)
 					require.EqualValues(t, wire.Level, session.Remote.Level)
-					require.True(t, session.Remote.Refusals, "release 0.9 tests this key")
+					if tt.features.Delta && !tt.refused {
+						(&client{conn, session}).send(t, []byte{wire.TagDelta, wire.DeltaVerdict})
+					}
 					time.Sleep(100 * time.Millisecond)
 
 					status := r.Status()
@@ -61,6 +62,22 @@ func TestOnlyOutdatedReleasesAreRefused(t *testing.T) {
 			})
 		}
 	}
+}
+
+// We assume these features from OverweaveDelta, but release 0.9 tests each key.
+func TestImpliedFeaturesAreStillAnnounced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, conn := connectScripted(t, false)
+		defer conn.Close()
+
+		h := wire.Handshake{Self: wire.Features{Name: name(2), UID: 2}, Outbound: true, MinVersion: 2}
+		session, err := h.Run(conn, conn)
+		require.NoError(t, err)
+
+		for _, key := range []string{"Patch", "Digest", "Stream", "Refusal", "Since", "Member"} {
+			require.NotEmpty(t, session.Remote.Raw["Overweave"+key], key)
+		}
+	})
 }
 
 // connectScripted starts a router, and returns the other end of a connection that has not begun its handshake.

@@ -14,8 +14,8 @@ import (
 // A Peer describes a live peer.
 type Peer struct {
 	gossip.Member
-	// Meta is the peer's metadata; see [Router.SetMeta]. It is empty for older peers, and for peers that
-	// have only ever been reachable via older peers.
+	// Meta is the peer's metadata; see [Router.SetMeta]. It is empty for Weave Net peers, and for peers that
+	// have only ever been reachable via Weave Net.
 	Meta string
 	// Addrs lists the addresses on which the peer listens. For a wildcard listener, these are the
 	// addresses that its connections use. The port is 0 if the peer does not listen. The slice must not

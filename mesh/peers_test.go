@@ -211,7 +211,7 @@ func TestMetaLeaveAndRestart(t *testing.T) {
 	})
 }
 
-func TestMembershipWithOlderPeers(t *testing.T) {
+func TestMembershipWithWeaveNetPeers(t *testing.T) {
 	withWatchedMesh(t, 12, func(i int, c *Config) { c.NoDeltas = i%2 == 0 }, func(m *watchedMesh) {
 		require.Equal(t, []netip.AddrPort{m.rs[11].Addr()}, m.rs[0].Peers()[11].Addrs)
 		require.NoError(t, m.rs[0].SetMeta("new"))

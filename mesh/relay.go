@@ -115,7 +115,7 @@ func (v *view) gossipRelayHops(channel []byte, from peer.Name) []peer.Name {
 		}
 	}
 
-	// The sender is older and has chosen at random, or it sees another topology.
+	// The sender runs Weave Net and has chosen at random, or it sees another topology.
 	return without(g.ChannelHops(key, self), from)
 }
 
@@ -151,15 +151,12 @@ func (d *dispatcher) relayOffer(from *neighbour, channel, hash []byte) {
 func (d *dispatcher) relayPull(from *neighbour, channel []byte) {
 	v := d.view.Load()
 	hops := v.gossipRelayHops(channel, from.name())
-	if v.graph.Entry(from.name()).Channels() == "" { // an older peer has asked all of its neighbours
-		hops = v.graph.ChannelHops(topology.KeyOf(channel), from.name())
-	}
 	if len(hops) == 0 {
 		return
 	}
 
 	for _, hop := range d.surrogates.beginPull(channel, from.name(), hops, time.Now()) {
-		if n := v.neighbours[hop]; n != nil && n.exchangesDigests() {
+		if n := v.neighbours[hop]; n != nil && n.Delta {
 			n.pullAll(channel)
 		}
 	}

@@ -31,7 +31,7 @@ const (
 // The other peers route around this peer, hold their frames for it, and reconnect as soon as it listens
 // again; see [overlay.Forwarder.Expect]. PrepareRestart then closes the switch's port without losing a
 // frame; see [overlay.Switch.Drain]. If this peer does not return, the others treat it like any peer that
-// has stopped. Weave Net and Overweave 0.6 do not receive the announcement.
+// has stopped. Weave Net peers do not receive the announcement.
 //
 // The result holds the addresses of the neighbours and the FDB, but no keys. It is nil if the router is not
 // running or has no switch.
@@ -157,14 +157,14 @@ func (r *restarts) isNew(stop wire.Stop) bool {
 
 // sendTo passes the notice to a neighbour that supports it.
 func (s *stopNotice) sendTo(n *neighbour) {
-	if n.announcesStops() {
+	if n.fastFailover {
 		_ = n.Out.Send(s.Message(wire.DeltaStop)) // without the notice, the neighbour only loses frames
 	}
 }
 
 // await waits for the confirmation of a neighbour, unless the neighbour is known to be silent.
 func (s *stopNotice) await(n *neighbour) {
-	if n.announcesStops() && !n.stalled && (n.failure == nil || n.overTCP) {
+	if n.fastFailover && !n.stalled && (n.failure == nil || n.overTCP) {
 		s.unconfirmed = append(s.unconfirmed, n)
 	}
 }

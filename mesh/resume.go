@@ -37,7 +37,7 @@ func (r *Router) resumeState() resumeState {
 	s := resumeState{Name: r.cfg.Name, Version: r.topo.Own().Version, Stopped: time.Now(), Targets: r.planner.ConfiguredAddresses()}
 	for _, n := range r.neighbours {
 		former := r.planner.FormerOf(n.dialInfo())
-		former.Dials = former.Dials && n.announcesStops()
+		former.Dials = former.Dials && n.fastFailover
 		s.Neighbours = append(s.Neighbours, former)
 	}
 	for _, former := range r.planner.Expected() {

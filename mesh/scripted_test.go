@@ -48,11 +48,18 @@ func join(t *testing.T, n *meshtest.Network, who peer.Name, connID uint64) *clie
 func joinAs(t *testing.T, n *meshtest.Network, f wire.Features) *client {
 	c := dialRouter(t, n, 1000+int(f.Name&0xff))
 	f.UID, f.Nickname = peer.UID(f.Name)+77, "scripted"
-	f.Refusals = f.Delta // otherwise the router would take it for an outdated release
+	if f.Delta {
+		f.Level = wire.Level
+	}
 	i := wire.Handshake{Self: f, MinVersion: 1, Outbound: true}
 	s, err := i.Run(c, c)
 	require.NoError(t, err)
-	return &client{c, s}
+
+	joined := &client{c, s}
+	if f.Delta {
+		joined.send(t, []byte{wire.TagDelta, wire.DeltaVerdict})
+	}
+	return joined
 }
 
 // joinDelta introduces a peer that speaks topology deltas, and then takes whatever comes and shows signs of life.
@@ -74,7 +81,7 @@ func joinDelta(t *testing.T, n *meshtest.Network, who peer.Name) *client {
 
 // tell sends entries as a topology delta.
 func (c *client) tell(t *testing.T, entries ...*topology.Entry) {
-	msg, rest := wire.AppendDelta(nil, entries, false, nil)
+	msg, rest := wire.AppendDelta(nil, entries, nil)
 	require.Empty(t, rest)
 	c.send(t, msg)
 }

@@ -235,7 +235,7 @@ func (c *core) askApplication(n *neighbour) error {
 	profile := f.Details.Profile()
 	p := Peer{Member: gossip.Member{Name: f.Name, UID: f.UID, Nickname: f.Nickname}, Meta: profile.Meta, Addrs: profile.Addrs}
 	if err := sendq.Guard(func() error { return c.cfg.Admit(p, n.Remote) }); err != nil {
-		if n.Delta && f.Refusals {
+		if n.Delta {
 			// Closing a socket with an unread verdict would send a reset, which could discard the refusal.
 			_, _ = n.Exchange(wire.GoodbyeMessage(wire.GoodbyeRefused))
 		}

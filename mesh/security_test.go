@@ -45,7 +45,7 @@ func secured(min Security, passwords ...string) func(*Config) {
 	return func(c *Config) { c.MinSecurity, c.Passwords = min, ring(passwords...) }
 }
 
-func olderPeer(passwords ...string) func(*Config) {
+func weaveNetPeer(passwords ...string) func(*Config) {
 	return func(c *Config) { c.NoDeltas, c.Passwords = true, ring(passwords...) }
 }
 
@@ -70,13 +70,13 @@ func TestHandshakeChoice(t *testing.T) {
 		want     Security
 		err      error
 	}{
-		"same password":         {secured("", "a"), secured(SecurityPAKE, "a"), SecurityPAKE, nil},
-		"last in both keyrings": {secured("", "a", "b", "é"), secured("", "d", "e", "é", "d"), SecurityPAKE, nil},
-		"nothing in common":     {secured(SecurityNone, "a", "b"), secured(SecurityNone, "c", "d"), "", ErrPassword},
-		"older peer":            {secured(SecurityLegacy, "new", "old"), olderPeer("old"), SecurityLegacy, nil},
-		"no password refused":   {secured("", "a"), secured(""), "", ErrPassword},
-		"no password admitted":  {secured(SecurityNone, "a"), olderPeer(), SecurityNone, nil},
-		"older peer encrypts":   {secured(SecurityNone, "a"), olderPeer("a"), SecurityLegacy, nil},
+		"same password":           {secured("", "a"), secured(SecurityPAKE, "a"), SecurityPAKE, nil},
+		"last in both keyrings":   {secured("", "a", "b", "é"), secured("", "d", "e", "é", "d"), SecurityPAKE, nil},
+		"nothing in common":       {secured(SecurityNone, "a", "b"), secured(SecurityNone, "c", "d"), "", ErrPassword},
+		"Weave Net peer":          {secured(SecurityLegacy, "new", "old"), weaveNetPeer("old"), SecurityLegacy, nil},
+		"no password refused":     {secured("", "a"), secured(""), "", ErrPassword},
+		"no password admitted":    {secured(SecurityNone, "a"), weaveNetPeer(), SecurityNone, nil},
+		"Weave Net peer encrypts": {secured(SecurityNone, "a"), weaveNetPeer("a"), SecurityLegacy, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for _, ends := range [][2]func(*Config){{tt.one, tt.two}, {tt.two, tt.one}} {
@@ -207,7 +207,7 @@ func TestConnectionOutlivesPassword(t *testing.T) {
 }
 
 func TestRemovedPasswordEndsConnection(t *testing.T) {
-	for _, lagging := range []func(*Config){secured("", "old"), olderPeer("old")} {
+	for _, lagging := range []func(*Config){secured("", "old"), weaveNetPeer("old")} {
 		synctest.Test(t, func(t *testing.T) {
 			a, d := connectPair(t, lagging, secured(SecurityLegacy, "old"))
 			require.NoError(t, d.SetPasswords([]byte("new")))
@@ -248,7 +248,7 @@ func TestTurningEncryptionOn(t *testing.T) {
 }
 
 func TestRaisedMinimumEndsConnection(t *testing.T) {
-	for _, weak := range []func(*Config){olderPeer(), olderPeer("a")} {
+	for _, weak := range []func(*Config){weaveNetPeer(), weaveNetPeer("a")} {
 		synctest.Test(t, func(t *testing.T) {
 			a, _ := connectPair(t, secured(SecurityNone, "a"), weak)
 			onlyConn(t, a)

@@ -48,7 +48,7 @@ func TestFirstPeerKeepsItsShortID(t *testing.T) {
 	})
 }
 
-func TestOlderNewcomerWinsShortIDByName(t *testing.T) {
+func TestWeaveNetNewcomerWinsShortIDByName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := meshtest.NewNetwork(time.Millisecond)
 		incumbent := startWithShortID(t, inMemory(n, 2), 7)

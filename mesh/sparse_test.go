@@ -238,8 +238,8 @@ func TestFewPublicPeers(t *testing.T) {
 	})
 }
 
-// TestOlderPeersKeepFullMesh: peers without a sparse mesh are connected to all, even if they cannot dial.
-func TestOlderPeersKeepFullMesh(t *testing.T) {
+// TestWeaveNetPeersKeepFullMesh: peers without a sparse mesh are connected to all, even if they cannot dial.
+func TestWeaveNetPeersKeepFullMesh(t *testing.T) {
 	labtest.Heavy(t)
 	withSparseMesh(t, 40, func(_ *simulation, i int, c *Config) {
 		switch i {

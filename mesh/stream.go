@@ -144,7 +144,7 @@ func (c *core) streamPeer(name peer.Name) (info stream.PeerInfo) {
 	// A peer that does not know about a revocation may still relay the revoked peer's messages.
 	if e := v.graph.Entry(name); e != nil && !c.keys.policy.Load().RevokedNames[name] {
 		info.Member, info.UID = true, e.UID
-		if e.Details != "" { // every version that publishes details has streams
+		if e.Details != "" { // only Weave Net lacks details and streams
 			info.Support = stream.Supported
 		}
 	}
@@ -152,7 +152,7 @@ func (c *core) streamPeer(name peer.Name) (info stream.PeerInfo) {
 	case c.cfg.NoDeltas:
 		info.Support = stream.Unsupported
 	case n == nil || n.Session.Version == 1: // the handshake of version 1 cannot announce extensions
-	case n.Session.Remote.Streams:
+	case n.Session.Remote.Delta:
 		info.Support = stream.Supported
 	default:
 		info.Support = stream.Unsupported

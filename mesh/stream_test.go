@@ -293,8 +293,8 @@ func TestUnicastToBlockedReceiverFails(t *testing.T) {
 	})
 }
 
-// TestUnicastToOlderPeers checks that sustained traffic falls back to plain unicasts.
-func TestUnicastToOlderPeers(t *testing.T) {
+// TestUnicastToWeaveNetPeers checks that sustained traffic falls back to plain unicasts.
+func TestUnicastToWeaveNetPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := meshtest.NewNetwork(time.Millisecond)
 		receivers := map[int]*slowReceiver{2: {}, 3: {}}

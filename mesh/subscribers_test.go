@@ -156,7 +156,7 @@ func TestFirstPeerOfAChannel(t *testing.T) {
 	}
 }
 
-// hideFilter makes a peer publish the entry of release 0.7, until its connections change.
+// hideFilter makes a peer publish an entry without a filter, as if its details were full, until its connections change.
 func hideFilter(r *running) {
 	<-r.loop.Do(func() {
 		r.topo.SetOwn(func(own *topology.Entry) {
@@ -317,7 +317,7 @@ func simulateTenants(t *testing.T, seed uint64) {
 		}
 	}
 	time.Sleep(5 * time.Second)
-	if !mixed { // older relays leave some of the work to anti-entropy
+	if !mixed { // Weave Net relays leave some of the work to anti-entropy
 		check(1)
 	}
 

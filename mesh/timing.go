@@ -111,7 +111,7 @@ func probeTimeout(rtt time.Duration) time.Duration { return min(time.Second+4*rt
 const stalledTimeout = 5 * time.Second
 
 // reportInterval and reportBurst limit how often a peer floods the mesh with reports of duplicate
-// names, and how often it logs them. A copy that runs an older version keeps retrying.
+// names, and how often it logs them. A copy that runs Weave Net keeps retrying.
 const (
 	reportInterval = 5 * time.Second
 	reportBurst    = 4

@@ -78,7 +78,7 @@ func TestUnicastWaitsOnceForBlockedReceiver(t *testing.T) {
 	})
 }
 
-// TestDialFrozenPeer checks that a silent peer behind a relay is not mistaken for an older version.
+// TestDialFrozenPeer checks that a silent peer behind a relay is not mistaken for Weave Net.
 func TestDialFrozenPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := meshtest.NewNetwork(time.Millisecond)

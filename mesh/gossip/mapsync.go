@@ -266,7 +266,7 @@ func (m *Map) digestMessage() *replica.Message {
 	digest := m.replica.Digest()
 	if len(m.flushes) > 0 {
 		// A digest that matches no replica makes every receiver send a pull, which lists the writes
-		// that the receiver has seen. Peers of earlier releases confirm a flush in this way too.
+		// that the receiver has seen.
 		for i := range digest {
 			if digest[i] != 0 {
 				digest[i]++

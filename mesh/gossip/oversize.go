@@ -25,8 +25,8 @@ const (
 )
 
 // oversize tells other peers that a State is too large to be sent, and records their notices. A
-// notice is a unicast because earlier releases would pass gossip to the application's decoder,
-// whereas they log a unicast as a fault. It is safe for concurrent use.
+// notice is a unicast because the channel's gossip goes to the application's decoder.
+// It is safe for concurrent use.
 type oversize struct {
 	bus Bus
 

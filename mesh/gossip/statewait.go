@@ -33,8 +33,7 @@ type stateWaiter[T any] struct {
 // one other peer. Call it after starting the bus, before a [State.Change] that depends on the
 // current value. Once the state has synchronized, WaitSync returns immediately. A peer that has not
 // synchronized yet either may lack data, so WaitSync settles for its value only if all other
-// members are in that state, or after three seconds. The value of a peer that runs an earlier
-// release also counts only after three seconds.
+// members are in that state, or after three seconds.
 //
 // WaitSync returns nil immediately if the bus has no other members and does not expect any. On a
 // bus that implements neither [SizedBus] nor [SyncBus], that includes a peer that has not connected
@@ -85,8 +84,7 @@ func (s *State[T]) finishSync() {
 }
 
 // Flush blocks until another peer has confirmed that its value includes all changes that were made
-// before the call. It does not wait for every peer. A peer of an earlier release confirms only in its
-// next round of anti-entropy.
+// before the call. It does not wait for every peer.
 //
 // Flush fails if ctx is done or the bus stops first, and with [ErrTooLarge] if the value is too
 // large. It fails immediately with [ErrUnreachable] if the bus has no other members and does not

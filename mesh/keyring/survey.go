@@ -23,7 +23,7 @@ import (
 const (
 	surveyMethod  = "survey"
 	surveyTimeout = 3 * time.Second
-	// maxCalls is how many peers are asked at a time. Older peers never respond, so it is high.
+	// maxCalls is how many peers are asked at a time. Weave Net peers never respond, so it is high.
 	maxCalls = 128
 
 	// Each comparison lets a member of the mesh test one guess. The rate is enough for one operator who

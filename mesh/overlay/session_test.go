@@ -116,27 +116,20 @@ func TestSessionFloodsOnlyForNeighbours(t *testing.T) {
 	})
 }
 
-// Release 0.5 ends a session in a full mesh if both ends announce a kernel tunnel.
-func TestKernelFlagIsWithheldFromOlderPeers(t *testing.T) {
-	for _, current := range []bool{false, true} {
-		synctest.Test(t, func(t *testing.T) {
-			o, kernel := &sessionStub{stub{name: "test"}}, &stub{name: "kernel", carries: func(_, _ peer.Name) bool { return true }}
-			s := newSwitch(t, nil, kernel, o)
-			defer link(t, s, peerC, kernel.name).Close()
-			kernel.last().Report(overlay.Event{Kind: overlay.Established})
-			s.Forwarder().SetRoutes(overlaytest.Routes{Hops: map[peer.Name]peer.Name{peerB: peerC, peerC: peerC}})
+func TestKernelFlagFollowsTheHelloInFullMesh(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o, kernel := &sessionStub{stub{name: "test"}}, &stub{name: "kernel", carries: func(_, _ peer.Name) bool { return true }}
+		s := newSwitch(t, nil, kernel, o)
+		defer link(t, s, peerC, kernel.name).Close()
+		kernel.last().Report(overlay.Event{Kind: overlay.Established})
+		s.Forwarder().SetRoutes(overlaytest.Routes{Hops: map[peer.Name]peer.Name{peerB: peerC, peerC: peerC}})
 
-			stream, reply := dialSession(t, s, peerB, handshake.Hello{Overlays: []string{o.name}, AllowDirect: true, Kernel: true, BothKernels: current})
-			require.True(t, reply.BothKernels)
-			require.False(t, reply.Kernel)
-			var announced atomic.Bool
-			go func() { _ = stream.Serve(nil, nil, announced.Store) }()
-			synctest.Wait()
-			require.Equal(t, current, announced.Load())
+		stream, reply := dialSession(t, s, peerB, handshake.Hello{Overlays: []string{o.name}, AllowDirect: true, Kernel: true})
+		require.False(t, reply.Kernel)
 
-			require.NoError(t, stream.SendKernel(false))
-			synctest.Wait()
-			require.True(t, announced.Load(), "the peer would now send envelopes")
-		})
-	}
+		var announced atomic.Bool
+		go func() { _ = stream.Serve(nil, nil, announced.Store) }()
+		synctest.Wait()
+		require.True(t, announced.Load())
+	})
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // CheckNew refuses the rules of a workload's lists that can never match. It accepts the rules of the known lists,
-// so that a start script keeps working with a list that an earlier release has accepted. Any list may be nil.
+// so that a start script keeps working with a list that is already stored. Any list may be nil.
 func CheckNew(from, to, knownFrom, knownTo *allow.List) error {
 	if err := from.CheckNew(knownFrom); err != nil {
 		return fmt.Errorf("allow-from: %w", err)

@@ -21,7 +21,7 @@ type ChannelSender interface {
 	// MissingTargets returns an error that names the configured or remembered peers that are not members, and
 	// that may have the channel. It returns nil if there are no such peers.
 	MissingTargets() error
-	// LegacyPeers returns the members that are known to run Weave Net, or a release that predates gossip.Map.
+	// LegacyPeers returns the members that are known to run Weave Net, which has no gossip.Map.
 	LegacyPeers() []peer.Name
 	// CountDropped adds messages that the application will never get to the status of the bus.
 	CountDropped(n uint64)

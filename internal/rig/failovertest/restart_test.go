@@ -345,7 +345,7 @@ func TestRestartHoldsBroadcastsFromThePort(t *testing.T) {
 }
 
 // A peer that does not support the announcement neither receives it nor delays the stop.
-func TestRestartBesideOlderPeer(t *testing.T) {
+func TestRestartBesideWeaveNetPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, false, 2)
 		p := c.ping(20*time.Millisecond, 84)

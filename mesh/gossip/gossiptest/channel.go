@@ -61,7 +61,7 @@ func (c *channel) NobodyJoined(_ context.Context, except []peer.Name) bool {
 // MissingTargets implements optional.ChannelSender. A node has no targets.
 func (c *channel) MissingTargets() error { return nil }
 
-// LegacyPeers implements optional.ChannelSender. All nodes run the current release.
+// LegacyPeers implements optional.ChannelSender. No node runs Weave Net.
 func (c *channel) LegacyPeers() []peer.Name { return nil }
 
 // CountDropped implements optional.ChannelSender.

@@ -17,7 +17,7 @@ import (
 const maxInquiryFailures = 8
 
 // mayBeBalanced reports whether a connection may have passed through a load balancer, and whether its
-// peer can be probed to find out. An older peer would log the probe as a refused connection.
+// peer can be probed to find out. Weave Net would log the probe as a refused connection.
 func (c Conn) mayBeBalanced() bool {
 	if !c.AcceptsProbes || c.Addr.Addr().IsLoopback() {
 		return false

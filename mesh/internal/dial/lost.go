@@ -62,7 +62,7 @@ func (p *Planner) addressesOf(m *member) (list []candidate) {
 	if m.Addr.IsValid() {
 		c := candidate{name: m.Name, addr: m.Addr, published: m.published, onlyPAKE: !m.Legacy}
 
-		// A neighbour without the PAKE has to be dialled in the ordinary way, or a mesh of older peers
+		// A neighbour without the PAKE has to be dialled in the ordinary way, or a mesh of Weave Net peers
 		// could not recover from a reboot.
 		if !m.former {
 			c.published = !m.Legacy || !m.Neighbour

@@ -102,7 +102,7 @@ func (p *Planner) memberTest() func(*Target) bool {
 	g := p.topo.Graph()
 	current := namePass{targetSet: p.targets, situation: situation{conns: p.connList(), members: p.directory()}}
 
-	// Older peers publish no addresses, and a peer behind NAT does not know its public address.
+	// Weave Net publishes no addresses, and a peer behind NAT does not know its public address.
 	observed := sync.OnceValue(func() map[netip.AddrPort]peer.Name {
 		owners := map[netip.AddrPort]peer.Name{}
 		for _, c := range learn(p.topo, p.connected, p.cfg.Port) {

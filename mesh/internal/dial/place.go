@@ -38,7 +38,7 @@ func placeOf(details topology.Details, seen []candidate) (p place) {
 		}
 	}
 
-	// An older peer publishes no addresses.
+	// Weave Net publishes no addresses.
 	if len(p.local) == 0 {
 		return place{local: p.nat}
 	}

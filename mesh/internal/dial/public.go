@@ -75,7 +75,7 @@ func (p *Planner) IsPublic(t *Target, addr netip.Addr) bool {
 		return true
 	}
 
-	// In a large mesh, most members are not targets. An older member has reached its place without any public
+	// In a large mesh, most members are not targets. A Weave Net member has reached its place without any public
 	// address of a host target, and has to be dialled as before.
 	if e := p.topo.Entry(t.Sought); e != nil && !e.Details.SupportsPAKE() {
 		return false

@@ -26,7 +26,7 @@ type Former struct {
 	Addr  netip.AddrPort `json:"addr"`  // of its listener
 	Dials bool           `json:"dials"` // the neighbour restores the connection
 
-	// Nickname matches the neighbour to a host target. Release 0.8 does not store it.
+	// Nickname matches the neighbour to a host target.
 	Nickname string `json:"nickname,omitempty"`
 
 	// Wanted is set if the neighbour has to be dialled in case it does not restore the connection.

@@ -132,9 +132,9 @@ func (p *Planner) chooseNeighbours() (wanted []peer.Name, missing []candidate) {
 			found++
 		}
 	}
-	if !p.overLimit() && p.topo.HasOlderPeers() {
+	if !p.overLimit() && p.topo.HasFullMeshPeers() {
 		for _, e := range g.Entries() {
-			// An older peer needs a connection for its direct path, and may be unable to dial this peer.
+			// A peer of a full mesh needs a connection for its direct path, and may be unable to dial this peer.
 			if e.Conns != "" && !e.Details.Sparse() && !p.connected(e.Name) && !g.IsLeaf(e.Name) {
 				for _, c := range p.withPublished(locate(g, e.Name, p.cfg.Port)) {
 					c.wait = yieldDelay(p.topo.Size())

@@ -17,7 +17,7 @@ type Instance struct {
 	Nickname string
 	Address  string
 	// Started and Joined are Unix times in nanoseconds, by the instance's own clock. Started is zero if
-	// the instance runs a version that does not report it. Joined is the time of the first connection,
+	// the instance runs Weave Net. Joined is the time of the first connection,
 	// or zero if there has not been a connection yet.
 	Started, Joined int64
 }
@@ -53,7 +53,7 @@ func Judge(name peer.Name, incumbent, newcomer Instance) Conflict {
 }
 
 // newcomerPeriod is how long after joining an instance still gives way to an instance of unknown rank.
-// It covers a copy that an old peer accepted just before a newer peer noticed the conflict.
+// It covers a copy that Weave Net accepted just before another peer noticed the conflict.
 const newcomerPeriod = time.Minute
 
 // Evicts reports whether self has to leave the mesh because of c. The verdict may rest on an outdated

@@ -31,12 +31,10 @@ type Link struct {
 	// Congestion returns how long packets wait in the queues of a congested line. The default returns 0.
 	Congestion func() time.Duration
 
-	name    peer.Name
-	out     *sendq.Outbox
-	delta   bool // false for a neighbour that speaks only Weave Net's protocol
-	details bool // the neighbour supports the details of entries
-	patches bool // the neighbour supports patches
-	leaf    bool // the neighbour is a leaf, so the link is always eager, and leads to no further peer
+	name  peer.Name
+	out   *sendq.Outbox
+	delta bool // false for a neighbour that speaks only Weave Net's protocol
+	leaf  bool // the neighbour is a leaf, so the link is always eager, and leads to no further peer
 
 	eager       atomic.Bool       // written on the loop
 	comparisons ratelimit.Limiter // of version lists received; belongs to the connection's reader
@@ -52,7 +50,7 @@ type Link struct {
 // other extensions require.
 func NewLink(remote *wire.Features, out *sendq.Outbox, delta bool) *Link {
 	return &Link{
-		name: remote.Name, out: out, delta: delta, details: delta && remote.Details != "", patches: delta && remote.Patches,
+		name: remote.Name, out: out, delta: delta,
 		Congestion:  func() time.Duration { return 0 },
 		leaf:        delta && remote.Details.Leaf(),
 		comparisons: ratelimit.Limiter{Interval: versionsPause, Burst: comparisonBurst},

@@ -132,8 +132,8 @@ func (t *Tree) PathFailed(l *Link) {
 	}
 }
 
-// AnnounceNow sends the local entry to all neighbours that support details, ahead of queued entries.
-// Other neighbours get it with the next announcement.
+// AnnounceNow sends the local entry to all neighbours that support deltas, ahead of queued entries.
+// Weave Net peers get it with the next announcement.
 func (t *Tree) AnnounceNow() { t.rush(t.topo.Own(), func(*Link) bool { return true }) }
 
 // Repeat queues entries that no peer may miss for all links, including the lazy links. A large mesh needs
@@ -144,7 +144,7 @@ func (t *Tree) Repeat(names []peer.Name) {
 	}
 	changes := topology.Whole(names)
 	for _, l := range t.links {
-		if l.details && !l.stalled {
+		if l.delta && !l.stalled {
 			l.out.AddTopology(changes)
 		}
 	}
@@ -154,9 +154,9 @@ func (t *Tree) Repeat(names []peer.Name) {
 // rush sends an entry immediately over the chosen links. Congestion is the usual cause of urgent entries on
 // a slow line, so congested links get them only as ordinary updates.
 func (t *Tree) rush(e *topology.Entry, chosen func(*Link) bool) {
-	msg, _ := wire.AppendDelta(nil, []*topology.Entry{e}, true, nil)
+	msg, _ := wire.AppendDelta(nil, []*topology.Entry{e}, nil)
 	for _, l := range t.links {
-		if !l.details || !chosen(l) {
+		if !l.delta || !chosen(l) {
 			continue
 		}
 
@@ -270,7 +270,7 @@ func (t *Tree) compareDigests(now time.Time) {
 }
 
 func (t *Tree) sendDigests() {
-	// Older peers relay entries without their details, and digests do not reveal the difference.
+	// Weave Net relays entries without their details, and digests do not reveal the difference.
 	missing := t.topo.WithoutDetails()
 	for _, l := range t.links.sampleDelta(digestFanout) {
 		t.sendDigest(l, missing)
@@ -286,7 +286,7 @@ func (t *Tree) Compare(l *Link) {
 
 func (t *Tree) sendDigest(l *Link, missing []peer.Name) {
 	l.send(wire.DigestMessage(t.topo.Digest()))
-	if l.details && len(missing) > 0 {
+	if len(missing) > 0 {
 		l.send(wire.DetailsMessage(missing))
 	}
 }
@@ -303,10 +303,10 @@ func (t *Tree) Encoder(l *Link) func(sendq.Work, *[]byte, func([]byte) error) er
 			var msg []byte
 			if l.delta {
 				var patchable []topology.ConnList
-				if l.patches && !w.All {
+				if !w.All {
 					patchable = bases[len(bases)-len(entries):]
 				}
-				*scratch, entries = wire.AppendDelta((*scratch)[:0], entries, l.details, patchable)
+				*scratch, entries = wire.AppendDelta((*scratch)[:0], entries, patchable)
 				msg = *scratch
 			} else {
 				msg, entries = wire.UpdateMessage(t.self, entries)

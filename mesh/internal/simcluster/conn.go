@@ -17,6 +17,7 @@ import (
 type conn struct {
 	*transport.Conn
 	from, to *host
+	received map[peer.Name]*topology.Entry // the bases of patches; belongs to the reader
 }
 
 // connect opens and closes connections, so that a real host is connected to the simulated hosts among
@@ -52,12 +53,16 @@ func (c *cluster) dial(from, to *host) (*conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	k := &conn{c.transport.Open(c.ctx, socket, true), from, to}
+	k := &conn{Conn: c.transport.Open(c.ctx, socket, true), from: from, to: to, received: map[peer.Name]*topology.Entry{}}
 	err = k.Handshake(wire.Handshake{MinVersion: wire.MaxVersion, Password: []byte(c.password), Identity: from.identity(), Self: wire.Features{
 		Name: from.name, Nickname: from.nickname(), UID: from.uid, ConnID: uint64(peer.NewUID()),
 		ShortID: from.shortID, HasShortID: true, Port: from.addr().Port(), Details: from.details(),
 		Overlays: idleOverlay{}.Name(), Delta: true, GCM: true, Level: wire.Level,
 	}})
+	if err == nil {
+		// A refusal also ends the connection, so the other end's verdict needs no check.
+		_, err = k.Exchange([]byte{wire.TagDelta, wire.DeltaVerdict})
+	}
 	if err != nil {
 		k.Close(err)
 		return nil, err
@@ -87,10 +92,17 @@ func (c *cluster) receive(k *conn, kind byte, body []byte) error {
 		newest := &topology.Entry{Version: topology.MaxVersion}
 		got, err := wire.ParseEntries(body, func(name peer.Name) *topology.Entry {
 			if name == k.to.name || name == c.daemon {
-				return nil
+				return k.received[name]
 			}
 			return newest
 		})
+		for _, e := range got.Fresh {
+			k.received[e.Name] = e
+		}
+		for _, s := range got.Missed {
+			k.send(wire.WantMessage([]peer.Name{s.Name}))
+		}
+
 		if len(got.Fresh) > 0 {
 			c.post(func() { c.relay(got.Fresh) })
 		}
@@ -122,7 +134,7 @@ func (k *conn) send(msg []byte) {
 func (k *conn) sendEntries(entries []*topology.Entry) {
 	for len(entries) > 0 {
 		var msg []byte
-		msg, entries = wire.AppendDelta(nil, entries, true, nil)
+		msg, entries = wire.AppendDelta(nil, entries, nil)
 		k.send(msg)
 	}
 }

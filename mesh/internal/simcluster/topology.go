@@ -65,7 +65,7 @@ func (c *cluster) rewire() {
 }
 
 func (h *host) details() topology.Details {
-	p := topology.Profile{Timeout: 5 * time.Second, Detours: true, Sparse: true}
+	p := topology.Profile{Timeout: 5 * time.Second, Sparse: true}
 	p.Addrs = append(p.Addrs, h.addr())
 	return p.Encode()
 }

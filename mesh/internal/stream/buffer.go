@@ -9,12 +9,11 @@ import (
 )
 
 const (
-	// bufferSize is the initial capacity of a stream's send buffer and of its receive buffer. Older
-	// releases never grow their buffers.
+	// bufferSize is the initial capacity of a stream's send buffer and of its receive buffer.
 	bufferSize = baseFlight
-	// sackBits is the width of frame.sack. Older releases accept only that many unacknowledged segments.
+	// sackBits is the width of frame.sack.
 	sackBits = 64
-	// maxUnacked replaces sackBits once the other end has grown its receive window.
+	// maxUnacked is how far a segment may be ahead of the first missing segment.
 	maxUnacked = 2 * maxFlight / maxSegment
 	// maxSmall is the number of unacknowledged segments from which small writes are coalesced.
 	maxSmall = 8
@@ -97,7 +96,7 @@ func (b *sendBuffer) next(cc *congestion, now time.Time) (seq uint64, s *segment
 		i = slices.IndexFunc(b.segments, func(s segment) bool { return s.state == lost })
 		b.lost--
 	} else {
-		if i == len(b.segments) || i == maxUnacked || i == sackBits && !b.wide || b.blocked() {
+		if i == len(b.segments) || i == maxUnacked || b.blocked() {
 			return 0, nil
 		}
 		n := len(b.segments[i].data)

@@ -28,7 +28,7 @@ type destination struct {
 }
 
 // A dialQueue holds the dials to one destination, oldest first. The queue is at the dialer, so it costs
-// an overloaded peer no memory, and works with every release. Mux.mu guards it.
+// an overloaded peer no memory. Mux.mu guards it.
 type dialQueue struct {
 	dials []*queuedDial
 	// window is how many of the oldest dials may send kindOpen. Each refusal shrinks it and each

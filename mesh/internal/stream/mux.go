@@ -37,7 +37,7 @@ const SystemPrefix = "\x00"
 // Support tells whether a peer understands streams.
 type Support byte
 
-// Support is unknown for a peer that is older or behind an older relay, unless it is a neighbour.
+// Support is unknown for a peer that runs Weave Net or is behind a Weave Net relay, unless it is a neighbour.
 const (
 	Unknown Support = iota
 	Supported
@@ -58,7 +58,7 @@ type Config struct {
 	Send func(to peer.Name, frame []byte)
 	// Lookup describes a peer, which may be Self.
 	Lookup func(peer.Name) PeerInfo
-	// OldRelay reports whether the route to a peer may include a relay that does not support streams.
+	// OldRelay reports whether the route to a peer may include a Weave Net relay, which does not support streams.
 	OldRelay func(peer.Name) bool
 	// Addr returns the address that streams and listeners report.
 	Addr func(p peer.Name, service string) net.Addr

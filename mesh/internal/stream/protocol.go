@@ -9,7 +9,7 @@ const (
 	// openInterval is how often an unanswered kindOpen is repeated. A peer ignores the frame until it
 	// has a route back, which is common just after the dialer has joined.
 	openInterval = 200 * time.Millisecond
-	// openTimeout is how long a peer that is not known to support streams has to respond. Older peers
+	// openTimeout is how long a peer that is not known to support streams has to respond. Weave Net peers
 	// drop the frames silently, so a timeout is the only way to recognize them behind a relay.
 	openTimeout = 3 * time.Second
 	// keepalive is the silence after which a stream is probed, in case a kindReset was lost.

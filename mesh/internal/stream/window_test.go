@@ -187,32 +187,19 @@ func TestStreamRecovers(t *testing.T) {
 	}
 }
 
-// TestOlderPeers checks the limits that older releases rely on.
-func TestOlderPeers(t *testing.T) {
-	for name, old := range map[string]func(*route){
-		"receiver": func(r *route) { // ignores requests for a larger window
-			r.there.edit = func(f *frame) bool {
-				if f.kind == kindProbe {
-					f.seq = 0
-				}
-				return true
-			}
-		},
-		"relay": func(r *route) { r.sender.cfg.OldRelay = func(peer.Name) bool { return true } },
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				r := newRoute(t, gigabit, 50*time.Millisecond)
-				old(r)
-				c := r.flood(t)
-				time.Sleep(time.Second)
-				require.InEpsilon(t, baseFlight/0.05, r.rate(time.Second), 0.15)
-				r.sender.mu.Lock()
-				defer r.sender.mu.Unlock()
-				require.Equal(t, name == "relay", c.out.wide)
-			})
-		})
-	}
+// A Weave Net relay has short queues, so the data in flight stays limited although the window grows.
+func TestOldRelayLimitsTheRate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRoute(t, gigabit, 50*time.Millisecond)
+		r.sender.cfg.OldRelay = func(peer.Name) bool { return true }
+		c := r.flood(t)
+		time.Sleep(time.Second)
+		require.InEpsilon(t, baseFlight/0.05, r.rate(time.Second), 0.15)
+
+		r.sender.mu.Lock()
+		defer r.sender.mu.Unlock()
+		require.True(t, c.out.wide)
+	})
 }
 
 func TestBudget(t *testing.T) {

@@ -34,8 +34,6 @@ type Profile struct {
 	Fallbacks []peer.Name
 	// Silent are the neighbours whose connections deliver no messages at the moment.
 	Silent []peer.Name
-	// Detours is true if the peer routes messages around silent connections.
-	Detours bool
 	// Sparse is true if the peer needs no connection to each peer that it exchanges frames with.
 	Sparse bool
 	// Advertised is true if other peers should dial Addrs[0], wherever they see the peer's connections.
@@ -48,7 +46,7 @@ type Profile struct {
 	CutOff bool
 }
 
-// Details is an encoded Profile. It is empty for peers that do not support membership. Every peer
+// Details is an encoded Profile. It is empty for Weave Net peers. Every peer
 // stores the details of all peers but rarely reads them, so they stay encoded.
 type Details string
 
@@ -57,7 +55,7 @@ const (
 	detailsSuspects   = 1 << 1
 	detailsFallbacks  = 1 << 2
 	detailsSilent     = 1 << 3
-	detailsDetours    = 1 << 4
+	detailsDetours    = 1 << 4 // always set, because release 0.9 otherwise plans no detours via this peer
 	detailsSparse     = 1 << 5
 	detailsAdvertised = 1 << 6
 	detailsChannels   = 1 << 7
@@ -69,7 +67,7 @@ const (
 
 // Encode returns the profile in the format of section 14.3 of docs/protocol/weavenet-mesh.md.
 func (p Profile) Encode() Details {
-	b := binary.BigEndian.AppendUint32([]byte{0}, uint32(p.Timeout.Milliseconds()))
+	b := binary.BigEndian.AppendUint32([]byte{detailsDetours}, uint32(p.Timeout.Milliseconds()))
 	b = append(binary.BigEndian.AppendUint16(b, uint16(len(p.Meta))), p.Meta...)
 	b = append(b, byte(len(p.Addrs)))
 	for _, a := range p.Addrs {
@@ -86,9 +84,6 @@ func (p Profile) Encode() Details {
 	for _, s := range p.Suspects {
 		b = binary.BigEndian.AppendUint64(s.Name.AppendBytes(b), uint64(s.UID))
 		b = binary.BigEndian.AppendUint64(b, s.Version)
-	}
-	if p.Detours {
-		b[0] |= detailsDetours
 	}
 	if p.Sparse {
 		b[0] |= detailsSparse
@@ -146,9 +141,9 @@ func (d Details) Left() bool { return d.has(detailsLeft) }
 // Sparse returns Profile.Sparse.
 func (d Details) Sparse() bool { return d.has(detailsSparse) }
 
-// SupportsPAKE reports whether the peer is known to support the PAKE. That holds for every peer that can take
-// part in a sparse mesh, or publishes a filter.
-func (d Details) SupportsPAKE() bool { return d.has(detailsSparse | detailsChannels) }
+// SupportsPAKE reports whether the peer is known to support the PAKE. Only Weave Net does not, and it
+// publishes no details.
+func (d Details) SupportsPAKE() bool { return d != "" }
 
 // Leaf returns Profile.Leaf.
 func (d Details) Leaf() bool {
@@ -202,7 +197,10 @@ func (d Details) decode(p *Profile) (t tail, ok bool) {
 		return tail{}, false
 	}
 	if p != nil {
-		p.Left, p.Detours, p.Sparse, p.Timeout, p.Meta = d.Left(), flags&detailsDetours != 0, d.Sparse(), timeout, meta
+		p.Left = d.Left()
+		p.Sparse = d.Sparse()
+		p.Timeout = timeout
+		p.Meta = meta
 		p.Advertised = d.has(detailsAdvertised)
 	}
 	for range addrs {
@@ -278,14 +276,14 @@ func (r *fieldReader) names(present bool, limit uint64) (names []peer.Name) {
 // HasDetails reports whether the entry has the details that belong to its version.
 func (e *Entry) HasDetails() bool { return e.Details != "" && !e.Inherited }
 
-// inherit keeps the last known details when an older peer has relayed e without them.
+// inherit keeps the last known details when Weave Net has relayed e without them.
 func (e *Entry) inherit(old *Entry) {
 	if e.Details == "" && old.Details != "" && e.UID == old.UID {
 		e.Details, e.Inherited = old.Details, true
 	}
 }
 
-// Introduce adds the details from a handshake to an entry that only older peers have relayed so far.
+// Introduce adds the details from a handshake to an entry that only Weave Net peers have relayed so far.
 func (t *Topology) Introduce(name peer.Name, uid peer.UID, details Details) {
 	old := t.lookup(name)
 	if details == "" || old == nil || old.UID != uid || old.Details != "" {

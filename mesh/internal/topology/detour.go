@@ -9,14 +9,14 @@ import (
 
 // Messages are routed around the connections that either end lists in Profile.Silent.
 //
-// Messages have no TTL, and an older peer forwards them along the shortest path whether it is silent
-// or not. The two kinds of peers must therefore never hand a message back and forth. See section 5 of
-// docs/protocol/failover.md.
+// Messages have no TTL, and Weave Net forwards them along the shortest path whether it is silent
+// or not. The two kinds of peers must therefore never hand a message back and forth. Any peer without
+// current details may run Weave Net. See section 5 of docs/protocol/failover.md.
 
 // silentEdges returns the connections that are listed as silent, in both directions.
 func (g *Graph) silentEdges() map[pair]bool {
 	silent := g.pairs(func(e *Entry) []peer.Name {
-		if !e.detours() {
+		if !e.HasDetails() {
 			return nil
 		}
 		return e.Details.Profile().Silent
@@ -27,29 +27,26 @@ func (g *Graph) silentEdges() map[pair]bool {
 	return silent
 }
 
-// detours reports whether a peer is known to route messages around silent connections.
-func (e *Entry) detours() bool { return e.HasDetails() && e.Details[0]&detailsDetours != 0 }
-
 // messageHops returns the next hop of unicasts to each peer.
 //
-// A detour has no silent connection, and an older peer may only be its last relay, which delivers the
+// A detour has no silent connection, and a Weave Net peer may only be its last relay, which delivers the
 // message directly. The rest of a detour is again a detour, so a message that has entered one arrives.
-// A peer without a detour takes the shortest path, like an older peer.
+// A peer without a detour takes the shortest path, like Weave Net.
 func (g *Graph) messageHops() []number {
 	shortest, silent := g.listed().hop, g.silent()
 	if len(silent) == 0 {
 		return shortest
 	}
-	relays := func(p number) bool { return p == g.self || g.entries[p].detours() }
+	relays := func(p number) bool { return p == g.self || g.entries[p].HasDetails() }
 	t := g.searchWith(func(p, q number) bool { return relays(p) && !silent[pair{p, q}] })
-	var older []number
+	var legacy []number
 	for p, dist := range t.dist {
 		if dist > 0 && !relays(number(p)) {
-			older = append(older, number(p))
+			legacy = append(legacy, number(p))
 		}
 	}
-	slices.SortStableFunc(older, func(p, q number) int { return int(t.dist[p] - t.dist[q]) })
-	for _, p := range older {
+	slices.SortStableFunc(legacy, func(p, q number) int { return int(t.dist[p] - t.dist[q]) })
+	for _, p := range legacy {
 		for _, q := range g.edges().of(p) {
 			if t.hop[q] == nowhere && q != g.self && !silent[pair{p, q}] {
 				t.hop[q] = t.hop[p]
@@ -68,7 +65,7 @@ func (g *Graph) messageHops() []number {
 // silent connections are avoided only if all peers can do that.
 func (g *Graph) broadcastRoutes() *forest {
 	all, silent := g.edges().adjacency, g.silent()
-	if len(silent) == 0 || slices.ContainsFunc(g.entries, func(e *Entry) bool { return !e.detours() }) {
+	if len(silent) == 0 || slices.ContainsFunc(g.entries, func(e *Entry) bool { return !e.HasDetails() }) {
 		return g.newForest(nil, adjacency{})
 	}
 	return g.newForest(func(p, q number) bool { return !silent[pair{p, q}] }, all)

@@ -10,7 +10,7 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// In random meshes with silent connections and older peers, no unicast loops. If all peers are current,
+// In random meshes with silent connections and Weave Net peers, no unicast loops. Without Weave Net,
 // a unicast avoids the silent connections whenever that is possible, and a broadcast reaches each peer once.
 func TestDetours(t *testing.T) {
 	r, detoured := rand.New(rand.NewPCG(15, 16)), 0
@@ -19,13 +19,15 @@ func TestDetours(t *testing.T) {
 		var edges []edge
 		profiles, silent := map[peer.Name]*Profile{}, map[[2]peer.Name]bool{}
 		for p, size := peer.Name(1), peer.Name(4+r.IntN(8)); p <= size; p++ {
-			profiles[p] = &Profile{Detours: round%2 == 0 || r.IntN(3) > 0}
+			if round%2 == 0 || r.IntN(3) > 0 { // Weave Net has no profile
+				profiles[p] = &Profile{}
+			}
 			for _, q := range names {
 				if q != p-1 && r.IntN(4) > 0 {
 					continue
 				}
 				edges = append(edges, edge{From: p, To: q, Address: "10.0.0.1:6783"}, edge{From: q, To: p, Address: "10.0.0.1:6783"})
-				if profiles[p].Detours && r.IntN(4) == 0 {
+				if profiles[p] != nil && r.IntN(4) == 0 {
 					profiles[p].Silent = append(profiles[p].Silent, q)
 					silent[[2]peer.Name{p, q}], silent[[2]peer.Name{q, p}] = true, true
 				}
@@ -36,7 +38,7 @@ func TestDetours(t *testing.T) {
 		for _, self := range names {
 			topo := topologyOf(t, self, names, edges)
 			for _, e := range topo.Entries() {
-				if profiles[self].Detours { // an older peer ignores the lists
+				if profiles[self] != nil && profiles[e.Name] != nil { // Weave Net ignores the lists
 					topo.Put(&Entry{Name: e.Name, UID: e.UID, Conns: e.Conns, Details: profiles[e.Name].Encode()})
 				}
 			}

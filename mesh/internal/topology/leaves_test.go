@@ -14,7 +14,7 @@ func TestLeafFlagFollowsEveryField(t *testing.T) {
 		p.Leaf = true
 		leaf := p.Encode()
 
-		require.Equal(t, plain+"\x01", leaf, "older peers ignore the last byte")
+		require.Equal(t, plain+"\x01", leaf)
 		require.False(t, plain.Leaf())
 		require.True(t, leaf.Leaf())
 		require.Equal(t, p, leaf.Profile())

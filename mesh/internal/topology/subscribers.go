@@ -9,8 +9,8 @@ import (
 // A subscriber of a channel is a peer whose filter matches that channel. The messages of a channel follow
 // the broadcast trees, but skip the branches that have no subscriber.
 
-// Channels returns the filter of a peer. The result is empty, and so matches everything, if the peer is
-// older or if its filter may be out of date. That is also the case until the peer's connections are known,
+// Channels returns the filter of a peer. The result is empty, and so matches everything, if the peer runs
+// Weave Net or if its filter may be out of date. That is also the case until the peer's connections are known,
 // because subscribers may lie behind it. e may be nil.
 func (e *Entry) Channels() ChannelFilter {
 	if e == nil || e.Conns == "" || !e.HasDetails() {

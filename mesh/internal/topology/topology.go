@@ -36,7 +36,7 @@ type Topology struct {
 	digest   uint64
 	detailed int  // the number of entries for which HasDetails holds
 	unlisted int  // the number of entries without connections
-	older    int  // the number of other entries without Profile.Sparse
+	fullMesh int  // the number of other entries without Profile.Sparse
 	changed  bool // since the last Rebuild
 
 	quota     quota
@@ -119,8 +119,8 @@ func (t *Topology) Graph() *Graph { return t.graph }
 // that more peers may lie behind it.
 func (t *Topology) Incomplete() bool { return t.unlisted > 0 }
 
-// HasOlderPeers reports whether some peer cannot take part in a sparse mesh.
-func (t *Topology) HasOlderPeers() bool { return t.older > 0 }
+// HasFullMeshPeers reports whether some peer cannot take part in a sparse mesh.
+func (t *Topology) HasFullMeshPeers() bool { return t.fullMesh > 0 }
 
 // Stale reports whether the topology has changed since the last Rebuild.
 func (t *Topology) Stale() bool { return t.changed }
@@ -200,7 +200,7 @@ func (t *Topology) count(e *Entry, n int) {
 	if e.Conns == "" {
 		t.unlisted += n
 	} else if !e.Details.Sparse() {
-		t.older += n
+		t.fullMesh += n
 	}
 }
 

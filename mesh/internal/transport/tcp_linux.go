@@ -58,7 +58,7 @@ const maxSegment = 536
 // If a router on the path has a small MTU and its ICMP errors are lost, TCP stalls forever at the
 // first full-sized segment. Linux can probe for the MTU, but only if a system-wide setting enables it.
 // Gossip needs little bandwidth, so it simply uses segments that fit any path. The limit is announced
-// in the SYN, so it covers both directions even if the other end runs an older version.
+// in the SYN, so it covers both directions even if the other end runs Weave Net.
 func ClampMSS(raw syscall.RawConn) (err error) {
 	controlErr := raw.Control(func(fd uintptr) {
 		err = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, syscall.TCP_MAXSEG, maxSegment)

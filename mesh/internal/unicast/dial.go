@@ -117,5 +117,5 @@ func (d *dial) stream() *stream.Conn {
 }
 
 // declined reports whether a finished attempt found that the peer accepts only plain messages, because
-// it is older, has not joined the channel or has too many streams.
+// it runs Weave Net, has not joined the channel or has too many streams.
 func (d *dial) declined() bool { return d.err != nil && !errors.Is(d.err, gossip.ErrUnreachable) }

@@ -8,8 +8,7 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// HasReceiver reports whether a peer has a Receiver for the channel. It opens a stream and sends nothing,
-// which works with every release that has streams.
+// HasReceiver reports whether a peer has a Receiver for the channel. It opens a stream and sends nothing.
 func (s *Sender) HasReceiver(ctx context.Context, to peer.Name) (bool, error) {
 	conn, err := s.cfg.Mux.Dial(ctx, to, service(s.cfg.Channel))
 	switch {

@@ -1,7 +1,7 @@
 // Package unicast adds flow control to the unicasts of a gossip channel.
 //
 // Weave Net's unicast message has no acknowledgement, so a sender can overrun a relay or the receiver.
-// A [Sender] uses that message only for light traffic and for older peers. It moves sustained traffic
+// A [Sender] uses that message only for light traffic and for Weave Net peers. It moves sustained traffic
 // to a stream, which a [Receiver] reads no faster than the channel's receiver handles the messages.
 package unicast
 
@@ -28,7 +28,7 @@ const (
 	plainBytes    = 32 << 10
 
 	// dialPatience is how long messages are held for a peer that is not known to support streams. It is
-	// below the timeouts of typical requests, which must keep working with older peers.
+	// below the timeouts of typical requests, which must keep working with Weave Net peers.
 	dialPatience = time.Second
 	// redialInterval is how often such a peer is tried again. It may only have been overloaded.
 	redialInterval = 10 * time.Second

@@ -60,9 +60,9 @@ const (
 // maxEntryHead is the maximum size of an encoded entry without its nickname, connections and details.
 const maxEntryHead = peer.NameSize + 8 + 3*binary.MaxVarintLen64 + 1 + 2 + 2 + 1
 
-// AppendEntry appends an entry in the form of DeltaEntries. details tells whether the receiver
-// supports them. Unless patch is nil, it takes the place of the connection list.
-func AppendEntry(b []byte, e *topology.Entry, details bool, patch *topology.Patch) []byte {
+// AppendEntry appends an entry in the form of DeltaEntries. Unless patch is nil, it takes the place of
+// the connection list.
+func AppendEntry(b []byte, e *topology.Entry, patch *topology.Patch) []byte {
 	b = e.Name.AppendBytes(b)
 	b = binary.BigEndian.AppendUint64(b, uint64(e.UID))
 	b = binary.AppendUvarint(b, e.Version)
@@ -73,7 +73,7 @@ func AppendEntry(b []byte, e *topology.Entry, details bool, patch *topology.Patc
 	if e.Port != 0 {
 		flags |= entryHasPort
 	}
-	if details && e.HasDetails() {
+	if e.HasDetails() {
 		flags |= entryHasDetails
 	}
 	if patch != nil {
@@ -271,15 +271,15 @@ func namesMessage(kind byte, names []peer.Name) []byte {
 
 // AppendDelta appends one DeltaEntries message to b and returns the entries that did not fit. bases
 // holds the base of each entry, or is nil if no entry may be sent as a patch.
-func AppendDelta(b []byte, entries []*topology.Entry, details bool, bases []topology.ConnList) (msg []byte, rest []*topology.Entry) {
+func AppendDelta(b []byte, entries []*topology.Entry, bases []topology.ConnList) (msg []byte, rest []*topology.Entry) {
 	n, size := fitting(entries, func(e *topology.Entry) int { return maxEntryHead + len(e.Nickname) + len(e.Conns) + len(e.Details) })
 	b = append(slices.Grow(b, 2+size), TagDelta, DeltaEntries)
 	var patch topology.Patch
 	for i, e := range entries[:n] {
 		if bases != nil && patch.Diff(bases[i], e.Conns) {
-			b = AppendEntry(b, e, details, &patch)
+			b = AppendEntry(b, e, &patch)
 		} else {
-			b = AppendEntry(b, e, details, nil)
+			b = AppendEntry(b, e, nil)
 		}
 	}
 	return b, entries[n:]

@@ -32,12 +32,14 @@ const (
 	// keyDelta is an extension: its value is the version of topology deltas that the sender supports.
 	keyDelta     = "OverweaveDelta"
 	deltaVersion = "1"
-	// keyPatch is an extension: the sender accepts patches in place of connection lists.
-	keyPatch     = "OverweavePatch"
-	patchVersion = "1"
-	// keyDigest is an extension: the sender responds to DeltaOffer.
-	keyDigest     = "OverweaveDigest"
-	digestVersion = "1"
+	// Release 0.9 tests each of these extensions separately, so they are still sent. A receiver assumes patches,
+	// digests and streams from keyDelta, and also fast failover and stop notices if the sender offers overlays.
+	keyPatch       = "OverweavePatch"
+	keyDigest      = "OverweaveDigest"
+	keyStream      = "OverweaveStream"
+	keyFailover    = "OverweaveFailover"
+	keyRestart     = "OverweaveRestart"
+	impliedVersion = "1"
 	// keyRenumber is an extension: the sender has not joined yet, and accepts another short ID in the verdict.
 	keyRenumber     = "OverweaveRenumber"
 	renumberVersion = "1"
@@ -45,26 +47,17 @@ const (
 	// does not report a probe as a refused connection.
 	keyRefusal     = "OverweaveRefusal"
 	refusalVersion = "1"
-	// keyStream is an extension: its value is the version of streams that the sender supports.
-	keyStream     = "OverweaveStream"
-	streamVersion = "1"
 	// keyCipher is an extension: the cipher that the sender prefers for the messages after the features.
 	keyCipher = "OverweaveCipher"
 	cipherGCM = "aes-256-gcm"
 	// keyPort is an extension: the TCP port on which the sender listens.
 	keyPort = "OverweavePort"
-	// keyFailover is an extension: its value is the version of fast failover that the sender supports.
-	keyFailover     = "OverweaveFailover"
-	failoverVersion = "1"
-	// keyRestart is an extension: its value is the version of stop notices that the sender supports.
-	keyRestart     = "OverweaveRestart"
-	restartVersion = "1"
 	// keyReplaces is an extension: the UID of a stalled connection that this connection supersedes.
 	keyReplaces = "OverweaveReplaces"
 	// keySince is an extension: "started,joined" in Unix nanoseconds, which ranks peers that have the
-	// same name. It also announces that the sender will send DeltaVerdict.
+	// same name.
 	keySince = "OverweaveSince"
-	// keyMember is an extension: the sender supports membership, and the value holds its details.
+	// keyMember is an extension: the sender's details, as in its topology entry.
 	keyMember = "OverweaveMember"
 	// keyCluster is an extension: the ID of the sender's cluster. The sender accepts GoodbyeCluster in place of
 	// the verdict.
@@ -89,22 +82,17 @@ type Features struct {
 	Overlays   string // the overlays that the sender offers, if any
 	BPDUs      bool   // the sender forwards spanning tree frames; set only for sending
 	// CheckOnly makes the receiver close the connection after the handshake. The sender announces a special
-	// kind of peer name, which Weave Net and older releases refuse as unknown. It is set only for sending.
+	// kind of peer name, which Weave Net refuses as unknown. It is set only for sending.
 	CheckOnly bool
-	Delta     bool
-	Patches   bool
-	Digests   bool
+	Delta     bool // the sender is not Weave Net, and supports all extensions that need no value
 	Renumber  bool
-	Refusals  bool
-	Streams   bool
+	Refusals  bool // see IsOutdated
 	GCM       bool
 	Port      uint16
-	Failover  bool
-	Restarts  bool
 	Level     uint16            // 0 if the sender announces no protocol level
 	Cluster   string            // empty if the sender connects to peers of any cluster
 	Replaces  uint64            // 0 if the connection replaces no other
-	Details   topology.Details  // empty if the sender does not support membership
+	Details   topology.Details  // empty for Weave Net
 	Raw       map[string]string // the map as received; nil when sending
 
 	// Started and Joined are as in identity.Instance. Started is 0 if they are not announced.
@@ -137,32 +125,24 @@ func (f *Features) encode(version int) map[string]string {
 	if f.BPDUs {
 		m[overlay.BPDUFeatureKey] = "1"
 	}
-	if f.Streams {
-		m[keyStream] = streamVersion
-	}
 	if f.GCM {
 		m[keyCipher] = cipherGCM
 	}
 	if f.Delta {
 		m[keyDelta] = deltaVersion
+		m[keyPatch] = impliedVersion
+		m[keyDigest] = impliedVersion
+		m[keyStream] = impliedVersion
 	}
-	if f.Patches {
-		m[keyPatch] = patchVersion
-	}
-	if f.Digests {
-		m[keyDigest] = digestVersion
+	if f.Delta && f.Overlays != "" {
+		m[keyFailover] = impliedVersion
+		m[keyRestart] = impliedVersion
 	}
 	if f.Renumber {
 		m[keyRenumber] = renumberVersion
 	}
 	if f.Refusals {
 		m[keyRefusal] = refusalVersion
-	}
-	if f.Failover {
-		m[keyFailover] = failoverVersion
-	}
-	if f.Restarts {
-		m[keyRestart] = restartVersion
 	}
 	if f.Replaces != 0 {
 		m[keyReplaces] = strconv.FormatUint(f.Replaces, 10)
@@ -234,15 +214,10 @@ func (f *Features) parseOptional(m map[string]string) (err error) {
 	}
 	f.Overlays = m[overlay.FeatureKey]
 	f.Cluster = m[keyCluster]
-	f.Streams = m[keyStream] == streamVersion
 	f.GCM = m[keyCipher] == cipherGCM
 	f.Delta = m[keyDelta] == deltaVersion
-	f.Patches = m[keyPatch] == patchVersion
-	f.Digests = m[keyDigest] == digestVersion
 	f.Renumber = m[keyRenumber] == renumberVersion
 	f.Refusals = m[keyRefusal] == refusalVersion
-	f.Failover = m[keyFailover] == failoverVersion
-	f.Restarts = m[keyRestart] == restartVersion
 	if uid, err := strconv.ParseUint(m[keyReplaces], 10, 64); err == nil {
 		f.Replaces = uid
 	}

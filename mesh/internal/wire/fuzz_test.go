@@ -40,10 +40,10 @@ func FuzzDecodeUpdate(f *testing.F) {
 func FuzzParseEntries(f *testing.F) {
 	e := &topology.Entry{Name: 7, UID: 8, Version: 9, Nickname: "n", ShortID: 3, HasShortID: true, Port: 6783,
 		Conns: topology.ConnList(topology.AppendConn(nil, topology.Conn{Remote: 5, Address: textAddress(f, "x")}))}
-	f.Add(AppendEntry(nil, e, false, nil))
+	f.Add(AppendEntry(nil, e, nil))
 	base, next := listing(1, 2, 3, 4, 5, 6, 7, 9), listing(2, 2, 3, 5, 6, 7, 8, 9)
 	f.Add(patched(base, next))
-	f.Add(AppendEntry(nil, &topology.Entry{Name: 1, Details: topology.Profile{Meta: "m"}.Encode()}, true, nil))
+	f.Add(AppendEntry(nil, &topology.Entry{Name: 1, Details: topology.Profile{Meta: "m"}.Encode()}, nil))
 	f.Add(appendStamp(nil, e))
 	f.Add(WantMessage([]peer.Name{1, 2})[2:])
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -26,14 +26,14 @@ func knowing(e *topology.Entry) func(peer.Name) *topology.Entry {
 
 // patched encodes next for a neighbour that has base.
 func patched(base, next *topology.Entry) []byte {
-	msg, _ := AppendDelta(nil, []*topology.Entry{next}, false, []topology.ConnList{base.Conns})
+	msg, _ := AppendDelta(nil, []*topology.Entry{next}, []topology.ConnList{base.Conns})
 	return msg[2:]
 }
 
 func TestPatch(t *testing.T) {
 	base, next := listing(1, 1, 2, 3, 4, 5, 6, 7), listing(5, 1, 3, 4, 5, 6, 7, 8, 9)
 	msg := patched(base, next)
-	require.Less(t, len(msg), len(AppendEntry(nil, next, false, nil)))
+	require.Less(t, len(msg), len(AppendEntry(nil, next, nil)))
 	for name, test := range map[string]struct {
 		have *topology.Entry
 		want Entries

@@ -30,7 +30,7 @@ func TestLongestEntryFits(t *testing.T) {
 	var sizes []int
 	for rest := many; len(rest) > 0; {
 		var msg []byte
-		msg, rest = AppendDelta(nil, rest, true, nil)
+		msg, rest = AppendDelta(nil, rest, nil)
 		sizes = append(sizes, len(msg))
 	}
 	for rest := many; len(rest) > 0; {
@@ -182,7 +182,7 @@ func decodeEntries(b []byte) ([]*topology.Entry, error) {
 
 func appendEntries(entries []*topology.Entry) (b []byte) {
 	for _, e := range entries {
-		b = AppendEntry(b, e, true, nil)
+		b = AppendEntry(b, e, nil)
 	}
 	return b
 }

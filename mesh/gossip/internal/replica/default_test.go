@@ -91,8 +91,8 @@ func TestRandomDefaults(t *testing.T) {
 	}
 }
 
-// The vector is also listed in docs/protocol/gossip-map.md. Peers that predate defaults must be able to
-// decode it, and must rank it last by the general order alone.
+// The vector is also listed in docs/protocol/gossip-map.md. A default needs no format of its own, and
+// ranks last by the general order alone.
 func TestDefaultIsAnOrdinaryValue(t *testing.T) {
 	r := newReplica(1)
 	writeDefault(t, r, "k", "v", epoch)

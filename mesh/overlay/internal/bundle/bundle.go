@@ -25,7 +25,7 @@ const (
 	ControlTag = 7
 	// TagFilter marks a message of package floodfilter. Package detour has the lower tags, and package table the next.
 	TagFilter = 3
-	// ownIndex takes the place of a link's index in the messages of those packages. Older peers ignore it.
+	// ownIndex takes the place of a link's index in the messages of those packages. Weave Net ignores it.
 	ownIndex = 255
 	maxLinks = ownIndex // the index in a control message has one byte
 )

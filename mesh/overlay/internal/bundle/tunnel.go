@@ -48,15 +48,7 @@ func (b *Bundle) fullMeshInterval(index int, busy bool) time.Duration {
 
 // watcherInterval is IdleInterval for the link that [watcher] returns.
 func (b *Bundle) watcherInterval() time.Duration {
-	tables := b.cfg.Tables.Load()
-
-	// A resting tunnel would learn of an older neighbour only at its next probe.
-	if !tables.AllWarn() {
-		b.WakeTunnel()
-		return 0
-	}
-
-	if tables.IsPartner(b.cfg.Remote) {
+	if b.cfg.Tables.Load().IsPartner(b.cfg.Remote) {
 		return table.PartnerHeartbeat
 	}
 	return 0

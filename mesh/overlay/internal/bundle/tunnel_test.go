@@ -155,18 +155,15 @@ func TestCongestedLineCarriesNoWarnings(t *testing.T) {
 	})
 }
 
-func TestNoRestBesideOlderRelease(t *testing.T) {
+// A neighbour that could not prepare its end of the tunnel probes nobody quickly.
+func TestNeighbourWithoutTunnelIsNoPartner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := connect(t, 1)[0]
-		older := addNeighbour(t, n.cfg.Tables, 9)
-		wakes := n.tunnel.wakes.Load()
-		n.IdleInterval(sleeve, false)
-		require.Greater(t, n.tunnel.wakes.Load(), wakes)
-		require.False(t, n.rests())
+		tables := table.NewSet(1, func() {})
+		without, with := addNeighbour(t, tables, 2), addNeighbour(t, tables, 3)
+		with.receiveWarning(nil)
 
-		older.Close()
-		time.Sleep(table.AwakeTime)
-		require.True(t, n.rests())
+		require.Zero(t, without.IdleInterval(sleeve, false))
+		require.Equal(t, table.PartnerHeartbeat, with.IdleInterval(sleeve, false))
 	})
 }
 

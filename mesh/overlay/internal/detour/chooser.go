@@ -308,7 +308,7 @@ func (c *chooser) continueTrial(now time.Time, s situation) orders {
 }
 
 // haveReported reports whether the relays of a trial have reported since it began. A relay in use that has
-// never reported, because it runs an older version, is judged by its first link.
+// never reported, because it runs Weave Net, is judged by its first link.
 func (c *chooser) haveReported(t *trial) bool {
 	if r := c.reports[t.current]; r != nil && r.Base > 0 && r.received.Before(t.began) {
 		return false

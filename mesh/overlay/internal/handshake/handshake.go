@@ -35,7 +35,7 @@ const (
 	flagDirect
 	flagKernel
 	flagSparse
-	flagBothKernels
+	flagBothKernels // always set, because release 0.9 otherwise withholds its kernel flag
 )
 
 const (
@@ -57,19 +57,15 @@ type Hello struct {
 	AllowDirect bool
 	Kernel      bool // the sender reaches the first relay through a kernel tunnel
 	Sparse      bool // the sender's mesh is sparse
-	// BothKernels is true if the sender keeps a session in a full mesh although both ends have set
-	// Kernel. Releases up to 0.5 end such a session.
-	BothKernels bool
 
 	// Tunnel is the sender's address for a kernel tunnel, with the port of its mesh. It may be zero.
 	Tunnel netip.AddrPort
 }
 
 func (h Hello) encode(public []byte) []byte {
-	var flags byte
+	flags := byte(flagBothKernels)
 	for flag, set := range map[byte]bool{
 		flagEncrypted: h.Encrypted, flagDirect: h.AllowDirect, flagKernel: h.Kernel, flagSparse: h.Sparse,
-		flagBothKernels: h.BothKernels,
 	} {
 		if set {
 			flags |= flag
@@ -94,7 +90,7 @@ func parseHello(b []byte) (h Hello, public []byte, err error) {
 		return h, nil, errMalformed
 	}
 	h = Hello{
-		Sparse: b[0]&flagSparse != 0, BothKernels: b[0]&flagBothKernels != 0, Overlays: strings.Fields(string(b[fixed:end])),
+		Sparse: b[0]&flagSparse != 0, Overlays: strings.Fields(string(b[fixed:end])),
 		Encrypted: b[0]&flagEncrypted != 0, AllowDirect: b[0]&flagDirect != 0, Kernel: b[0]&flagKernel != 0,
 	}
 	if rest := b[end:]; len(rest) >= addrLen {

@@ -81,3 +81,8 @@ func FuzzStream(f *testing.F) {
 		}
 	})
 }
+
+// Release 0.9 withholds its kernel flag from a peer that does not set bit 4.
+func TestHelloAlwaysHasBit4(t *testing.T) {
+	require.EqualValues(t, 1<<4, Hello{}.encode(make([]byte, keyLen))[0])
+}

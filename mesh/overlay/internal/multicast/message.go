@@ -220,5 +220,5 @@ func (m MAC) snooped() bool {
 }
 
 // solicitedNode reports whether m carries neighbour solicitations (RFC 4291, 2.7.1). These groups are
-// announced for earlier releases, but never pruned: many firewalls drop MLD, and unicast must work anyway.
+// announced like other groups, but never pruned: many firewalls drop MLD, and unicast must work anyway.
 func (m MAC) solicitedNode() bool { return m[0] == 0x33 && m[1] == 0x33 && m[2] == 0xff }

@@ -31,17 +31,16 @@ const (
 // A link is a session's link together with the stream that controls it.
 type link[F any] struct {
 	*table.Link
-	session     *session[F]
-	stream      *handshake.Stream
-	overlay     string
-	encrypted   bool
-	failedLink  bool // see session.hasFailedLink
-	sealsOnly   bool // the peer has opened the session only to encrypt its relayed frames
-	onDemand    bool // both ends know that the mesh is sparse, or that one of them is a leaf
-	metered     bool // one of the ends is a leaf
-	bothKernels bool // the peer keeps the session if both ends announce a kernel tunnel
-	tunnel      tunnel
-	interval    atomic.Int64 // the result of idleInterval
+	session    *session[F]
+	stream     *handshake.Stream
+	overlay    string
+	encrypted  bool
+	failedLink bool // see session.hasFailedLink
+	sealsOnly  bool // the peer has opened the session only to encrypt its relayed frames
+	onDemand   bool // both ends know that the mesh is sparse, or that one of them is a leaf
+	metered    bool // one of the ends is a leaf
+	tunnel     tunnel
+	interval   atomic.Int64 // the result of idleInterval
 
 	// A kernel datapath does not pass envelopes to the switch, so they are sent only while both peers
 	// reach the relay in user space.
@@ -80,8 +79,8 @@ func (s *session[F]) handshake(ctx context.Context, conn net.Conn, outbound bool
 	l.metered = tables.Metered(s.remote)
 	own := handshake.Hello{
 		Overlays: s.cfg.Overlays, Encrypted: l.encrypted, AllowDirect: s.cfg.AllowDirect && !l.failedLink,
-		Sparse: tables.Sparse() || l.metered, Tunnel: s.tunnelAddr(tables), BothKernels: true,
-		// In a full mesh, announceKernel sends this flag once the peer's version is known.
+		Sparse: tables.Sparse() || l.metered, Tunnel: s.tunnelAddr(tables),
+		// The flag in the hello only serves to refuse a useless session in a sparse mesh. Otherwise announceKernel sends it.
 		Kernel: tables.Sparse() && tables.OnDemand(s.remote) && tables.RoutedLink(s.remote).InKernel(),
 	}
 	r, err := l.stream.Exchange(own, tables.Self, s.remote, outbound)
@@ -96,7 +95,8 @@ func (s *session[F]) handshake(ctx context.Context, conn net.Conn, outbound bool
 	default:
 		return nil, errNoDiscovery
 	}
-	l.overlay, l.announced, l.bothKernels = r.Overlay, own.Kernel, l.onDemand || r.Remote.BothKernels
+	l.overlay = r.Overlay
+	l.announced = own.Kernel
 	l.sealsOnly = !direct && !outbound
 	l.remoteKernel.Store(r.Remote.Kernel)
 	l.announceKernel(tables) // precedes the link's hello, after which the peer may send envelopes
@@ -134,15 +134,12 @@ func (l *link[F]) discard() {
 func (l *link[F]) canRelay() bool { return !l.localKernel.Load() && !l.remoteKernel.Load() }
 
 // announceKernel tells the peer whether this host reaches the relay through a kernel tunnel.
-//
-// An older peer stops searching for a direct path if both ends announce a tunnel. It sends no
-// envelopes anyway while it has a tunnel itself, so the flag is withheld during that time.
 func (l *link[F]) announceKernel(tables *table.Snapshot) {
 	kernel := tables.RoutedLink(l.session.remote).InKernel()
 	l.localKernel.Store(kernel)
-	if flag := kernel && (l.bothKernels || !l.remoteKernel.Load()); flag != l.announced {
-		l.announced = flag
-		_ = l.stream.SendKernel(flag) // an error ends the stream
+	if kernel != l.announced {
+		l.announced = kernel
+		_ = l.stream.SendKernel(kernel) // an error ends the stream
 	}
 }
 

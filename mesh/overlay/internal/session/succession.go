@@ -38,7 +38,7 @@ func (n *succession[F]) advance(s *session[F], tables *table.Snapshot) {
 		n.routed, n.next = now, now.Add(settleTime)
 	}
 
-	// A peer of release 0.8 or earlier has already retired its link when it dials.
+	// A peer that dials may already have retired its link, and then has no path until we answer.
 	due := !now.Before(n.next) || len(s.incoming) > 0
 	if !due || n.result != nil {
 		return

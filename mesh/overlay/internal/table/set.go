@@ -88,7 +88,7 @@ type Connection struct {
 	Lossy         bool // the current link loses many probes
 	SetsUpKernel  bool // a kernel link that is preferred to Best has reported neither success nor failure yet
 	BPDUs         bool // the peer forwards spanning tree frames
-	Warns         bool // the peer sends and handles [TagWarning]
+	Warns         bool // the peer's end has a tunnel, so it sends and needs [TagWarning]
 
 	Filter *floodfilter.Filter // as the peer has announced it; see [Snapshot.Filter]
 }

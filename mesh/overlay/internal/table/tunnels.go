@@ -10,7 +10,7 @@ import (
 )
 
 // TagWarning marks the message that names a peer whose answers are overdue. Without a name, the message only
-// announces the support for warnings. See section 8 of docs/protocol/failover.md.
+// announces that the sender's end of the connection has a tunnel. See section 8 of docs/protocol/failover.md.
 const TagWarning = 4
 
 // warningBurst is the number of peers about which a host may warn at once. If more peers fall silent, the
@@ -34,20 +34,6 @@ func (w *warningLimit) allow() bool {
 // HasTunnel reports whether one of the connection's links is a kernel tunnel.
 func (c *Connection) HasTunnel() bool {
 	return slices.ContainsFunc(c.Paths, func(p Path) bool { return p.Handle.InKernel() })
-}
-
-// AllWarn reports whether all neighbours that probe a working tunnel quickly also send warnings. A neighbour of
-// release 0.8 or older notices a dead peer within a second, and expects the same of every possible relay.
-func (s *Snapshot) AllWarn() bool {
-	works := func(p Path) bool { return p.Handle.InKernel() && p.State.Works() }
-
-	for name, c := range s.connections {
-		hasFastFailover := c.Tell != nil
-		if hasFastFailover && !c.Warns && !s.OnDemand(name) && slices.ContainsFunc(c.Paths, works) {
-			return false
-		}
-	}
-	return true
 }
 
 // PartnerHeartbeat is the probe interval for the neighbours for which [Snapshot.IsPartner] holds. It is the heartbeat
