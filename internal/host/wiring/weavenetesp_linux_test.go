@@ -53,7 +53,7 @@ func TestEncryptionOfWeaveNetIsRemoved(t *testing.T) {
 	}{
 		{name: "killed", policy: true, associations: []int{ofIKE, manual}},
 		{name: "stopped after an earlier crash", associations: []int{ofIKE, manual}},
-		{name: "replaced by an earlier release", previous: ModeBridged, policy: true, associations: []int{ofIKE, manual}, tunnels: []uint16{7784}},
+		{name: "replaced by an earlier run", previous: ModeBridged, policy: true, associations: []int{ofIKE, manual}, tunnels: []uint16{7784}},
 		{name: "no sign of Weave Net", previous: ModeBridged, associations: []int{weaveIn, weaveOut, ofIKE, manual}, tunnels: []uint16{7784}},
 	} {
 		host, err := labtest.New(t).Host("host")
