@@ -144,7 +144,7 @@ func (r *Registry) Status() Status {
 	for _, m := range r.cluster.bus.Members() {
 		var p struct{ Unenforced string } // the part of a peerRecord that is needed
 		if value, known := r.cluster.records.Get(peerKey + m.Name.String()); !known || json.Unmarshal(value, &p) != nil {
-			p.Unenforced = "an earlier release, Weave Net, or no IPv4 address range"
+			p.Unenforced = "Weave Net, or no IPv4 address range"
 		}
 		if p.Unenforced != "" {
 			st.Unenforced = append(st.Unenforced, UnenforcedPeer{m.Name.String(), m.Nickname, p.Unenforced})

@@ -34,8 +34,6 @@ type catalog struct {
 	reserved []netip.Prefix  // the virtual addresses
 	external []netip.Prefix  // see Registry.Reserve
 	changed  chan struct{}   // closed and replaced when a hold may have ended
-
-	unreported bool // see judge; guarded by mu
 }
 
 // applied returns the table, but waits for a change in progress, so that Config.OnNetworks reports a
@@ -97,23 +95,12 @@ func (c *catalog) merge(n news) {
 	}
 }
 
-// setUnreported says whether some peers do not report their members.
-func (c *catalog) setUnreported(unreported bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-
-	if c.unreported != unreported {
-		c.unreported = unreported
-		c.rebuild()
-	}
-}
-
 // rebuild derives the table from the state. The caller holds mu.
 func (c *catalog) rebuild() {
 	var entries []entry
 	c.store.view(func(s *state) { entries = s.entries() })
 
-	old, table := c.table.Load(), newNetworkTable(entries, c.unreported)
+	old, table := c.table.Load(), newNetworkTable(entries)
 	c.apply(table)
 
 	same := slices.Equal(table.list, old.list) && maps.Equal(table.displaced, old.displaced)
@@ -129,13 +116,6 @@ func (c *catalog) confirm(id string) {
 		c.merge(news{created: []entry{e}})
 		c.republish(id)
 	}
-}
-
-// expectsRemoval reports whether this peer has granted a hold for the removal of a network.
-func (c *catalog) expectsRemoval(id string) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.holds[id].Remove
 }
 
 // knows reports whether a network exists, or whether this peer has granted a hold for it.

@@ -147,6 +147,3 @@ func TestFailedNewLeavesItsChannels(t *testing.T) {
 		startRegistry(t, c)
 	})
 }
-
-// Registry was released as a comparable type, and only such a type can be the key of a map.
-var _ map[network.Registry]bool

@@ -1,7 +1,6 @@
 package network
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"slices"
@@ -20,23 +19,16 @@ import (
 // peers write the same network under a key, so the map's last-writer-wins rule never decides what exists.
 const (
 	networkKey = "network/" // and an ID; the value is an entry
-	keptKey    = "kept/"    // replaces networkKey while there is a removal, because release 0.7 then erases that key
-	removedKey = "removed/" // and an ID; the value is a removalKind
+	keptKey    = "kept/"    // replaces networkKey while the map has a removal that is no evidence
+	removedKey = "removed/" // and an ID; the value is removedByUser
 	peerKey    = "peer/"    // and a peer name; the value is a peerRecord; see also heldPrefix
 	gatewayKey = "gateway/" // likewise, but with only the routes; it outlasts the peer's membership
 )
 
-// A removalKind says how far a removal in the map can be trusted. Earlier releases obey all kinds.
-type removalKind string
-
-const (
-	removedByUser removalKind = "user"
-	// removedOrInferred comes from release 0.7, which also removes networks that merely seem old.
-	removedOrInferred removalKind = "1"
-	// removedByLegacy comes from release 0.6 or earlier, and never expires. Those releases infer
-	// nothing, but repeat all removals that they have seen.
-	removedByLegacy removalKind = ""
-)
+// removedByUser is the only value of a removal that deletes a network. The map can still hold other
+// values, which refused releases have written and release 0.9 replaces. Such a removal may have been
+// inferred from the network's age, so it only puts the network in doubt.
+const removedByUser = "user"
 
 const (
 	// removalTime is how long a removal stays in the map. A peer that misses it announces the network again, and
@@ -66,7 +58,6 @@ type cluster struct {
 	calls    *rpc.Service
 	presence presence.Source
 	synced   chan struct{} // closed after the first synchronization, or syncTimeout
-	mixed    atomic.Bool   // a member has a Registry of release 0.6 or earlier
 
 	open  context.Context // done once the Registry is closed
 	close context.CancelFunc
@@ -129,23 +120,13 @@ func (c *cluster) set(key string, v any) {
 	_ = c.records.Set(key, value, gossip.WhileMember())
 }
 
-// announce writes a network. Earlier releases cannot confirm that they have it, so while they are members, the
-// record outlasts this peer.
+// announce writes a network.
 func (c *cluster) announce(e entry) {
 	key := networkKey + e.ID
 	if _, removed := c.removal(e.ID); removed {
 		key = keptKey + e.ID
 	}
-
-	value, _ := json.Marshal(e) // plain values
-	_ = c.records.Set(key, value, c.lifetime()...)
-}
-
-func (c *cluster) lifetime(options ...gossip.SetOption) []gossip.SetOption {
-	if c.mixed.Load() {
-		return options
-	}
-	return append(options, gossip.WhileMember())
+	c.set(key, e)
 }
 
 // setBriefly is like set for a value that expires.
@@ -162,7 +143,7 @@ func (c *cluster) erase(key string) {
 
 // announceRemoval replaces a network in the map with its removal.
 func (c *cluster) announceRemoval(id string) {
-	_ = c.records.Set(removedKey+id, []byte(removedByUser), c.lifetime(gossip.WithTTL(removalTime))...)
+	c.setBriefly(removedKey+id, removedByUser, removalTime)
 	c.eraseNetwork(id)
 }
 
@@ -171,10 +152,10 @@ func (c *cluster) eraseNetwork(id string) {
 	c.erase(keptKey + id)
 }
 
-// removal returns the removal of a network in the map.
-func (c *cluster) removal(id string) (kind removalKind, exists bool) {
+// removal reports whether the map has a removal of a network, and whether a user has asked for it.
+func (c *cluster) removal(id string) (byUser, exists bool) {
 	value, exists := c.records.Get(removedKey + id)
-	return removalKind(value), exists
+	return string(value) == removedByUser, exists
 }
 
 // isAlone reports whether no other member has a Registry.
@@ -187,11 +168,11 @@ func (c *cluster) isAlone() bool {
 	return true
 }
 
-// leaders returns the first few members that have a Registry of the current format and seem to respond. They
+// leaders returns the first few members that have a Registry and seem to respond. They
 // do the work that one peer can do for all. The list is never empty, because this peer qualifies.
 func (c *cluster) leaders() (names []peer.Name) {
-	for _, m := range c.agreedOrder(c.bus.Members()) {
-		if m.Name == c.self() || c.responds(m.Name) && c.hasRecord(m.Name) && !c.isLegacy(m.Name) {
+	for _, m := range leavesLast(c.bus.Members()) {
+		if m.Name == c.self() || (c.responds(m.Name) && c.hasRecord(m.Name)) {
 			names = append(names, m.Name)
 		}
 		if len(names) == maxLeaders {
@@ -204,19 +185,13 @@ func (c *cluster) leaders() (names []peer.Name) {
 	return names
 }
 
-// agreedOrder ranks members for a role on which all peers must agree. The leaves come last, unless a member
-// runs an earlier release, which does not know who is a leaf. The result may be members itself.
-func (c *cluster) agreedOrder(members []gossip.Member) []gossip.Member {
-	isLeaf := func(m gossip.Member) bool { return m.Leaf }
-	isOlder := func(m gossip.Member) bool { return c.isOlder(m.Name) }
-	if !slices.ContainsFunc(members, isLeaf) || slices.ContainsFunc(members, isOlder) {
+// leavesLast returns the members with the leaves after the other members, and keeps the order
+// otherwise. It does not modify members, but may return that slice itself.
+func leavesLast(members []gossip.Member) []gossip.Member {
+	if !slices.ContainsFunc(members, func(m gossip.Member) bool { return m.Leaf }) {
 		return members
 	}
-	return leavesLast(members)
-}
 
-// leavesLast returns a copy of members in which the leaves follow the other members. It keeps the order otherwise.
-func leavesLast(members []gossip.Member) []gossip.Member {
 	sorted := make([]gossip.Member, 0, len(members))
 	for _, leaf := range []bool{false, true} {
 		for _, m := range members {
@@ -226,18 +201,6 @@ func leavesLast(members []gossip.Member) []gossip.Member {
 		}
 	}
 	return sorted
-}
-
-// isLegacy reports whether a member has a Registry of release 0.6 or earlier.
-func (c *cluster) isLegacy(name peer.Name) bool {
-	value, known := c.records.Get(peerKey + name.String())
-	return known && !bytes.HasPrefix(value, []byte(formatPrefix))
-}
-
-// isOlder reports whether a member has a Registry of release 0.7 or earlier.
-func (c *cluster) isOlder(name peer.Name) bool {
-	value, known := c.records.Get(peerKey + name.String())
-	return known && !bytes.HasPrefix(value, []byte(formatPrefix+`"`+runPrefix))
 }
 
 // responds reports whether a call to a peer is likely to get a response.

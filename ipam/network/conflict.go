@@ -13,9 +13,8 @@ type verdict struct {
 	displaced map[string]Network // by ID: the network that the members could reach unless they are cut off
 }
 
-// judge returns the verdict on some networks. unreported means that some peers do not report their
-// members, so that any network may be in use.
-func judge(clashing []entry, unreported bool) verdict {
+// judge returns the verdict on some networks.
+func judge(clashing []entry) verdict {
 	v := verdict{yielded: map[string]Network{}, displaced: map[string]Network{}}
 	ranked := slices.SortedFunc(slices.Values(clashing), byPrecedence)
 
@@ -30,7 +29,7 @@ func judge(clashing []entry, unreported bool) verdict {
 			}
 		}
 
-		winner := slices.IndexFunc(active, func(other entry) bool { return e.yieldsTo(other, unreported) })
+		winner := slices.IndexFunc(active, e.yieldsTo)
 		if winner >= 0 {
 			v.yielded[e.ID] = active[winner].Network
 			continue
@@ -47,14 +46,14 @@ func judge(clashing []entry, unreported bool) verdict {
 }
 
 // yieldsTo reports whether e leaves its name and subnets to a network that has precedence.
-func (e entry) yieldsTo(other entry, unreported bool) bool {
+func (e entry) yieldsTo(other entry) bool {
 	if !e.clashes(other.Network) {
 		return false
 	}
 	if e.Doubt == doubted && other.Doubt != doubted {
 		return true
 	}
-	return !e.isUsed() && !unreported
+	return !e.isUsed()
 }
 
 // hasLost reports whether another network has taken the name or the subnet of a network.

@@ -62,12 +62,6 @@ func TestUnusedDuplicateYields(t *testing.T) {
 		c.bus.Heal()
 		c.requireWinner(younger, older)
 
-		// Release 0.7 would not report its members of the duplicate.
-		old := c.startRelease07()
-		c.requireConflict("shop")
-		old.stop()
-		c.requireWinner(younger, older)
-
 		require.ErrorIs(t, c.hosts[1].Remove(t.Context(), "shop"), network.ErrConflict)
 		require.NoError(t, c.hosts[1].Remove(t.Context(), older.ID))
 		c.requireNetworks(younger)
@@ -108,16 +102,16 @@ func TestDuplicateWithSameSubnetYields(t *testing.T) {
 	})
 }
 
-// Release 0.7 infers the removal of a network in use. Later, a reinstalled host brings an empty duplicate.
+// A network in use falls into doubt. Later, a reinstalled host brings an empty duplicate.
 func TestDoubtDoesNotOutweighMembers(t *testing.T) {
 	simulate(t, "10.32.0.0/12", 2, 0, func(t *testing.T, c *cluster) {
 		shop := c.hosts[1].create(t, "shop")
 		c.hosts[1].join(t, shop)
 
-		old := c.startRelease07()
-		old.announceRemoval(t, shop)
+		other := c.startBare(8)
+		other.announceRemoval(t, shop.ID, "1")
 		c.requireDoubtful(shop)
-		old.stop()
+		other.stop()
 
 		duplicate := network.Network{ID: "000000000000", Name: "shop", Subnet: shop.Subnet}
 		c.editState(c.hosts[0], func(state map[string]any) {
@@ -131,9 +125,8 @@ func TestDuplicateOfUnknownAgeIsYounger(t *testing.T) {
 	simulate(t, "10.32.0.0/12", 2, 0, func(t *testing.T, c *cluster) {
 		shop := c.hosts[0].create(t, "shop")
 
-		duplicate := `{"id":"000000000000","name":"shop","subnet":"` + shop.Subnet.String() + `"}`
-		require.NoError(t, c.startRelease07().records.Set("network/000000000000", []byte(duplicate)))
-		c.requireConflict("shop")
-		require.NoError(t, c.hosts[0].Check(shop.ID))
+		duplicate := network.Network{ID: "000000000000", Name: "shop", Subnet: shop.Subnet}
+		c.startBare(8).announce(t, duplicate)
+		c.requireWinner(shop, duplicate)
 	})
 }

@@ -232,13 +232,5 @@ func TestGossipOfJobIgnoresEndedServices(t *testing.T) {
 		require.Less(t, c.gossipOfJob("last", c.universe), 2*first)
 		require.Equal(t, c.hosts[0].Services(), c.hosts[1].Services())
 		require.Len(t, c.hosts[1].Services(), 102)
-
-		// An earlier release finds the addresses in the record.
-		old := c.startLegacy(8, nil)
-		time.Sleep(5 * time.Second)
-		record, _ := old.records.Get("peer/" + c.hosts[0].name.String())
-		require.Contains(t, string(record), `"first"`)
-		old.stop()
-		require.Less(t, c.gossipOfJob("again", c.universe), 2*first)
 	})
 }

@@ -51,7 +51,7 @@ type creator struct {
 
 type createRequest struct {
 	Want Network `json:"want"`
-	// Token is random, and stays the same when the request is repeated. Earlier releases send no token.
+	// Token is random, and stays the same when the request is repeated.
 	Token string `json:"token,omitempty"`
 	// Range6 and Default6 are the IPv6 prefixes of the requester. The coordinator may not use IPv6.
 	Range6   netip.Prefix `json:"range6,omitzero"`
@@ -157,7 +157,6 @@ func (c *creator) coordinate(ctx context.Context, from peer.Name, request create
 	if err := cmp.Or(request.Want.checkRequest(), c.cluster.waitSync(ctx), awaitRing(ctx, c.ipam)); err != nil {
 		return createResponse{}, err
 	}
-	request.Token = cmp.Or(request.Token, rand.Text())
 	select {
 	case c.creating <- struct{}{}:
 		defer func() { <-c.creating }()

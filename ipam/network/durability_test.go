@@ -122,11 +122,10 @@ func TestLearnedNetworkIsStored(t *testing.T) {
 	})
 }
 
-// With a peer of an earlier release, nobody confirms a change, and a full disk must not fail it.
-func TestChangeWaitsForDiskInMixedCluster(t *testing.T) {
+// If no other peer confirms a change, only the disk lets it survive a crash.
+func TestUnconfirmedChangeWaitsForDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := startLone(t, 2)
-		r.cluster.mixed.Store(true)
 		r.store.update(func(*state) bool { return true })
 
 		require.NoError(t, r.creator.secure(t.Context(), change{Removed: someNetwork.ID}))

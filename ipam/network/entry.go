@@ -10,7 +10,7 @@ import (
 
 // An entry is a network with the facts that decide between conflicting networks. Each fact changes
 // in only one direction, so peers agree in whatever order they merge their entries, and an entry
-// from a backup cannot undo anything. Release 0.7 and earlier drop the facts.
+// from a backup cannot undo anything.
 type entry struct {
 	Network
 	// Created is the earliest time at which the network is known to have existed, in Unix
@@ -19,9 +19,6 @@ type entry struct {
 	// Users had members while the network conflicted with another network.
 	Users users `json:"users,omitzero"`
 	Doubt doubt `json:"doubt,omitempty"`
-	// Pending is set in every stored entry, for release 0.7. That release removes an unknown
-	// network that seems old, unless the network has this flag.
-	Pending bool `json:"pending,omitempty"`
 }
 
 // users holds the lowest names of a set of peers in ascending order, followed by zeros. A few names

@@ -19,13 +19,14 @@ const (
 	// expiryGrace is how long after the start no address expires. Its service may have gained backends on other
 	// peers while this peer was down.
 	expiryGrace = time.Minute
-	// crowdedSize is half the size limit of a value in a gossip map. A peer whose record is larger frees the
-	// addresses of ended services early, because it could not announce new backends beyond the limit.
+	// crowdedSize limits a peer's record together with its virtual addresses, because all other peers store
+	// them. A peer whose record is larger frees the addresses of ended services early.
 	crowdedSize = 512 << 10
 	// forgetTimeout is how long a peer may take to update the rules of all its clients. One stuck peer must not
 	// keep a subnet full, so the address is freed after that time even without a response.
 	forgetTimeout = 4 * time.Second
-	// unconfirmedTime is the time that a peer gets instead if it cannot confirm the update, as release 0.5 cannot.
+	// unconfirmedTime is the time that a peer gets instead if the call fails early, for example because the peer
+	// is busy. The update still reaches that peer via the map.
 	unconfirmedTime = time.Second
 )
 

@@ -169,20 +169,23 @@ func TestStuckPeerDoesNotKeepSubnetFull(t *testing.T) {
 	})
 }
 
-// Release 0.5 has a record, but neither grants leases nor confirms that it has forgotten an address.
-func TestPeerWithoutServiceMethods(t *testing.T) {
+// A peer has a record, but neither grants leases nor confirms that it has forgotten an address.
+func TestPeerWhoseCallsFail(t *testing.T) {
 	simulate(t, "10.32.0.0/12", 2, 0, func(t *testing.T, c *cluster) {
-		records := c.startLegacy(9, nil).records
-		time.Sleep(5 * time.Second)
+		records := c.startBare(9).records
 		subnet, virtual := fullNetwork(t, c.hosts...)
 		began := time.Now()
 		got, err := c.hosts[1].allocate(t, "db", subnet)
 		require.NoError(t, err)
 		require.Equal(t, virtual[0], got)
 		require.GreaterOrEqual(t, time.Since(began), time.Second)
-		record, _ := records.Get("peer/" + c.hosts[0].name.String())
-		require.NotContains(t, string(record), `"s0"`)
-		require.Contains(t, string(record), `"s2"`)
+
+		var announced string
+		for _, value := range records.Prefix("peer/" + c.hosts[0].name.String()) {
+			announced += string(value)
+		}
+		require.NotContains(t, announced, `"s0"`)
+		require.Contains(t, announced, `"s2"`)
 	})
 }
 

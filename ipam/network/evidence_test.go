@@ -7,7 +7,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/ipam/network"
-	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -27,21 +26,6 @@ func (c *cluster) backUp(h *host) (restore func()) {
 		h.state, h.archive = saved, nil
 		c.start(h, true)
 	}
-}
-
-// startRelease07 starts a peer that has the record of release 0.7, and does only what the test tells it.
-func (c *cluster) startRelease07() *legacyPeer {
-	p := c.startLegacy(8, nil)
-	p.passive.Store(true)
-	require.NoError(c.t, p.records.Set("peer/00:00:00:00:00:08", []byte(`{"run":"ABCDEFGH"}`), gossip.WhileMember()))
-	time.Sleep(10 * time.Second)
-	return p
-}
-
-// announceRemoval writes what release 0.7 writes, both for a user's removal and for an inferred removal.
-func (p *legacyPeer) announceRemoval(t *testing.T, n network.Network) {
-	require.NoError(t, p.records.Set("removed/"+n.ID, []byte("1"), gossip.WithTTL(10*time.Minute)))
-	require.NoError(t, p.records.Set("network/"+n.ID, nil, gossip.WithTTL(time.Second)))
 }
 
 func TestRestoredHostUndoesNothing(t *testing.T) {
@@ -90,30 +74,35 @@ func TestForgottenNetworksReturnInDoubt(t *testing.T) {
 	})
 }
 
-func TestRemovalsOfRelease07(t *testing.T) {
+func TestRemovalWithoutEvidenceDeletesNothing(t *testing.T) {
 	simulate(t, "10.32.0.0/12", 2, 0, func(t *testing.T, c *cluster) {
 		a := c.hosts[0]
-		inferred, removed := a.create(t, "inferred"), a.create(t, "removed")
-		old := c.startRelease07()
-		record, _ := old.records.Get("network/" + inferred.ID)
-		require.Contains(t, string(record), `"pending":true`, "the peer could reject the network")
+		shop, blog := a.create(t, "shop"), a.create(t, "blog")
 
-		// One witness of the hold is enough.
-		require.NoError(t, old.calls.Call(t.Context(), a.name, "hold", map[string]any{"network": removed, "remove": true}, nil))
-		old.announceRemoval(t, removed)
-		old.announceRemoval(t, inferred)
-		c.requireNetworks(inferred)
+		other := c.startBare(8)
+		other.announceRemoval(t, shop.ID, "1")
+		other.announceRemoval(t, blog.ID, "")
+		other.announceRemoval(t, "aaaaaaaaaaaa", "")
+		c.requireNetworks(shop, blog)
+		require.NotContains(t, string(a.stored()), "aaaaaaaaaaaa")
 
 		c.hosts = append(c.hosts, &host{name: 9})
 		c.start(c.hosts[2], true)
-		c.requireDoubtful(inferred)
+		c.requireDoubtful(shop, blog)
 
-		var vouched []string
-		require.NoError(t, old.calls.Call(t.Context(), a.name, "vouch", []string{removed.ID, inferred.ID, "aaaaaaaaaaaa"}, &vouched))
-		require.Equal(t, []string{inferred.ID, "aaaaaaaaaaaa"}, vouched)
+		require.NoError(t, a.Remove(t.Context(), "shop"))
+		c.requireNetworks(blog)
+	})
+}
 
-		require.NoError(t, a.Remove(t.Context(), "inferred"))
-		c.requireNetworks()
+// Release 0.9 falls back to older protocols if a member's record begins differently.
+func TestRecordBeginsWithRun(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 1, 0, func(t *testing.T, c *cluster) {
+		h := c.hosts[0]
+		h.SetBackends([]network.Backend{{Service: "web", Addr: prefix("10.40.0.9/12")}})
+
+		record, _ := c.startBare(8).records.Get("peer/" + h.name.String())
+		require.Regexp(t, `^\{"run":"m.*"backends"`, string(record))
 	})
 }
 

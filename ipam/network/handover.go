@@ -18,7 +18,7 @@ type change struct {
 // succeeded even if the local disk is full or stalled.
 func (c *creator) secure(ctx context.Context, ch change) error {
 	w := c.catalog.store.saveSoon()
-	if !c.handOver(ctx, ch) && !c.cluster.mixed.Load() {
+	if !c.handOver(ctx, ch) {
 		return w.wait(ctx)
 	}
 	ctx, cancel := context.WithTimeout(ctx, holdTimeout)

@@ -31,7 +31,7 @@ type heldAddr struct {
 	Addr    netip.Prefix `json:"addr"`
 	Network string       `json:"network,omitempty"` // ID; empty in the default network
 	// Expires is when the holder frees the address, in Unix milliseconds. It is zero while the service has
-	// backends, and in the records of release 0.5.
+	// backends.
 	Expires int64 `json:"expires,omitempty"`
 }
 

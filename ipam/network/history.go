@@ -20,11 +20,10 @@ const (
 // history bounds what this peer remembers about removed networks, and passes it on to new peers.
 // A mistake here can let a removed network come back, but cannot delete a network.
 type history struct {
-	cluster    *cluster
-	store      *store
-	catalog    *catalog
-	replicator *replicator
-	ipam       inspect.Allocator
+	cluster *cluster
+	store   *store
+	catalog *catalog
+	ipam    inspect.Allocator
 
 	// These fields are used only by tick.
 	unneeded   time.Duration           // for how long needsOldRemovals has been false
@@ -68,9 +67,6 @@ func (h *history) tick(ctx context.Context) {
 		// A network that an absent peer has created in the meantime must not fall into doubt.
 		return s.forgetRemovals(earliest.Add(-settleTime / 2))
 	})
-	if settled {
-		h.replicator.sweep()
-	}
 }
 
 // noteDepartures updates h.departures, and returns the time of the earliest departure, or the
@@ -102,7 +98,7 @@ func (h *history) noteDepartures(ring inspect.Ring) (earliest time.Time) {
 }
 
 // needsOldRemovals reports whether an absent owner of addresses may have missed more than the
-// recent removals, or a member runs a release that keeps announcing old removals.
+// recent removals.
 func (h *history) needsOldRemovals() (needed bool) {
 	h.store.view(func(s *state) {
 		// The other half covers the time that it takes to notice a departure.
@@ -111,14 +107,14 @@ func (h *history) needsOldRemovals() (needed bool) {
 			needed = needed || !slices.Contains(covered, d.lastRemoval)
 		}
 	})
-	return needed || h.cluster.mixed.Load()
+	return needed
 }
 
 // fetch copies the history of the other leaders, and reports whether one of them has responded.
 // Without that, a cluster would forget its removals as fast as it replaces its hosts.
 func (h *history) fetch(ctx context.Context) (fetched bool) {
 	for _, name := range h.cluster.leaders() {
-		if name == h.cluster.self() || h.cluster.isOlder(name) {
+		if name == h.cluster.self() {
 			continue
 		}
 

@@ -175,48 +175,18 @@ func TestArchiveIsMigrated(t *testing.T) {
 		time.Sleep(time.Minute)
 		require.Less(t, c.download().Keys, 5)
 
-		// The archive stays while an earlier release is a member.
+		// A peer brings a network whose removal only the archive has.
 		kept := network.Network{ID: "aaaaaaaaaaaa", Name: "kept", Subnet: prefix("10.33.0.0/24")}
-		old := c.startLegacy(8, []network.Network{kept, {ID: ids[7], Name: "shop", Subnet: prefix("10.33.1.0/24")}})
+		other := c.startBare(8)
+		other.announce(t, kept)
+		other.announce(t, network.Network{ID: ids[7], Name: "shop", Subnet: prefix("10.33.1.0/24")})
 		c.requireNetworks(kept)
-		require.Equal(t, []network.Network{kept}, old.list())
-		time.Sleep(settle)
-		require.Contains(t, string(h.stored()), ids[7])
+		removal, _ := other.records.Get("removed/" + ids[7])
+		require.Equal(t, "user", string(removal))
 
-		old.stop()
+		other.stop()
 		time.Sleep(settle)
 		require.Less(t, len(h.stored()), 1000)
-	})
-}
-
-func TestLegacyPeerAfterLongAbsence(t *testing.T) {
-	simulate(t, "10.32.0.0/12", 2, 0, func(t *testing.T, c *cluster) {
-		c.keepRings()
-		a := c.hosts[0]
-		shop, blog := a.create(t, "shop"), a.create(t, "blog")
-		require.NoError(t, a.Remove(t.Context(), "shop"))
-		time.Sleep(settle)
-		before := len(a.stored())
-
-		own := network.Network{ID: "aaaaaaaaaaaa", Name: "own", Subnet: prefix("10.33.0.0/24")}
-		old := c.startLegacy(8, []network.Network{shop, blog, own}, oldIDs(1000)...)
-		c.requireNetworks(blog, own)
-		require.ElementsMatch(t, []network.Network{blog, own}, old.list())
-		require.Less(t, len(a.stored()), before+500, "the host has stored the peer's archive")
-
-		// The peer's new networks are believed, although no hold has announced them.
-		time.Sleep(time.Minute)
-		late := network.Network{ID: "cccccccccccc", Name: "late", Subnet: prefix("10.33.2.0/24")}
-		value, _ := json.Marshal(late)
-		require.NoError(t, old.records.Set("network/"+late.ID, value))
-		c.requireNetworks(blog, own, late)
-
-		// The peer's removals leave the map after the peer.
-		require.Greater(t, c.download().Keys, 1000)
-		old.stop()
-		time.Sleep(settle)
-		require.Less(t, c.download().Keys, 10)
-		c.requireNetworks(blog, own, late)
 	})
 }
 
@@ -281,13 +251,12 @@ func (r slowReceiver) OnUnicast(from peer.Name, msg []byte) error {
 func TestNewcomerWaitsForNetworks(t *testing.T) {
 	simulate(t, "10.32.0.0/12", 1, 0, func(t *testing.T, c *cluster) {
 		c.hosts[0].stop()
-		old := c.startLegacy(8, nil)
+		other := c.startBare(8)
 		for i := range 8 {
-			require.NoError(t, old.records.Set(fmt.Sprint("filler/", i), make([]byte, 256<<10)))
+			require.NoError(t, other.records.Set(fmt.Sprint("filler/", i), make([]byte, 256<<10)))
 		}
 		shop := network.Network{ID: "aaaaaaaaaaaa", Name: "shop", Subnet: prefix("10.33.0.0/24")}
-		value, _ := json.Marshal(shop)
-		require.NoError(t, old.records.Set("network/"+shop.ID, value))
+		other.announce(t, shop)
 		time.Sleep(time.Minute)
 
 		node := c.bus.Node(gossip.Member{Name: 9, UID: 1})

@@ -111,7 +111,7 @@ func (c *creator) holdEverywhere(ctx context.Context, h hold) error {
 	owners := ownersOf(inspect.Of(c.ipam).Ring().Ranges, h.Network.Subnet)
 	for name, o := range owners {
 		_, known := required[name]
-		// An earlier release may own a part of the subnet, but it cannot have attached a member.
+		// A peer without a Registry may own a part of the subnet, but it cannot have attached a member.
 		if !h.Remove || (known || !c.cluster.isMember(name)) && c.mayHaveMembers(name, o, h.Network) {
 			required[name] = true
 		}
@@ -176,13 +176,13 @@ func (c *creator) unconfirmed(silent []peer.Name, owners map[peer.Name]owner, su
 	slices.Sort(silent)
 	first := silent[0]
 	return &unconfirmedError{
-		fmt.Errorf("%s owns addresses in %s and did not confirm that the addresses are unused; peer %s is down, or runs an earlier release", owners[first].description, subnet, first),
+		fmt.Errorf("%s owns addresses in %s and did not confirm that the addresses are unused; peer %s is down, or has no named networks", owners[first].description, subnet, first),
 		silent, slices.DeleteFunc(slices.Clone(silent), c.cluster.isMember),
 	}
 }
 
 // mayHaveMembers reports whether an owner has allocated more than virtual addresses in a network. Its
-// tokens may be older than its record, and earlier releases do not report every allocation, so the
+// tokens may be older than its record, and Weave Net does not report every allocation, so the
 // backends in the record count as well.
 func (c *creator) mayHaveMembers(name peer.Name, o owner, n Network) bool {
 	record, virtual := c.roster.get(name), uint64(0)

@@ -52,11 +52,14 @@ func (l *leases) acquire(ctx context.Context, k serviceKey) (release func(), gra
 		if !l.cluster.hasRecord(name) || !l.cluster.responds(name) {
 			continue
 		}
-		if l.cluster.call(ctx, name, "lease", leaseRequest{k.name, k.subnet, false}, &granted) == nil { // release 0.5 lacks the method
-			return func() {
-				_ = l.cluster.call(context.WithoutCancel(ctx), name, "lease", leaseRequest{k.name, k.subnet, true}, nil)
-			}, granted
+
+		err := l.cluster.call(ctx, name, "lease", leaseRequest{k.name, k.subnet, false}, &granted)
+		if err != nil {
+			continue
 		}
+		return func() {
+			_ = l.cluster.call(context.WithoutCancel(ctx), name, "lease", leaseRequest{k.name, k.subnet, true}, nil)
+		}, granted
 	}
 	return func() {}, true
 }
@@ -72,7 +75,7 @@ func (l *leases) arbiters(k serviceKey) (names []peer.Name) {
 	}
 	slices.SortFunc(members, func(a, b gossip.Member) int { return cmp.Compare(weight[a.Name], weight[b.Name]) })
 
-	for _, m := range l.cluster.agreedOrder(members) {
+	for _, m := range leavesLast(members) {
 		names = append(names, m.Name)
 	}
 	return names
@@ -89,7 +92,9 @@ func (l *leases) handleLease(_ context.Context, from peer.Name, request leaseReq
 	if old := l.granted[k]; old.to != from && time.Now().Before(old.expires) {
 		return false, nil
 	}
-	if delete(l.granted, k); request.Release || l.held[k] {
+
+	delete(l.granted, k)
+	if request.Release || l.held[k] {
 		return false, nil
 	}
 	if len(l.granted) < maxLeases {

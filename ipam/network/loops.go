@@ -25,7 +25,7 @@ const (
 func (r *Registry) replicate(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	r.catalog.reportMembers() // the state of an earlier release does not say which networks are used
+	r.catalog.reportMembers() // the stored state may not say which networks are used
 	peers := newKeySet()
 	wg.Go(func() { r.watch(ctx, peers) })
 	wg.Go(func() { r.followPeers(ctx, peers) })
@@ -70,7 +70,6 @@ func (r *Registry) watch(ctx context.Context, peers *keySet) {
 
 // followPeers reads the records of the peers in changed until ctx is done.
 func (r *Registry) followPeers(ctx context.Context, changed *keySet) {
-	legacy, older := map[peer.Name]bool{}, map[peer.Name]bool{}
 	for {
 		select {
 		case <-changed.wake:
@@ -85,21 +84,8 @@ func (r *Registry) followPeers(ctx context.Context, changed *keySet) {
 			}
 			r.services.noteBackends(r.roster.refresh(name))
 			departed = departed || !r.cluster.hasRecord(name)
-			delete(legacy, name)
-			if r.cluster.isLegacy(name) {
-				legacy[name] = true
-			}
-			delete(older, name)
-			if r.cluster.isOlder(name) {
-				older[name] = true
-			}
 		}
 
-		r.catalog.setUnreported(len(older) > 0)
-		mixed := len(legacy) > 0
-		if r.cluster.mixed.Swap(mixed) != mixed {
-			r.own.publish(func(*peerRecord) {})
-		}
 		if departed {
 			r.history.noteAbsences(r.history.ipam.Ring())
 		}

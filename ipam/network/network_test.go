@@ -48,7 +48,7 @@ func (c *cluster) probe(p peer.Name) bool {
 }
 
 type host struct {
-	*network.Registry // nil on an earlier release
+	*network.Registry // nil on a host that stands for Weave Net
 	name              peer.Name
 	addrs             *ipam.Allocator
 	names             *dns.Table
@@ -250,7 +250,7 @@ func TestRefusedRequests(t *testing.T) {
 			"covers the default subnet":   {Name: "x", Subnet: prefix("10.32.0.0/12")},
 			"overlaps network shop":       {Name: "x", Subnet: prefix("10.33.5.0/24")},
 			"already exists":              {Name: "shop", Subnet: prefix("10.34.0.0/16")},
-			"earlier release":             {Name: "x", Subnet: prefix("10.44.0.0/16")},
+			"has no named networks":       {Name: "x", Subnet: prefix("10.44.0.0/16")},
 		} {
 			_, err := a.Create(t.Context(), want)
 			require.ErrorContains(t, err, says)
@@ -261,7 +261,7 @@ func TestRefusedRequests(t *testing.T) {
 		require.Len(t, st.Unenforced, 1)
 		require.Equal(t, "host2", st.Unenforced[0].Nickname)
 
-		// The earlier release may own a part of the subnet without blocking the removal.
+		// The host without a Registry may own a part of the subnet without blocking the removal.
 		require.NoError(t, c.hosts[1].addrs.Claim(t.Context(), "c", prefix("10.33.0.9/12")))
 		require.NoError(t, a.Remove(t.Context(), "shop"))
 	})
@@ -334,9 +334,9 @@ func TestArchivedRemovalOutlivesRestarts(t *testing.T) {
 			require.NoError(t, a.Remove(t.Context(), "job"))
 		}
 		a.stop()
-		var released struct{ Removed map[string]bool } // the type in release 0.5
-		require.NoError(t, json.Unmarshal(a.state, &released))
-		require.True(t, released.Removed[last.ID] && !released.Removed[shop.ID])
+		var stored struct{ Removed map[string]bool }
+		require.NoError(t, json.Unmarshal(a.state, &stored))
+		require.True(t, stored.Removed[last.ID] && !stored.Removed[shop.ID], "only the archive has the first removal")
 		c.start(b, true)
 		time.Sleep(time.Minute)
 		c.start(a, true)

@@ -12,21 +12,18 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// formatPrefix begins the records of this release, but not the records of release 0.6 and earlier. It tells the
-// releases apart without decoding a record, which may be large.
-const formatPrefix = `{"run":`
-
-// runPrefix begins peerRecord.Run, except in release 0.7, which has only capital letters and digits there.
+// runPrefix begins peerRecord.Run. Release 0.9 falls back to older protocols unless the record of
+// every member begins with the field "run" and this prefix.
 const runPrefix = "m"
 
 // peerRecord announces that a peer has a Registry, and the peer's part in services and routes.
 type peerRecord struct {
 	// Run is random for each run of the peer. It is part of the keys of the peer's virtual addresses, because
-	// on some buses the keys of a previous run stay in the map. It must be the first field.
+	// on some buses the keys of a previous run stay in the map. It must be the first field; see runPrefix.
 	Run        string        `json:"run,omitempty"`
 	Unenforced string        `json:"unenforced,omitempty"`
 	Backends   []Backend     `json:"backends,omitempty"`
-	Held       []heldAddr    `json:"held,omitempty"`
+	Held       []heldAddr    `json:"held,omitempty"` // in the map, each address has its own key instead
 	Routes     []offerRecord `json:"routes,omitempty"`
 	Nickname   string        `json:"nickname,omitempty"` // only with Routes, to name a gateway that has left
 	RouteLog   routeLog      `json:"routeLog,omitzero"`
@@ -58,10 +55,9 @@ func (c *cluster) readRecord(name peer.Name) (record peerRecord, exists bool, er
 			if err := json.Unmarshal(value, &record); err != nil {
 				return peerRecord{}, true, err
 			}
-			if record.Run == "" {
-				return record, true, nil
-			}
-			exists, prefix, record.Held = true, heldPrefix(name, record.Run), nil
+			exists = true
+			prefix = heldPrefix(name, record.Run)
+			record.Held = nil // release 0.9 repeats some of the addresses here
 		case exists && strings.HasPrefix(key, prefix) && json.Unmarshal(value, &h) == nil:
 			record.Held = append(record.Held, h)
 		}
@@ -118,17 +114,14 @@ func (a *announcer) publishHeld() {
 	}
 }
 
-// publishRecord writes the record if it has changed. Earlier releases find the virtual addresses only there. The
-// addresses of running services are always included, so that such a peer has them as soon as it joins. The caller
-// holds mu.
+// publishRecord writes the record, without its virtual addresses, if it has changed. The caller holds mu.
 func (a *announcer) publishRecord() {
 	record := a.record
+	whole, _ := json.Marshal(record) // plain values
+	a.size = len(whole)
+
+	record.Held = nil
 	value, _ := json.Marshal(record) // plain values
-	a.size = len(value)
-	if !a.cluster.mixed.Load() {
-		record.Held = slices.DeleteFunc(slices.Clone(record.Held), heldAddr.isExpiring)
-		value, _ = json.Marshal(record)
-	}
 	if !bytes.Equal(value, a.written) {
 		a.written = value
 		_ = a.cluster.records.Set(peerKey+a.cluster.self().String(), value, gossip.WhileMember())

@@ -26,7 +26,7 @@ const (
 	rpcChannel = "overweave-networks-rpc"
 
 	// syncTimeout is how long after the start a Registry waits for another peer's records. There may
-	// be no such peer, because earlier releases do not have networks.
+	// be no such peer, because Weave Net has no named networks.
 	syncTimeout = 3 * time.Second
 )
 
@@ -137,7 +137,7 @@ type Registry struct {
 	log *slog.Logger
 
 	run     lifecycle.Run
-	stopper *lifecycle.Stopper // a pointer keeps Registry comparable
+	stopper lifecycle.Stopper
 	closing sync.Once
 }
 
@@ -201,7 +201,7 @@ func assemble(c Config, cluster *cluster, stored state) *Registry {
 		holds: map[string]hold{}, changed: make(chan struct{}),
 	}
 	replicator := &replicator{cluster: cluster, store: store, catalog: catalog, changed: newKeySet(), expected: newKeySet()}
-	history := &history{cluster: cluster, store: store, catalog: catalog, replicator: replicator, ipam: inspect.Of(c.IPAM)}
+	history := &history{cluster: cluster, store: store, catalog: catalog, ipam: inspect.Of(c.IPAM)}
 	creator := &creator{
 		cluster: cluster, catalog: catalog, replicator: replicator, roster: roster, ipam: c.IPAM, ipam6: c.IPAM6, log: log,
 		creating: make(chan struct{}, 1),
@@ -233,7 +233,7 @@ func assemble(c Config, cluster *cluster, stored state) *Registry {
 		}
 		roster.peers[name] = restored
 	}
-	catalog.apply(newNetworkTable(stored.entries(), false))
+	catalog.apply(newNetworkTable(stored.entries()))
 	own.record.Unenforced = c.Unenforced
 	own.record.Held = services.held
 	gateways.publish()
@@ -243,7 +243,6 @@ func assemble(c Config, cluster *cluster, stored state) *Registry {
 	rpc.Handle(cluster.calls, "hold", creator.handleHold)
 	rpc.Handle(cluster.calls, "release", creator.handleRelease)
 	rpc.Handle(cluster.calls, "learn", creator.handleLearn)
-	rpc.Handle(cluster.calls, "vouch", replicator.handleVouch)
 	rpc.Handle(cluster.calls, "history", history.handleHistory)
 	rpc.Handle(cluster.calls, "routes", gateways.handleRoutes)
 	rpc.Handle(cluster.calls, "ping", handlePing)
@@ -254,7 +253,7 @@ func assemble(c Config, cluster *cluster, stored state) *Registry {
 	return &Registry{
 		cluster: cluster, stale: stale, store: store, own: own, roster: roster, catalog: catalog, replicator: replicator,
 		history: history, creator: creator, services: services, evictor: evictor, allocator: allocator,
-		gateways: gateways, failover: failover, log: log, stopper: new(lifecycle.Stopper),
+		gateways: gateways, failover: failover, log: log,
 	}
 }
 

@@ -10,8 +10,7 @@ import (
 
 const (
 	// keepRecent is the number of removals that are neither archived nor forgotten. They cover hosts
-	// that return after their addresses were reclaimed or from a backup, and a rollback to release
-	// 0.5, which does not read the archive.
+	// that return after their addresses were reclaimed or from a backup.
 	keepRecent = 128
 	// maxRemovals bounds the removals that are kept for absent peers. They take 200 KB on the disk.
 	maxRemovals = 10000
@@ -83,7 +82,7 @@ func (s *removals) noteArchived(ids []string) {
 	s.recent = slices.Clone(s.recent[len(ids):])
 }
 
-// restoreArchive adds the archived removals. The state may have them too, after a crash or a rollback.
+// restoreArchive adds the archived removals. The state may have them too, after a crash.
 func (s *state) restoreArchive(archive [][]byte) error {
 	all := map[string]bool{}
 	for _, data := range archive {

@@ -11,7 +11,6 @@ import (
 
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/engine/chans"
-	"github.com/overweave/overweave/mesh/peer"
 )
 
 const (
@@ -20,9 +19,6 @@ const (
 	// reactionTime is how long other peers take to respond to a removed network, or to replace the records
 	// of a peer that has left.
 	reactionTime = 500 * time.Millisecond
-	// sweepBatch is the number of removals of earlier releases that are erased at a time. It amounts to about one
-	// page of the map.
-	sweepBatch = 5000
 )
 
 // replicator keeps the stored networks and the replicated map equal.
@@ -141,8 +137,8 @@ func (r *replicator) learn(keys []string) {
 			continue
 		}
 
-		kind, removed := r.cluster.removal(id)
-		if removed && r.isEvidence(id, kind) {
+		byUser, removed := r.cluster.removal(id)
+		if byUser {
 			received.removed = append(received.removed, id)
 			continue
 		}
@@ -159,22 +155,10 @@ func (r *replicator) learn(keys []string) {
 	r.catalog.reportMembers()
 }
 
-// isEvidence reports whether a removal in the map shows that a user has removed the network.
-func (r *replicator) isEvidence(id string, kind removalKind) bool {
-	// In every release, a user's removal begins with a hold.
-	if kind == removedByUser || r.catalog.expectsRemoval(id) {
-		return true
-	}
-
-	// The removals of unknown networks are too many to store. If the network is in doubt, the peer
-	// may only be repeating what release 0.7 has inferred.
-	return kind == removedByLegacy && r.catalog.knows(id) && r.catalog.entryOf(id).Doubt == undoubted
-}
-
 // admits reports whether a network from another peer may exist.
 func (r *replicator) admits(e entry) bool {
-	kind, removed := r.cluster.removal(e.ID)
-	if kind == removedByUser || r.store.isRemoved(e.ID) {
+	byUser, removed := r.cluster.removal(e.ID)
+	if byUser || r.store.isRemoved(e.ID) {
 		return false
 	}
 	return !removed || e.Doubt != undoubted // another peer has kept it in spite of the removal
@@ -201,9 +185,9 @@ func (r *replicator) repair(keys []string) (wrote bool) {
 		}
 
 		e, inMap := r.received(id)
-		kind, _ := r.cluster.removal(id)
+		byUser, _ := r.cluster.removal(id)
 		switch {
-		case kind == removedByUser:
+		case byUser:
 			r.cluster.eraseNetwork(id) // a peer may have written it again just before the removal arrived
 		case !inMap:
 			wrote = r.catalog.republish(id) || wrote
@@ -214,30 +198,4 @@ func (r *replicator) repair(keys []string) (wrote bool) {
 		}
 	}
 	return wrote
-}
-
-// handleVouch responds to release 0.7, which removes the listed networks unless a peer vouches for
-// them. This peer vouches even for networks that it does not know, because ignorance is no evidence.
-func (r *replicator) handleVouch(_ context.Context, _ peer.Name, ids []string) ([]string, error) {
-	return slices.DeleteFunc(ids[:min(len(ids), maxNetworks)], r.store.isRemoved), nil
-}
-
-// sweep erases some of the removals that release 0.6 and earlier have written, once those releases are gone.
-// Such removals never expire, so every new peer would download them.
-func (r *replicator) sweep() {
-	if r.cluster.leaders()[0] != r.cluster.self() {
-		return
-	}
-	var keys []string
-	for key, value := range r.cluster.records.Prefix(removedKey) {
-		if len(value) == 0 {
-			keys = append(keys, key)
-		}
-		if len(keys) == sweepBatch {
-			break
-		}
-	}
-	for _, key := range keys {
-		r.cluster.setBriefly(key, string(removedOrInferred), eraseTime)
-	}
 }

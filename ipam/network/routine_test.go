@@ -3,7 +3,6 @@ package network
 import (
 	"encoding/json"
 	"net/netip"
-	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -19,10 +18,9 @@ func TestWhichWritesCanWait(t *testing.T) {
 	const key = peerKey + "00:00:00:00:00:01"
 	first := Backend{Service: "web", Addr: netip.MustParsePrefix("10.32.0.1/12")}
 	second := Backend{Service: "web", Addr: netip.MustParsePrefix("10.32.0.2/12")}
-	held := heldAddr{Service: "web", Addr: netip.MustParsePrefix("10.32.0.9/12")}
 
 	edited := func(edit func(*peerRecord)) optional.Change {
-		record := peerRecord{Run: "m1", Backends: []Backend{first}, Held: []heldAddr{held}}
+		record := peerRecord{Run: "m1", Backends: []Backend{first}}
 		old, _ := json.Marshal(record)
 		edit(&record)
 		value, _ := json.Marshal(record)
@@ -32,7 +30,7 @@ func TestWhichWritesCanWait(t *testing.T) {
 
 	onHost := func(backends ...Backend) peerState { return peerState{peerRecord: peerRecord{Backends: backends}} }
 	tableOf := func(peers ...peerState) *serviceTable {
-		return buildServices(peers, newNetworkTable(nil, false), serviceTable{})
+		return buildServices(peers, newNetworkTable(nil), serviceTable{})
 	}
 	isRoutine := tableOf(onHost(first)).isRoutine
 
@@ -61,7 +59,6 @@ func TestWhichWritesCanWait(t *testing.T) {
 		"a removed backend":         edited(func(r *peerRecord) { r.Backends = nil }),
 		"a replaced backend":        edited(func(r *peerRecord) { r.Backends[0] = second }),
 		"an unhealthy backend":      edited(func(r *peerRecord) { r.Backends[0].NotReady = true }),
-		"a removed virtual address": edited(func(r *peerRecord) { add(r); r.Held = nil }),
 		"a route":                   edited(func(r *peerRecord) { add(r); r.Routes = []offerRecord{{}} }),
 		"no enforcement":            edited(func(r *peerRecord) { add(r); r.Unenforced = "no nftables" }),
 		"another run":               edited(func(r *peerRecord) { add(r); r.Run = "m2" }),
@@ -69,8 +66,9 @@ func TestWhichWritesCanWait(t *testing.T) {
 		"a malformed record":        {Key: key, Value: edited(add).Value, Replaces: true, Old: "{"},
 		"a new virtual address":     {Key: key + "/m1/10.32.0.9", Value: "{}"},
 		"a changed virtual address": {Key: key + "/m1/10.32.0.9", Value: "{}", Replaces: true, Old: "{}"},
+		"a removed virtual address": {Key: key + "/m1/10.32.0.9", Replaces: true, Old: "{}"},
 		"a network":                 {Key: networkKey + "x", Value: "{}"},
-		"a removal":                 {Key: removedKey + "x", Value: string(removedByUser)},
+		"a removal":                 {Key: removedKey + "x", Value: removedByUser},
 		"a gateway":                 {Key: gatewayKey + "x", Value: "{}"},
 	} {
 		require.False(t, isRoutine(change), what)
@@ -105,16 +103,4 @@ func TestLeavesTakeRolesLast(t *testing.T) {
 
 	service := keyOf("web", netip.MustParsePrefix("10.32.0.0/12"))
 	require.ElementsMatch(t, servers, (&leases{cluster: c}).arbiters(service)[:2])
-
-	// Beside release 0.7, the order is the same as without leaves.
-	c.set(peerKey+peer.Name(9).String(), peerRecord{Run: "A"})
-	mixed := (&leases{cluster: c}).arbiters(service)
-	require.Equal(t, []peer.Name{1, 2, 3}, c.leaders())
-
-	bus.members = slices.Clone(bus.members)
-	for i := range bus.members {
-		bus.members[i].Leaf = false
-	}
-	c.bus = bus
-	require.Equal(t, (&leases{cluster: c}).arbiters(service), mixed)
 }

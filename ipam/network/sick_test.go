@@ -206,7 +206,7 @@ func TestCreationDoesNotWaitForDeadHost(t *testing.T) {
 func TestRepeatedRequestCreatesOneNetwork(t *testing.T) {
 	simulate(t, "10.32.0.0/12", 2, 0, func(t *testing.T, c *cluster) {
 		a, b := c.hosts[0], c.hosts[1]
-		calls := c.startLegacy(9, nil).calls
+		calls := c.startBare(9).calls
 		rpc.Handle(calls, "hold", func(context.Context, peer.Name, struct{}) (struct{}, error) {
 			time.Sleep(100 * time.Millisecond) // until the other grants have arrived
 			c.bus.Partition([]peer.Name{a.name, 9}, []peer.Name{b.name})

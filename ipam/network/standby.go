@@ -2,7 +2,6 @@ package network
 
 import (
 	"context"
-	"errors"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -13,7 +12,6 @@ import (
 	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
-	"github.com/overweave/overweave/mesh/rpc"
 )
 
 const (
@@ -191,8 +189,7 @@ func (f *failover) confirm(ctx context.Context, gateway peer.Name, witnesses []p
 	defer wg.Wait()
 	defer cancel()
 	ping := func(name peer.Name) bool {
-		err := f.cluster.calls.Call(ctx, name, "ping", struct{}{}, new(struct{}))
-		return err == nil || errors.Is(err, rpc.ErrUnknownMethod) // from an earlier release
+		return f.cluster.calls.Call(ctx, name, "ping", struct{}{}, new(struct{})) == nil
 	}
 	responses := make(chan bool, len(witnesses))
 	for _, name := range witnesses {

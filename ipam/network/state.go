@@ -118,7 +118,6 @@ func (s *state) merge(n news) (changed bool) {
 		if known {
 			e = old.merged(e)
 		}
-		e.Pending = true
 		s.Networks[e.ID] = e
 		changed = changed || e != old
 	}

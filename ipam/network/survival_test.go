@@ -32,7 +32,7 @@ type survival struct {
 }
 
 // TestSurvival grows, shrinks and restarts a cluster while its hosts allocate in the default network, in
-// named networks and in explicit subnets. Some hosts behave like earlier releases: they donate ranges, but
+// named networks and in explicit subnets. Some hosts behave like Weave Net: they donate ranges, but
 // know no networks and never ask for spare addresses. Whenever the cluster has settled, its ring must stay
 // unchanged, and after the loss of a host all other hosts must be able to allocate in every subnet.
 func TestSurvival(t *testing.T) {
@@ -240,7 +240,7 @@ func TestUpgradeSpreadsExistingSubnets(t *testing.T) {
 		_, err := first.allocate(t, "db", explicit)
 		require.NoError(t, err)
 		time.Sleep(time.Minute)
-		require.Equal(t, []*host{first}, c.holders(shop.Subnet), "an earlier release would use the range for the default network")
+		require.Equal(t, []*host{first}, c.holders(shop.Subnet), "Weave Net would use the range for the default network")
 		for _, h := range c.hosts { // all at once, so that the subnet is known only from the allocation
 			h.stop()
 		}

@@ -19,8 +19,8 @@ type networkTable struct {
 	verdict
 }
 
-// newNetworkTable sorts the entries, and returns their table. unreported is as for [judge].
-func newNetworkTable(entries []entry, unreported bool) *networkTable {
+// newNetworkTable sorts the entries, and returns their table.
+func newNetworkTable(entries []entry) *networkTable {
 	slices.SortFunc(entries, func(a, b entry) int { return byName(a.Network, b.Network) })
 	t := &networkTable{
 		list:     slices.Grow([]Network(nil), len(entries)),
@@ -44,7 +44,7 @@ func newNetworkTable(entries []entry, unreported bool) *networkTable {
 		}
 	}
 
-	t.verdict = judge(clashing, unreported)
+	t.verdict = judge(clashing)
 	for _, n := range slices.Backward(t.clashing) {
 		if !t.hasLost(n.ID) {
 			t.index(t.byID[n.ID])

@@ -32,12 +32,14 @@ func (r *Registry) View(table Names, memberships ...netip.Prefix) Names {
 // and [Registry.View] to a snapshot, for programs that have the networks and services from a status report
 // instead of a Registry. client lists the client's addresses with their prefix lengths.
 func Resolve(table Names, networks []Network, services []Service, name string, client ...netip.Prefix) []netip.Addr {
+	// A report does not say which networks have members. Each network counts as used, so that it
+	// does not yield to a duplicate.
 	entries := make([]entry, len(networks))
 	for i, n := range networks {
-		entries[i].Network = n
+		entries[i] = entry{Network: n, Users: users{1}}
 	}
 
-	r := snapshotRegistry(newNetworkTable(entries, true), newServiceTable(services))
+	r := snapshotRegistry(newNetworkTable(entries), newServiceTable(services))
 	addrs, _ := r.View(r.WithServices(table, client...), client...).Lookup(name)
 	return addrs
 }
