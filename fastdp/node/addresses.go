@@ -40,7 +40,7 @@ func (b *builder) checkIPv6() error {
 	return nil
 }
 
-// openAllocations6 opens the file of the IPv6 allocator, which releases without IPv6 ignore.
+// openAllocations6 opens the file of the IPv6 allocator.
 func (b *builder) openAllocations6() error {
 	if !b.ipv6 || b.options.Prefix == "" {
 		return nil

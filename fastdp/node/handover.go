@@ -28,7 +28,7 @@ const (
 // later run. It also works after a crash. It holds only descriptors, and no keys.
 //
 // While the file is open in any process, the node's ports and its TAP device stay in use. Close it
-// when the daemon stops for good, before [Reset], and before you start a release that does not know it.
+// when the daemon stops for good, and before [Reset].
 //
 // A node reuses only the sockets that match its settings, and closes the rest. If [Join] fails, it
 // closes all of them. NewHandover works only on Linux.

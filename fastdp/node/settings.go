@@ -48,7 +48,7 @@ func (b *builder) checkSettings() error {
 		stored = settings.Stored{}
 	}
 	b.changes.Previous, b.changes.Origins = stored.Record, stored.Inherit(running)
-	previous := cmp.Or(stored.Mode, hostnet.Mode(b.store.Wiring().Mode)) // earlier releases store no record
+	previous := cmp.Or(stored.Mode, hostnet.Mode(b.store.Wiring().Mode)) // an old state file has no settings
 	return settings.CheckMode(previous, b.settings.Host.Mode, running)
 }
 

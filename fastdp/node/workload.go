@@ -189,7 +189,7 @@ func (n *Node) Attach(ctx context.Context, r Request) (w Workload, err error) {
 		att, err := n.attachments.Attach(ctx, req)
 		if err == nil {
 			w = n.describe(att, true)
-			n.unguarded.note(att) // a guest may come from a host of an earlier release
+			n.unguarded.note(att) // a guest keeps the guards that it had on its previous host
 			n.dns.Rebind()
 		}
 		return err

@@ -288,7 +288,7 @@ var provocations = map[problem.Code]provocation{
 	},
 	problem.RulesLost: func(t *testing.T, c *cluster) (string, func()) {
 		c.start("a", node.Config{})
-		c.Host("a").Seal(c.attach("a", node.Request{ID: "db"}).Port) // as after a release that does not store the lists
+		c.Host("a").Seal(c.attach("a", node.Request{ID: "db"}).Port) // as if the state file had lost the lists
 		c.Host("a").Crash()
 		c.start("a", node.Config{})
 		return "db", func() { c.attach("a", node.Request{ID: "db", AllowFrom: mustParse(t, "none")}) }
@@ -312,7 +312,7 @@ var provocations = map[problem.Code]provocation{
 		vm := c.attach("b", node.Request{ID: "vm", TAP: true, Movable: true, NoResolver: true})
 		lost := b.Status().Mesh.Name
 
-		// Like a host of an earlier release, this peer has an allocator and knows nothing about movable workloads.
+		// Like a station, this peer has an allocator and knows nothing about movable workloads.
 		router, err := mesh.New(mesh.Config{Name: peer.Random(), Network: c.Host("old").TCP(), Targets: []string{"a"}, Password: []byte("secret")})
 		require.NoError(t, err)
 		allocator, err := ipam.New(ipam.Config{Bus: router, Universe: vm.Addresses[0].Masked(), Store: new(ipam.MemStore)})

@@ -108,8 +108,7 @@ type State interface {
 	ForgetDevices() error
 }
 
-// The labels that container runtimes give to a pod. The state file also stores them in the form that
-// earlier releases of weaver read.
+// The labels that container runtimes give to a pod.
 const (
 	LabelPodNamespace = "io.kubernetes.pod.namespace"
 	LabelPodName      = "io.kubernetes.pod.name"

@@ -93,7 +93,7 @@ func (m *Manager) checkSetAside(att workload.Record) error {
 }
 
 // checkVacant returns an error if another workload on this host has an address of a workload that resumes.
-// Release 0.6 does not know that the addresses are reserved, and may have allocated them.
+// A station or Weave Net does not know that the addresses are reserved, and may have given them away.
 func (m *Manager) checkVacant(att workload.Record) error {
 	// The next record lacks an address that the allocator has given to somebody else.
 	for _, addr := range slices.Concat(att.Addresses, m.record(att.ID).Addresses) {

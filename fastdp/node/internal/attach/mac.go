@@ -108,7 +108,7 @@ func (m *Manager) checkUnusedMAC(ctx context.Context, id string, mac overlay.MAC
 		}
 	}
 
-	// A host may run an earlier release, or its kernel may forward while its daemon is down.
+	// A host may run Weave Net, or its kernel may forward while its daemon is down.
 	at, seen := m.cfg.Station(mac)
 	if _, answered := users[at]; seen && !answered && at != m.cfg.Bus.Self().Name {
 		return fmt.Errorf("the MAC address %s was last seen on %s, which has not confirmed that it is free; try again later, or configure another address for %s",

@@ -3,7 +3,7 @@
 //
 // Allocations are not replicated, so only the host with the duplicate of an address knows about the
 // conflict, and it does not know who has the address on the other host. The two hosts therefore
-// exchange notices for as long as the conflict lasts. Older daemons and Weave Net ignore them.
+// exchange notices for as long as the conflict lasts. Weave Net ignores them.
 //
 // The package also reports takeovers, in which a container claims another's address on the wire.
 package conflicts

@@ -87,7 +87,7 @@ func (m *Manager) lacking(ctx context.Context) string {
 	return cmp.Or(askAll(others[:min(len(others), maxCompared)], func(host gossip.Member) string {
 		var theirs summary
 		if m.calls.Call(ctx, host.Name, summaryMethod, struct{}{}, &theirs) != nil {
-			return "" // it may run an earlier release
+			return "" // it may run Weave Net
 		}
 
 		ours := m.summarize()

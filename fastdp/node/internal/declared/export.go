@@ -99,12 +99,10 @@ func (m *Manager) partOf(ctx context.Context, member gossip.Member) backup.Host 
 	h.Peer, h.Nickname = member.Name, member.Nickname
 
 	switch {
-	case errors.Is(err, rpc.ErrUnknownMethod):
-		h.Missed = "its release cannot export; upgrade it"
 	case errors.Is(err, rpc.ErrNoAnswer) && member.Leaf: // it counts as present for another half minute
 		h.Missed = backup.LeafAway
 	case errors.Is(err, rpc.ErrNoAnswer):
-		h.Missed = "it does not answer; it may run Weave Net or an earlier release"
+		h.Missed = "it does not answer; it may run Weave Net"
 	case errors.Is(err, gossip.ErrUnreachable):
 		h.Missed = unreachable
 	case err != nil:

@@ -109,7 +109,7 @@ func (t *Tracker) Prefixes() []netip.Prefix {
 	return list
 }
 
-// readCluster reads the addresses of the members. Earlier releases do not announce their addresses, and a host behind NAT
+// readCluster reads the addresses of the members. Weave Net does not announce its addresses, and a host behind NAT
 // may not know its public address, so the addresses of the hosts' connections count too. The caller holds mu.
 func (t *Tracker) readCluster() {
 	previous := t.current

@@ -20,7 +20,7 @@ import (
 
 // An address does not change its place in the ring when its workload moves, because that would add tokens to the
 // ring. Instead, every host excludes the address from allocation. The host that owns the surrounding range also
-// keeps the address allocated, so that it never gives the address to a host of an earlier release.
+// keeps the address allocated, so that it never gives the address to a station or to Weave Net.
 
 const (
 	// holdInterval is how soon a host notices that it has gained or lost a range with a reserved address.

@@ -3,9 +3,10 @@ package movable
 import (
 	"errors"
 	"fmt"
+	"net/netip"
+	"slices"
 
 	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 )
 
@@ -80,11 +81,26 @@ func (r Record) Workload() (workload.Record, error) {
 	return att, err
 }
 
+// hostStandIn is the spelling of allow.Host in an Identity. allow.Parse reads it as allow.Host again.
+//
+// The spelling must not change. Hosts compare identities as text, both with each other and with the stored
+// workload.Record.Base, so another spelling would look like an edit, and could overwrite a newer list.
+var hostStandIn = netip.MustParsePrefix("ff00::686f:7374/128")
+
+// listText returns the text of a list in an Identity, or "" if the list is nil.
 func listText(l *allow.List) string {
 	if l == nil {
 		return ""
 	}
-	return store.PortableList(l).String()
+
+	spelled := allow.List{Rules: slices.Clone(l.Rules), Refuse: l.Refuse}
+	for i, r := range spelled.Rules {
+		if r.IsHost() {
+			spelled.Rules[i].Name = ""
+			spelled.Rules[i].Prefix = hostStandIn
+		}
+	}
+	return spelled.String()
 }
 
 func parseList(text string) (*allow.List, error) {

@@ -13,7 +13,6 @@ import (
 	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
-	"github.com/overweave/overweave/mesh/rpc"
 )
 
 // A host is informed once it has received the records of a cluster that has addresses. Until then, it cannot tell
@@ -149,15 +148,14 @@ func (d *Directory) awaitOwner(ctx context.Context) error {
 	return nil
 }
 
-// isInformed asks another host whether it is informed. A host of an earlier release only has to respond,
-// and Weave Net only has to be connected.
+// isInformed asks another host whether it is informed. Weave Net only has to be connected.
 func (d *Directory) isInformed(ctx context.Context, host peer.Name) (informed bool) {
 	if slices.Contains(d.cfg.WeaveNetPeers(), host) {
 		return true
 	}
 
 	err := d.cfg.Calls.Call(ctx, host, informedMethod, struct{}{}, &informed)
-	return informed || errors.Is(err, rpc.ErrUnknownMethod)
+	return err == nil && informed
 }
 
 func (d *Directory) handleInformed(context.Context, peer.Name, struct{}) (bool, error) {

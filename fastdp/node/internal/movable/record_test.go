@@ -11,7 +11,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/mesh"
 )
@@ -34,6 +36,19 @@ func TestRecordOfLaterRelease(t *testing.T) {
 	require.JSONEq(t, sample, string(d.Encoded("vm")), "unknown fields are passed on")
 	_, err := d.Get("vm").Workload()
 	require.ErrorContains(t, err, "upgrade this host", "an unknown list does not open the workload")
+}
+
+// Release 0.9 has stored this spelling, and hosts compare the lists as text.
+func TestSpellingOfHostRule(t *testing.T) {
+	list, err := allow.Parse("@host:80/tcp,db,@internet,@refuse")
+	require.NoError(t, err)
+
+	identity := IdentityOf(workload.Record{Identity: workload.Identity{AllowTo: list}})
+	require.Equal(t, "[ff00::686f:7374]:80/tcp,db,@internet,@refuse", identity.AllowTo)
+
+	parsed, err := identity.parse("vm")
+	require.NoError(t, err)
+	require.Equal(t, list, parsed.AllowTo)
 }
 
 func TestEndedRecordExpires(t *testing.T) {

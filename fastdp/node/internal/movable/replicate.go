@@ -20,7 +20,7 @@ const (
 )
 
 const (
-	// syncTimeout limits the wait for the records of other hosts, which may be down or run an earlier release.
+	// syncTimeout limits the wait for the records of other hosts, which may be down or run Weave Net.
 	syncTimeout = 5 * time.Second
 	// spreadTimeout limits the wait for another host to confirm a write, for the same reason.
 	spreadTimeout = time.Second
@@ -43,8 +43,7 @@ func (d *Directory) WaitSync(ctx context.Context) error {
 	}
 }
 
-// Shared returns the map that carries the records. Other parts of the node may use further key prefixes,
-// which hosts of release 0.7 then replicate too.
+// Shared returns the map that carries the records. Other parts of the node may use further key prefixes.
 func (d *Directory) Shared() *gossip.Map { return d.shared }
 
 // Spread waits briefly until another host has this host's changes, so that they survive the loss of this host.

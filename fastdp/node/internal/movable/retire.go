@@ -26,7 +26,7 @@ import (
 //     confirms it in its report. When every host has confirmed, the holder ends the gateway.
 //
 // If a host reports a user instead, or its report disappears, the holder starts a new term without the
-// mark. A host that is offline or runs release 0.7 has no report, and so keeps all gateways alive.
+// mark. An offline host, a station or Weave Net has no report, and so keeps all gateways alive.
 
 const reportKey = "gateways/" // and the name of a peer
 

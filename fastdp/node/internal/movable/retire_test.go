@@ -65,7 +65,7 @@ func TestRetirementNeedsEveryConfirmation(t *testing.T) {
 	inRetirement(t, func(t *testing.T, r *retirement) {
 		r.release()
 		r.review()
-		require.True(t, r.record().usableGateway(), "the other host may run release 0.7")
+		require.True(t, r.record().usableGateway(), "the other host has not reported")
 
 		r.begin()
 		outdated := r.confirmation()

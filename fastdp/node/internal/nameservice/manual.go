@@ -77,7 +77,7 @@ func (n *Service) openManualNames(stored []store.Name) *manualNames {
 		latest:  maps.Collect(maps.All(versions)),
 	}
 	for _, record := range stored {
-		if _, known := m.latest[record.Key()]; !known && record.IsManual() { // an earlier release has added it
+		if _, known := m.latest[record.Key()]; !known && record.IsManual() { // it is from a state file without versions
 			m.latest[record.Key()] = manualName{Record: record, Version: 1}
 		}
 	}

@@ -75,5 +75,5 @@ func (r *record) advance(now reach, routes []device.HostRoute) {
 		r.Best = reachSpecific
 	}
 	r.Best = max(r.Best, now)
-	r.Specific = r.Best == reachSpecific
+	r.Specific = false
 }

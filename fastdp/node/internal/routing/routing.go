@@ -49,12 +49,12 @@ type Config struct {
 	Log          *slog.Logger
 }
 
-// record is a stored route of this gateway. The registry stores offers too, but an earlier release drops those.
+// record is a stored route of this gateway. The registry stores offers too, but without the further fields.
 type record struct {
 	network.Offer // only the prefix, the network and the options
 	// Best is the best way in which the host has reached the subnet since the route was added.
 	Best reach `json:"best,omitempty"`
-	// Specific is what release 0.5 stores instead of Best; see [record.advance].
+	// Specific is only read. Release 0.5 stored it instead of Best; see [record.advance].
 	Specific bool `json:"specific,omitempty"`
 	// Unjoined means that the route was recovered from a peer, and that the host may still need an address for it.
 	Unjoined bool `json:"unjoined,omitempty"`

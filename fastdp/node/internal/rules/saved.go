@@ -24,8 +24,7 @@ const (
 	unrestrictedPause = 20 * time.Millisecond
 	// maxUnrestricted limits the saved records of all workloads without allow-to. Each gets an equal share.
 	maxUnrestricted = 32 * answers.Max
-	// aliasesSuffix is added to a port's name to form the key for its aliases. Release 0.6 reads only the key that
-	// is the port's name, and would take an alias for an address.
+	// aliasesSuffix follows a port's name in the key under which releases up to 0.9 stored its aliases.
 	aliasesSuffix = "/aliases"
 )
 
@@ -121,9 +120,6 @@ func (s storedAnswers) recordsOf(port string) (records []storedRecord) {
 }
 
 func (s storedAnswers) add(port string, r storedRecord) {
-	if !r.Addr.IsValid() {
-		port += aliasesSuffix
-	}
 	if s[port] == nil {
 		s[port] = map[netip.Addr][]storedRecord{}
 	}

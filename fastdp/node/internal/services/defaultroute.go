@@ -66,7 +66,7 @@ func (g *Gateways) Repair(att workload.Record) workload.Repair {
 		Gateway6: replacement(att.Gateway6, host6),
 	}
 
-	// Release 0.6 replaces a shared gateway with the host's own address.
+	// A stored record that release 0.6 has rewritten has the host's own address in place of a shared gateway.
 	if shared := g.Shared(att); shared.IsValid() && att.Gateway.IsValid() && att.Gateway != shared {
 		repair.Gateway = shared
 	}

@@ -100,7 +100,7 @@ func (g *Gateways) replace(att workload.Record) (relevant bool) {
 }
 
 // sharedGateway6 returns the shared IPv6 gateway of a workload that can be saved or moved, and otherwise
-// zero. It ignores Gateway6, which release 0.7 replaces although a running guest keeps its route.
+// zero. It ignores Gateway6, which release 0.7 has replaced in some stored records although the guest kept its route.
 func sharedGateway6(att workload.Record) netip.Prefix {
 	keptGuest := att.Keep && att.TAP
 	if !keptGuest && !att.Movable() {

@@ -115,7 +115,7 @@ func (n *Names) annotate(att workload.Record) {
 	for i, user := range users(att) {
 		health := dnsHealth[user.Health]
 		if len(names) == 0 && user.Service == "" {
-			health = dns.Healthy // earlier releases would answer reverse lookups with the annotation
+			health = dns.Healthy // Weave Net would answer reverse lookups with the annotation
 		}
 		for _, addr := range att.Addresses {
 			_ = n.dns.SetHealth(user.Container, addr.Addr(), health)

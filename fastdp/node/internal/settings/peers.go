@@ -123,7 +123,7 @@ func (p *Peers) Unguarded() (hosts []string) {
 type difference struct{ setting, here, there, effect string }
 
 // differences compares s with a peer's announcement. A host may run without addresses or without DNS, for example
-// as a relay. Different ranges are left to the allocators, which also detect them on earlier releases.
+// as a relay. Different ranges are left to the allocators, which also detect them on Weave Net.
 func (s Shared) differences(announcement []byte) (list []difference) {
 	var other Shared
 	if len(announcement) > maxAnnouncement || json.Unmarshal(announcement, &other) != nil {

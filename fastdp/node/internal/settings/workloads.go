@@ -48,7 +48,7 @@ func (o Origin) describes(att workload.Record) bool {
 // Inherit returns the origins of the workloads that are running at a start. A workload without a stored origin was
 // attached under the settings of the previous run.
 func (s Stored) Inherit(running []workload.Record) map[string]Origin {
-	if s.Name == 0 { // earlier releases store no record
+	if s.Name == 0 { // the state file is new, or has no settings yet
 		return nil
 	}
 	origins := make(map[string]Origin)

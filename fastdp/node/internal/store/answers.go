@@ -7,8 +7,8 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// bucketParkedAnswers maps the port of a parked workload to the DNS answers in its cache. Release 0.7
-// ignores the bucket, so it may have ports whose workloads are gone.
+// bucketParkedAnswers maps the port of a parked workload to the DNS answers in its cache. It may have
+// ports whose workloads are gone.
 var bucketParkedAnswers = []byte("parked-answers")
 
 // ParkedAnswers returns the stored answers of the parked workloads, by port.

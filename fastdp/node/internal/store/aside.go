@@ -117,8 +117,8 @@ func (s *Store) copyRecords(p FormerPeer, keys ...string) {
 }
 
 // BringBack returns the state that was set aside for the stored peer to the state file. An
-// attachment stays aside while another attachment has its ID. That happens if an earlier release
-// has run under the name in the meantime.
+// attachment stays aside while another attachment has its ID. That happens in a state file that
+// release 0.7 or earlier has used under the name in the meantime.
 func (s *Store) BringBack() error {
 	p, err := s.FormerPeer(s.Name())
 	if err != nil || p.isEmpty() {

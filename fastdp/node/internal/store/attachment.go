@@ -13,11 +13,10 @@ import (
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/nodeext"
-	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/format/boltfile"
 )
 
-// attachmentRecord is the stored form of a record, which every release must be able to read. Where a
+// attachmentRecord is the stored form of a record, which release 0.9 must be able to read. Where a
 // field has the same JSON key as a field of an embedded struct, encoding/json ignores the embedded field.
 type attachmentRecord struct {
 	ID string `json:"id"`
@@ -31,23 +30,22 @@ type attachmentRecord struct {
 
 	// Gateway4 is Device.Gateway. The shared gateway is part of the label keptLabel.
 	Gateway4 netip.Addr `json:"gateway,omitzero"`
-	// DualStack holds all addresses if any is IPv6. Releases without IPv6 cannot repair such an attachment,
-	// so they must see only the IPv4 addresses.
-	DualStack []netip.Prefix `json:"dualStack,omitempty"`
-	// Pod repeats three labels for the releases that have no labels.
-	Pod *pod `json:"pod,omitempty"`
-	// Those releases take a record with PodMAC but without Pod for an adopted container, so any other
-	// workload uses OtherMAC.
-	PodMAC   string `json:"mac,omitempty"`
+	// MAC without Pod marks an adopted container, so any other workload uses OtherMAC.
+	MAC      string `json:"mac,omitempty"`
 	OtherMAC string `json:"otherMAC,omitempty"`
 
-	// From and To are the lists as far as release 0.6 can parse them. If they are narrower than the real lists,
-	// FullFrom and FullTo hold those. That release drops the two fields when it rewrites a record, so they never
-	// override a list that it has set.
-	From     *allow.List `json:"allowFrom,omitempty"`
-	To       *allow.List `json:"allowTo,omitempty"`
-	FullFrom string      `json:"allowFromFull,omitempty"`
-	FullTo   string      `json:"allowToFull,omitempty"`
+	From *allow.List `json:"allowFrom,omitempty"`
+	To   *allow.List `json:"allowTo,omitempty"`
+
+	// Releases up to 0.9 wrote the remaining fields. recordOf leaves them out, so they never override a later change.
+
+	// DualStack holds all addresses if any is IPv6. Addresses then has only the IPv4 addresses.
+	DualStack []netip.Prefix `json:"dualStack,omitempty"`
+	// Pod has three of the labels. The oldest records have no other labels.
+	Pod *pod `json:"pod,omitempty"`
+	// FullFrom and FullTo hold the whole lists if From and To lack some of their rules.
+	FullFrom string `json:"allowFromFull,omitempty"`
+	FullTo   string `json:"allowToFull,omitempty"`
 }
 
 type pod struct {
@@ -66,21 +64,15 @@ func recordOf(a workload.Record) attachmentRecord {
 		Surplus:   a.Surplus,
 		Pending:   a.Phase == workload.Pending,
 		Gateway4:  a.Gateway,
+		From:      a.AllowFrom,
+		To:        a.AllowTo,
 	}
 	r.Labels = storedLabels(a)
-	r.From, r.FullFrom = storedList(a.AllowFrom)
-	r.To, r.FullTo = storedList(a.AllowTo)
 
-	if v4, v6 := overlayip.Split(a.Addresses); len(v6) > 0 {
-		r.Addresses = v4
-		r.DualStack = a.Addresses
-	}
-
-	if name, ok := a.Labels[nodeext.LabelPodName]; ok {
-		r.Pod = &pod{Namespace: a.Labels[nodeext.LabelPodNamespace], Name: name, UID: a.Labels[nodeext.LabelPodUID]}
-	}
-	if r.Pod != nil || a.Adopted {
-		r.PodMAC = a.MAC
+	// An adopted container whose pod has been identified is an ordinary pod in the next run.
+	_, isPod := a.Labels[nodeext.LabelPodName]
+	if a.Adopted && !isPod {
+		r.MAC = a.MAC
 	} else {
 		r.OtherMAC = a.MAC
 	}
@@ -97,10 +89,10 @@ func (r attachmentRecord) attachment() workload.Record {
 		Container: r.Container,
 		Sharers:   r.Sharers,
 		Surplus:   r.Surplus,
-		Adopted:   r.PodMAC != "" && r.Pod == nil,
+		Adopted:   r.MAC != "" && r.Pod == nil,
 	}
 	a.Gateway = r.Gateway4
-	a.MAC = cmp.Or(r.PodMAC, r.OtherMAC)
+	a.MAC = cmp.Or(r.MAC, r.OtherMAC)
 	a.AllowFrom = loadedList(r.From, r.FullFrom)
 	a.AllowTo = loadedList(r.To, r.FullTo)
 	loadLabels(&a, r.Labels)
@@ -119,6 +111,15 @@ func (r attachmentRecord) attachment() workload.Record {
 		}
 	}
 	return a
+}
+
+// loadedList returns the list in the text full. If that text is empty or invalid, the narrower list applies.
+func loadedList(narrow *allow.List, full string) *allow.List {
+	l, err := allow.Parse(full)
+	if err != nil || l == nil {
+		return narrow
+	}
+	return l
 }
 
 // SameEncoding reports whether two records differ at most in what the state file does not hold.

@@ -14,8 +14,8 @@ import (
 // bucketMovables maps an ID to a record of package movable.
 var bucketMovables = []byte("movables")
 
-// keptLabel is the label under which a record stores the fields of a kept workload. Release 0.6 drops
-// unknown fields when it rewrites a record, but preserves the labels.
+// keptLabel is the label under which a record stores the fields of a kept workload. Release 0.9
+// looks for these fields only there.
 const keptLabel = "overweave.internal/kept"
 
 // kept is the value of keptLabel.
@@ -25,8 +25,7 @@ type kept struct {
 	DefaultRoute  bool         `json:"defaultRoute,omitempty"`
 	SharedGateway netip.Prefix `json:"sharedGateway,omitzero"`
 	Incoming      bool         `json:"incoming,omitempty"`
-	// Left stands for the phases Closed and Departed. Release 0.7 ignores it, and removes the workload
-	// because the cluster's record names another host.
+	// Left stands for the phases Closed and Departed.
 	Left bool `json:"left,omitempty"`
 }
 

@@ -16,7 +16,7 @@ import (
 	"github.com/overweave/overweave/internal/compose/overlayip"
 )
 
-// bucketNames maps Name.Key to a Name as JSON. Versions that do not know the bucket leave it alone.
+// bucketNames maps Name.Key to a Name as JSON.
 var bucketNames = []byte("names")
 
 // Name is a DNS record that a client has added.

@@ -30,7 +30,7 @@ var (
 // so a further key must start with reservedPrefix.
 const (
 	KeyExposures    = "exposures"
-	KeyExposures6   = "exposures6" // separate, because releases without IPv6 fail to start with such addresses
+	KeyExposures6   = "exposures6" // like KeyExposures, for IPv6
 	KeyFormerPeers  = "peers"
 	KeyMachine      = "machine"
 	KeyNetworks     = "networks"

@@ -1,7 +1,6 @@
 package store
 
 import (
-	"encoding/json"
 	"net/netip"
 	"testing"
 
@@ -32,46 +31,6 @@ func TestAttachmentOfOldFile(t *testing.T) {
 	got, err = s.Attachments()
 	require.NoError(t, err)
 	require.Equal(t, []workload.Record{want}, got)
-}
-
-// TestRecordsSurviveRollback checks what releases without labels see of a record, and what they leave of it.
-func TestRecordsSurviveRollback(t *testing.T) {
-	type released struct {
-		ID  string `json:"id"`
-		MAC string `json:"mac,omitempty"`
-		Pod *pod   `json:"pod,omitempty"`
-	}
-	const mac = "02:00:00:00:00:01"
-	labels := map[string]string{nodeext.LabelPodNamespace: "shop", nodeext.LabelPodName: "web", nodeext.LabelPodUID: "1"}
-	convert := func(from, to any) {
-		data, err := json.Marshal(from)
-		require.NoError(t, err)
-		require.NoError(t, json.Unmarshal(data, to))
-	}
-	running := func(id, mac string, labels map[string]string) workload.Record {
-		return workload.Record{ID: id, Phase: workload.Running, Identity: workload.Identity{MAC: mac, Labels: labels}}
-	}
-	adopted := running("adopted", mac, nil)
-	adopted.Adopted = true
-
-	for _, tt := range []struct {
-		att      workload.Record
-		seen     released
-		returned workload.Record
-	}{
-		{running("pod", mac, labels), released{"pod", mac, &pod{"shop", "web", "1"}}, running("pod", mac, labels)},
-		{adopted, released{"adopted", mac, nil}, adopted},
-		{running("plain", mac, map[string]string{"a": "b"}), released{ID: "plain"}, running("plain", "", nil)},
-	} {
-		var seen released
-		var same, returned attachmentRecord
-		convert(recordOf(tt.att), &same)
-		convert(recordOf(tt.att), &seen)
-		convert(seen, &returned)
-		require.Equal(t, tt.att, same.attachment())
-		require.Equal(t, tt.seen, seen)
-		require.Equal(t, tt.returned, returned.attachment())
-	}
 }
 
 // TestUnchangedNamesAreNotWritten counts write transactions, each of which costs two calls of fdatasync.

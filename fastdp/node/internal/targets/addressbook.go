@@ -24,18 +24,23 @@ const (
 
 // bookRecord is the stored form of the router's address book.
 type bookRecord struct {
-	Book json.RawMessage `json:",omitempty"`
+	Book    json.RawMessage `json:",omitempty"`
+	Targets []string        // the list at that time; with another list, the host may belong to another cluster
 
-	// Release 0.8 reads and writes only these fields.
-	Targets   []string // the list at that time; with another list, the host may belong to another cluster
-	Addresses []string // of some neighbours
-	Leaves    []string `json:",omitempty"` // the Addresses that belong to leaves
+	// Addresses is only read. Release 0.8 stored the addresses of some neighbours here, and had no Book.
+	Addresses []string `json:",omitempty"`
 }
 
-// HasFormerPeers reports whether a previous run has stored the addresses of other peers.
+// HasFormerPeers reports whether a previous run has stored the address of a neighbour.
 func HasFormerPeers(s *store.Store) bool {
 	var last bookRecord
-	return s.Get(store.KeyFormerPeers, &last) && len(last.Addresses) > 0
+	s.Get(store.KeyFormerPeers, &last)
+	if last.Book == nil {
+		return len(last.Addresses) > 0
+	}
+
+	book, _ := addressbook.Parse(last.Book) // an invalid book has no members
+	return slices.ContainsFunc(book.Members, func(m addressbook.Member) bool { return m.Neighbour && m.Addr.IsValid() })
 }
 
 // RestoreAddressBook passes the stored members to the router, which must not be running yet. Without them, a host
@@ -82,7 +87,7 @@ func (l *List) KeepAddressBook(ctx context.Context, log *slog.Logger) error {
 			continue
 		}
 
-		record := l.recordOf(book)
+		record := bookRecord{Book: book, Targets: hosttarget.Addresses(l.Current())}
 		if err := l.store.Set(store.KeyFormerPeers, record); err != nil {
 			log.Warn("peer addresses not stored", "err", err)
 			continue
@@ -101,25 +106,4 @@ func (l *List) awaitMember(ctx context.Context) bool {
 	// The first peer may have connected just before the stop.
 	book, _ := addressbook.Parse(l.Router.AddressBook()) // the router has just encoded it
 	return len(book.Members) > 0
-}
-
-// recordOf returns the record for an address book, with the neighbours that release 0.8 dials after a rollback.
-func (l *List) recordOf(data []byte) bookRecord {
-	record := bookRecord{Book: data, Targets: hosttarget.Addresses(l.Current())}
-
-	book, _ := addressbook.Parse(data) // the router has just encoded it
-	presentFirst := func(a, b addressbook.Member) int { return a.Lost.Compare(b.Lost) }
-	slices.SortStableFunc(book.Members, presentFirst)
-
-	for _, m := range book.Members {
-		if !m.Neighbour || !m.Addr.IsValid() || len(record.Addresses) == addressbook.MaxAddrs {
-			continue
-		}
-
-		record.Addresses = append(record.Addresses, m.Addr.String())
-		if m.Leaf {
-			record.Leaves = append(record.Leaves, m.Addr.String())
-		}
-	}
-	return record
 }

@@ -19,13 +19,14 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// A host whose target is gone boots into this version with the record of release 0.8, and may be rolled back later.
+// A host whose target is gone boots into this version with the record of release 0.8.
 func TestRecordOfRelease08(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, err := store.Open(nodeext.Prefix(t.TempDir() + "/"))
 		require.NoError(t, err)
 		defer s.Close()
 		require.NoError(t, s.Set(store.KeyFormerPeers, json.RawMessage(`{"Targets":["192.0.2.9"],"Addresses":["192.0.2.2:6783"]}`)))
+		require.True(t, HasFormerPeers(s))
 
 		network := meshtest.NewNetwork(time.Millisecond)
 		newRouter := func(number byte, targets ...string) *mesh.Router {
@@ -58,6 +59,12 @@ func TestRecordOfRelease08(t *testing.T) {
 		require.True(t, s.Get(store.KeyFormerPeers, &record))
 		require.Contains(t, string(record.Book), peer.Name(2).String())
 		require.Equal(t, []string{"192.0.2.9"}, record.Targets)
-		require.Equal(t, []string{"192.0.2.2:6783"}, record.Addresses)
+		require.Empty(t, record.Addresses)
+		require.True(t, HasFormerPeers(s))
+
+		// A new launch forgets the peers.
+		_, err = Open(s, nil, false, "another launch")
+		require.NoError(t, err)
+		require.False(t, HasFormerPeers(s))
 	})
 }

@@ -51,39 +51,35 @@ type targetsRecord struct {
 	Now    []string // after Connect and Forget
 }
 
-// storedTargets is the stored form of the list. Each release reads the last record that it knows, and drops
-// the later records when it starts. A record is nil unless it differs from the record before it.
+// storedTargets is the stored form of the list. The last record that is present applies. Each start
+// replaces all records, so a record cannot outlive a change that another release has made.
 type storedTargets struct {
-	targetsRecord // plain addresses, for release 0.8
+	targetsRecord // without alternate addresses, which release 0.9 cannot parse
 
-	Full       *targetsRecord `json:",omitempty"` // also nicknames and public addresses, for release 0.9
-	Alternates *targetsRecord `json:",omitempty"` // also alternate addresses
+	// Full is only read. Release 0.9 writes it if a target names its host, and then has only plain
+	// addresses in the first record.
+	Full *targetsRecord `json:",omitempty"`
+	// Alternates is nil unless a target has an alternate address.
+	Alternates *targetsRecord `json:",omitempty"`
 }
 
 func (r targetsRecord) stored() storedTargets {
-	s := storedTargets{targetsRecord: r.converted(hosttarget.Addresses)}
-	if full := r.converted(hosttarget.WithoutAlternates); !full.hasTargetsOf(s.record()) {
-		s.Full = &full
+	first := targetsRecord{
+		Given:  hosttarget.WithoutAlternates(r.Given),
+		Launch: r.Launch,
+		Now:    hosttarget.WithoutAlternates(r.Now),
 	}
-	if !r.hasTargetsOf(s.record()) {
-		s.Alternates = &r
+	if slices.Equal(first.Given, r.Given) && slices.Equal(first.Now, r.Now) {
+		return storedTargets{targetsRecord: r}
 	}
-	return s
-}
-
-func (r targetsRecord) converted(convert func([]string) []string) targetsRecord {
-	return targetsRecord{Given: convert(r.Given), Launch: r.Launch, Now: convert(r.Now)}
-}
-
-func (r targetsRecord) hasTargetsOf(other targetsRecord) bool {
-	return slices.Equal(r.Given, other.Given) && slices.Equal(r.Now, other.Now)
+	return storedTargets{targetsRecord: first, Alternates: &r}
 }
 
 func (s storedTargets) record() targetsRecord {
 	return *cmp.Or(s.Alternates, s.Full, &s.targetsRecord)
 }
 
-// canonical returns the targets in canonical form. An earlier release stored them as typed.
+// canonical returns the targets in canonical form. An old state file has them as they were typed.
 func canonical(targets []string) (list []string) {
 	for _, text := range targets {
 		if t, err := input.Target(text); err == nil {

@@ -25,17 +25,6 @@ func TestStoredHostTargets(t *testing.T) {
 	resumed, err := Open(s, nil, true, "")
 	require.NoError(t, err)
 	require.Equal(t, []string{"Web@10.0.0.2+192.0.2.2", "db@10.0.0.3"}, resumed.Current())
-
-	// Release 0.8 finds plain addresses, and what it stores is valid after the next upgrade.
-	var released targetsRecord
-	require.True(t, s.Get(store.KeyTargets, &released))
-	require.Equal(t, []string{"10.0.0.2", "10.0.0.3"}, released.Now)
-
-	released.Now = []string{"10.0.0.5"}
-	require.NoError(t, s.Set(store.KeyTargets, released))
-	resumed, err = Open(s, nil, true, "")
-	require.NoError(t, err)
-	require.Equal(t, released.Now, resumed.Current())
 }
 
 func TestStoredAlternateAddresses(t *testing.T) {
@@ -56,11 +45,20 @@ func TestStoredAlternateAddresses(t *testing.T) {
 		Full *targetsRecord
 	}
 	require.True(t, s.Get(store.KeyTargets, &released))
-	require.Equal(t, []string{"10.0.0.2", "10.0.0.3"}, released.Now)
-	require.Equal(t, []string{"10.0.0.2", "db@10.0.0.3+192.0.2.3"}, released.Full.Now)
+	require.Equal(t, []string{"10.0.0.2", "db@10.0.0.3+192.0.2.3"}, released.Now)
+	require.Nil(t, released.Full)
 
+	released.Now = []string{"10.0.0.5"}
+	released.Full = &targetsRecord{Now: []string{"web@10.0.0.5"}}
 	require.NoError(t, s.Set(store.KeyTargets, released))
 	resumed, err = Open(s, nil, true, "")
 	require.NoError(t, err)
 	require.Equal(t, released.Full.Now, resumed.Current())
+
+	// The second record of release 0.9 does not override a later change.
+	_, err = Open(s, []string{"10.0.0.6"}, false, "")
+	require.NoError(t, err)
+	resumed, err = Open(s, nil, true, "")
+	require.NoError(t, err)
+	require.Equal(t, []string{"10.0.0.6"}, resumed.Current())
 }

@@ -65,7 +65,7 @@ type Identity struct {
 	Health  string            `json:"health,omitempty"`
 	Labels  map[string]string `json:"labels,omitempty"`
 
-	// Each encoding has its own form of the lists, because earlier releases must not widen them.
+	// The state file and the cluster's records each have their own form of the lists.
 	AllowFrom *allow.List `json:"-"`
 	AllowTo   *allow.List `json:"-"`
 }
@@ -93,8 +93,8 @@ type Device struct {
 	// Entry is a path by which this process reaches the namespace if NetNS does not lead there.
 	Entry string `json:"-"`
 
-	// Guarded says that the device was created with the address guard and the RA guard as defaults. A device from
-	// an earlier release or from Weave Net keeps its guards, because its workload may depend on other addresses.
+	// Guarded says that the device was created with the address guard and the RA guard as defaults. Any other device,
+	// for example from Weave Net, keeps its guards, because its workload may depend on other addresses.
 	Guarded bool `json:"guarded,omitempty"`
 
 	GuestOptions
