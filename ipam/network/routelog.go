@@ -13,7 +13,7 @@ const maxLogged = 2 * maxOffers
 // they notice if the gateway returns from a backup, and can tell it what it has lost.
 type routeLog struct {
 	// Disk is random, and lasts as long as the gateway's state. A gateway that was reset therefore
-	// starts without routes. Release 0.7 and earlier have no log.
+	// starts without routes. The state of release 0.7 and earlier has no log.
 	Disk    string        `json:"disk,omitempty"`
 	Changes []routeChange `json:"changes,omitempty"` // oldest first; never modified
 	// Since is the time of the latest removal that has been dropped from Changes.
