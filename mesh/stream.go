@@ -51,8 +51,8 @@ func (r *Router) Listen(service string) (net.Listener, error) {
 //   - [gossip.ErrUnreachable] and [syscall.ETIMEDOUT] if the peer has been silent for 30 seconds
 //   - [syscall.ECONNREFUSED] if the peer does not listen for the service
 //   - [gossip.ErrOverloaded] and [syscall.ECONNREFUSED] if Dial has given up waiting for a full service
-//   - [errors.ErrUnsupported] if the peer runs Weave Net or a version without streams; unless the peer
-//     is a neighbour, this takes three seconds, and a frozen peer behind an older relay looks the same
+//   - [errors.ErrUnsupported] if the peer runs Weave Net or has set NoDeltas; unless the peer
+//     is a neighbour, this takes three seconds, and a frozen peer behind a Weave Net relay looks the same
 //   - [syscall.ECONNRESET] if the peer has restarted, or has closed the stream that is being written to;
 //     the error of Write also wraps [syscall.EPIPE]
 //   - [ErrClosed] and [net.ErrClosed] if this router has stopped
