@@ -9,6 +9,8 @@ import (
 	"io"
 	"math"
 	"regexp"
+	"strings"
+	"unicode"
 	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
@@ -184,9 +186,15 @@ func checkYAML(text []byte) error {
 	}
 	entries, number := 0, 0
 	for line := range bytes.Lines(text) {
-		if number++; !utf8.Valid(line) {
+		// The parser refuses these characters too, but without naming their line.
+		number++
+		if !utf8.Valid(line) {
 			return fmt.Errorf("line %d is not valid UTF-8; save the file as UTF-8", number)
 		}
+		if bytes.ContainsFunc(line, isControl) {
+			return fmt.Errorf("line %d contains a control character", number)
+		}
+
 		for i, c := range line {
 			switch c {
 			case ',', ':', '[', '{', '?':
@@ -202,6 +210,10 @@ func checkYAML(text []byte) error {
 		return fmt.Errorf("too large: the limit for YAML is %d keys and list items; use JSON", maxYAMLEntries)
 	}
 	return nil
+}
+
+func isControl(r rune) bool {
+	return unicode.IsControl(r) && !strings.ContainsRune("\t\r\n\u0085", r)
 }
 
 // A yamlEncoder converts the documents of one file to JSON, with a common budget for expanding

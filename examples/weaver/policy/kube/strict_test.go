@@ -85,6 +85,7 @@ func TestPartlyUnderstoodInputIsRejected(t *testing.T) {
 		edit("10.32.0.2", "10.32.0.2/12"):            "invalid IP address",
 		edit("  name: db", "\tname: db"):             "line 12 is indented with a tab",
 		manifest + "  egress: []\n":                  "no effect without policyTypes",
+		manifest + "# \x1b[0m\n":                     "line 20 contains a control character",
 		manifest + "# gr\xfcn\n":                     "line 20 is not valid UTF-8",
 		manifest[:strings.Index(manifest, "spec:")]:  "spec is missing",
 		manifest[:strings.LastIndex(manifest, " -")]: `line 18: no value after "from:"`,
