@@ -133,7 +133,7 @@
 //     reordered, and a periodic exchange of the full state repairs the damage.
 //   - Unicasts have flow control: a sender blocks instead of overrunning a slow receiver, and gets an
 //     error after 30 seconds without progress. They can still be lost when a route fails, or if the
-//     destination runs a version without streams.
+//     destination runs Weave Net.
 //   - A receiver that fails, panics or blocks affects only its own channel. Each channel has its own
 //     goroutines and bounded queues, and connections never wait for it.
 //   - A connection is closed if the other end sends a malformed message, or if it neither sends nor
