@@ -254,7 +254,7 @@ func TestLoneRingWithReplaceableAddress(t *testing.T) {
 		t.Run(what, func(t *testing.T) {
 			inWorld(t, "10.32.0.0/24", gossiptest.Config{}, func(t *testing.T, w *world) {
 				w.bus.Partition([]peer.Name{name(1)}, []peer.Name{name(5), name(6)})
-				first := w.start(5, nil) // as in an earlier release, nothing is replaceable
+				first := w.start(5, nil) // nothing is replaceable here
 				w.allocate(first, "host")
 				w.allocate(w.start(6, joining), "workload")
 				lone := prepare(w)
