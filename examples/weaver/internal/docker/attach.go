@@ -327,7 +327,7 @@ func (w *Watcher) died(id string) {
 // removed releases the addresses of a removed container at once. Those of a stopped one stay reserved for some time.
 func (w *Watcher) removed(ctx context.Context, id string) {
 	w.forgetStatus(id)
-	w.observer().ContainerRemoved(id)
+	w.Networks.ContainerRemoved(id)
 	if err := w.Attachments.Detach(ctx, api.DetachRequest{ID: id}); err != nil && !errors.Is(err, api.ErrNotAttached) {
 		w.Log.Warn("addresses of removed container not released", "container", id, "err", err)
 	}

@@ -63,7 +63,7 @@ func (w *Watcher) ensureNetwork(ctx context.Context) error {
 func (w *Watcher) networkOptions(ctx context.Context) (client.NetworkCreateOptions, error) {
 	options := client.NetworkCreateOptions{
 		Driver:  plugin.Name,
-		Options: map[string]string{driveropt.DefaultKey: "true", plugin.MulticastOption: "true"},
+		Options: map[string]string{driveropt.DefaultKey: "true", driveropt.MulticastKey: "true"},
 		IPAM:    &network.IPAM{Driver: plugin.Name},
 	}
 	if w.Subnet.IsValid() {

@@ -17,11 +17,11 @@ import (
 	"time"
 
 	dockercontainer "github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/client"
 	"golang.org/x/sync/singleflight"
 
-	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/docker/plugin"
 	"github.com/overweave/overweave/examples/weaver/internal/docker/proxy"
 	"github.com/overweave/overweave/internal/engine/backoff"
@@ -30,15 +30,31 @@ import (
 // DefaultNetwork is the name of the Docker network that exists on each host with the plugin.
 const DefaultNetwork = "weave"
 
-// Networks tracks the endpoints of Docker networks for the watcher. If it also has a method
-// SetDockerNetworks([]network.Summary), the watcher passes it the result of [Watcher.ListNetworks]
-// whenever that changes, and before it describes an endpoint of a new network. If it has a method
-// SetDataRoot(dir string) error, the watcher passes it Docker's data directory after each connection.
+// Networks is told what the watcher learns about Docker networks, their endpoints and containers.
 type Networks interface {
 	// Describe records to which container an address belongs, and registers the names.
 	Describe(ctx context.Context, e Endpoint) error
 	// Reconcile frees the addresses that were allocated for Docker and are not in use.
 	Reconcile(ctx context.Context, inUse []netip.Addr) error
+
+	// SetDockerNetworks is called with the result of [Watcher.ListNetworks] whenever that changes, and
+	// before the watcher describes an endpoint of a new network.
+	SetDockerNetworks([]network.Summary)
+	// SetDataRoot is called with Docker's data directory whenever the watcher has connected to the engine.
+	SetDataRoot(dir string) error
+
+	// ContainersListed is called with all containers whenever the watcher has connected to the engine.
+	ContainersListed([]dockercontainer.Summary)
+	// ContainerEvent is called for each event of a container.
+	ContainerEvent(id string, action events.Action)
+	// ContainerCreated is called with the labels of a new container.
+	ContainerCreated(labels map[string]string)
+	// ContainerRunning is called at least once for each running container, after the watcher has tried to connect it.
+	ContainerRunning(context.Context, dockercontainer.InspectResponse)
+	// StoppedContainerChanged is called for a container that has changed while it was not running.
+	StoppedContainerChanged(dockercontainer.InspectResponse)
+	// ContainerRemoved is called when Docker has removed a container.
+	ContainerRemoved(id string)
 }
 
 // Endpoint is a container's interface on a Docker network.
@@ -80,11 +96,8 @@ type Config struct {
 	Options plugin.Options
 	// Attachments attaches the containers that are created through the proxy. Required.
 	Attachments Attachments
-	// Services, if not nil, is told when a container starts, changes its health or stops. service is the
-	// value of its label "overweave.service". An empty value must leave the container's service unchanged.
-	Services interface {
-		SetStatus(ctx context.Context, container, service string, health api.Health) error
-	}
+	// Services follows the containers that are backends of services. It may be nil.
+	Services Services
 	// WaitDir is the directory with the program of package wait.
 	WaitDir string
 	// NoMulticastRoute gives containers no route for multicast.

@@ -21,6 +21,7 @@ import (
 
 	dockercontainer "github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/events"
+	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/client"
 	"github.com/stretchr/testify/require"
 
@@ -48,7 +49,15 @@ func (e endpoints) Describe(_ context.Context, x Endpoint) error {
 	return nil
 }
 
-func (e endpoints) Reconcile(context.Context, []netip.Addr) error { return nil }
+func (endpoints) Reconcile(context.Context, []netip.Addr) error                     { return nil }
+func (endpoints) SetDockerNetworks([]network.Summary)                               {}
+func (endpoints) SetDataRoot(string) error                                          { return nil }
+func (endpoints) ContainersListed([]dockercontainer.Summary)                        {}
+func (endpoints) ContainerEvent(string, events.Action)                              {}
+func (endpoints) ContainerCreated(map[string]string)                                {}
+func (endpoints) ContainerRunning(context.Context, dockercontainer.InspectResponse) {}
+func (endpoints) StoppedContainerChanged(dockercontainer.InspectResponse)           {}
+func (endpoints) ContainerRemoved(string)                                           {}
 
 func (e endpoints) Attach(_ context.Context, r api.AttachRequest) (api.Attachment, error) {
 	e[r.ID] = true

@@ -80,7 +80,7 @@ func (w *Watcher) catchUp(session context.Context, work *sync.WaitGroup) error {
 			continue
 		}
 		options, _ := driveropt.OfNetwork(n.Options) // the status reports invalid options
-		if err := driveropt.Save(w.Options, n.ID, options); err != nil {
+		if err := w.Options.Save(n.ID, options); err != nil {
 			return err
 		}
 	}
@@ -88,7 +88,7 @@ func (w *Watcher) catchUp(session context.Context, work *sync.WaitGroup) error {
 	if err != nil {
 		return err
 	}
-	w.observer().ContainersListed(containers.Items)
+	w.Networks.ContainersListed(containers.Items)
 	running := map[string]bool{}
 	for _, c := range containers.Items {
 		w.keepWaitDir(c)
@@ -122,7 +122,7 @@ func (w *Watcher) handle(ctx context.Context, work *sync.WaitGroup, m events.Mes
 	id, n := m.Actor.ID, news{}
 	switch {
 	case m.Type == events.ContainerEventType && m.Action == events.ActionCreate:
-		w.observer().ContainerCreated(m.Actor.Attributes)
+		w.Networks.ContainerCreated(m.Actor.Attributes)
 		return
 	case m.Type == events.ContainerEventType && m.Action == events.ActionDie:
 		w.died(id)
@@ -171,7 +171,7 @@ func (w *Watcher) started(ctx context.Context, id string, isNew bool) error {
 		w.reportStopped(c)
 		return nil
 	}
-	defer w.observer().ContainerRunning(ctx, c) // when its interfaces are known
+	defer w.Networks.ContainerRunning(ctx, c) // when its interfaces are known
 	if proxy.Made(c) {
 		if err := w.attach(ctx, c, isNew); err != nil {
 			return err

@@ -21,7 +21,7 @@ import (
 
 // describer is a Networks whose Describe method calls a function.
 type describer struct {
-	Networks
+	endpoints
 	describe func(Endpoint) error
 }
 
@@ -92,7 +92,7 @@ func TestFollowKeepsOrder(t *testing.T) {
 
 // policyRecorder is a Networks that records the restart policy of a stopped container.
 type policyRecorder struct {
-	Networks
+	endpoints
 	policy container.RestartPolicyMode
 }
 

@@ -21,6 +21,9 @@ import (
 
 type statusFunc func(container, service string, health api.Health)
 
+func (statusFunc) Share(context.Context, string, api.Sharer) (bool, error) { return false, nil }
+func (statusFunc) Sharers() []string                                       { return nil }
+
 func (f statusFunc) SetStatus(_ context.Context, container, service string, health api.Health) error {
 	f(container, service, health)
 	return nil

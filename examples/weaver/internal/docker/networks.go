@@ -49,9 +49,8 @@ func (w *Watcher) refreshNetworks(ctx context.Context) ([]network.Summary, error
 	if err != nil {
 		return nil, err
 	}
-	if observer, ok := w.Networks.(interface{ SetDockerNetworks([]network.Summary) }); ok {
-		observer.SetDockerNetworks(networks)
-	}
+	w.Networks.SetDockerNetworks(networks)
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.networks = networks

@@ -10,49 +10,18 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// containerObserver is the optional part of Config.Networks that follows the labels for access rules.
-type containerObserver interface {
-	// ContainersListed is called with all containers whenever the watcher has connected to the engine.
-	ContainersListed([]container.Summary)
-	ContainerCreated(labels map[string]string)
-	// ContainerRunning is called at least once for each running container, after the watcher has tried to connect it.
-	ContainerRunning(context.Context, container.InspectResponse)
-	ContainerRemoved(id string)
-}
-
-// stoppedObserver is the optional part of Config.Networks that follows the restart policies of stopped containers.
-type stoppedObserver interface {
-	StoppedContainerChanged(container.InspectResponse)
-}
-
-type noObserver struct{}
-
-func (noObserver) ContainersListed([]container.Summary)                        {}
-func (noObserver) ContainerCreated(map[string]string)                          {}
-func (noObserver) ContainerRunning(context.Context, container.InspectResponse) {}
-func (noObserver) ContainerRemoved(string)                                     {}
-
-func (w *Watcher) observer() containerObserver {
-	if observer, ok := w.Networks.(containerObserver); ok {
-		return observer
-	}
-	return noObserver{}
-}
-
-// reportStopped passes a container that has changed while it was not running to Config.Networks, if that has
-// a method for it. It ignores the empty description of a removed container.
+// reportStopped passes on a container that has changed while it was not running. It ignores the empty
+// description of a removed container.
 func (w *Watcher) reportStopped(c container.InspectResponse) {
-	observer, ok := w.Networks.(stoppedObserver)
-	if ok && c.ID != "" {
-		observer.StoppedContainerChanged(c)
+	if c.ID != "" {
+		w.Networks.StoppedContainerChanged(c)
 	}
 }
 
-// reportEvent passes the event of a container to Config.Networks, if that has a method for it.
+// reportEvent passes on the event of a container.
 func (w *Watcher) reportEvent(m events.Message) {
-	observer, ok := w.Networks.(interface{ ContainerEvent(string, events.Action) })
-	if ok && m.Type == events.ContainerEventType {
-		observer.ContainerEvent(m.Actor.ID, m.Action)
+	if m.Type == events.ContainerEventType {
+		w.Networks.ContainerEvent(m.Actor.ID, m.Action)
 	}
 }
 
@@ -79,15 +48,11 @@ func (w *Watcher) ContainerOf(ctx context.Context, network, endpoint string) (c 
 	return c, fmt.Errorf("no container has the endpoint %.12s", endpoint)
 }
 
-// reportDataRoot passes Docker's data directory to Config.Networks, if that has a method for it.
+// reportDataRoot passes Docker's data directory to Config.Networks.
 func (w *Watcher) reportDataRoot(ctx context.Context) error {
-	observer, ok := w.Networks.(interface{ SetDataRoot(dir string) error })
-	if !ok {
-		return nil
-	}
 	engine, err := w.API().Info(ctx, client.InfoOptions{})
 	if err != nil {
 		return err
 	}
-	return observer.SetDataRoot(engine.Info.DockerRootDir)
+	return w.Networks.SetDataRoot(engine.Info.DockerRootDir)
 }

@@ -64,9 +64,13 @@ func (w *Watcher) requestedService(ctx context.Context, c container.InspectRespo
 	return "", nil
 }
 
-// sharingServices is the optional part of Config.Services that handles containers with `--network container:NAME`.
-type sharingServices interface {
-	// Share makes a container a backend in a namespace, and reports whether the namespace is attached.
+// Services is told about the containers that are backends of services.
+type Services interface {
+	// SetStatus is called when a container starts, changes its health or stops. service is the value of
+	// its label "overweave.service". An empty value must leave the container's service unchanged.
+	SetStatus(ctx context.Context, container, service string, health api.Health) error
+	// Share makes a container with `--network container:NAME` a backend in that namespace, and reports
+	// whether the namespace is attached.
 	Share(ctx context.Context, netns string, sharer api.Sharer) (found bool, err error)
 	// Sharers returns the IDs of those containers, including the containers from the daemon's previous run.
 	Sharers() []string
@@ -75,10 +79,10 @@ type sharingServices interface {
 // share makes a container without a network namespace of its own a backend, or warns that this is impossible.
 func (w *Watcher) share(ctx context.Context, c container.InspectResponse, service string, health api.Health) (err error) {
 	self, found := describe(c), false
-	if services, ok := w.Services.(sharingServices); ok {
+	if w.Services != nil {
 		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 		defer cancel()
-		found, err = services.Share(ctx, self.NetNS, api.Sharer{Container: c.ID, Service: service, Health: health})
+		found, err = w.Services.Share(ctx, self.NetNS, api.Sharer{Container: c.ID, Service: service, Health: health})
 	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return errEnded
@@ -115,8 +119,8 @@ func (w *Watcher) followSharers(ctx context.Context, work *sync.WaitGroup) {
 // dropSharers removes the backends in shared namespaces that exited while the watcher was disconnected.
 // They have no interface of their own, whose loss would reveal that.
 func (w *Watcher) dropSharers(ctx context.Context, work *sync.WaitGroup, running map[string]bool) {
-	if services, ok := w.Services.(sharingServices); ok {
-		for _, id := range services.Sharers() {
+	if w.Services != nil {
+		for _, id := range w.Services.Sharers() {
 			if !running[id] {
 				w.follow(ctx, work, id, news{ending: api.Exited})
 			}

@@ -23,7 +23,7 @@ func (w *Watcher) Warnings() (list []string) {
 		}
 	}
 	for _, n := range w.networks {
-		remedy := fmt.Sprintf("create it again with --ipam-driver %s --ipam-opt %s=NAME", plugin.Name, plugin.NetworkOption)
+		remedy := fmt.Sprintf("create it again with --ipam-driver %s --ipam-opt %s=NAME", plugin.Name, driveropt.NetworkKey)
 		selection, _ := driveropt.Select(n.Options) // the driver has refused invalid options
 		switch {
 		case n.Driver != plugin.Name || IsolatedNetwork(n) != "":
@@ -31,7 +31,7 @@ func (w *Watcher) Warnings() (list []string) {
 			list = append(list, fmt.Sprintf("Docker network %s does not use our IPAM driver, so hosts may allocate the same addresses; %s", n.Name, remedy))
 		case n.Name != DefaultNetwork && !selection.Default:
 			list = append(list, fmt.Sprintf("Docker network %s is not isolated, and shares its DNS names with other networks; %s, "+
-				"or with the driver option %s=NAME in Compose", n.Name, remedy, plugin.NetworkOption))
+				"or with the driver option %s=NAME in Compose", n.Name, remedy, driveropt.NetworkKey))
 		}
 	}
 	slices.Sort(list)

@@ -5,7 +5,6 @@ package driveropt
 import (
 	"fmt"
 	"maps"
-	"net/netip"
 	"regexp"
 	"slices"
 	"strconv"
@@ -43,12 +42,6 @@ const (
 	// MulticastOn adds a route.
 	MulticastOn
 )
-
-// MulticastRouter is the optional part of plugin.Network that chooses which of a container's networks carries multicast.
-type MulticastRouter interface {
-	// MulticastRoutes returns the destinations that Docker is to route via an endpoint that is joining a namespace.
-	MulticastRoutes(endpoint, netns string, option Multicast) []netip.Prefix
-}
 
 // Options are the options that affect a container's interface.
 type Options struct {

@@ -102,9 +102,7 @@ func (s server) allocate(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	id := r.PathValue("id")
-	if h, ok := s.Host.(interface{ ReserveInUse(context.Context) }); ok { // Host cannot gain methods
-		h.ReserveInUse(r.Context())
-	}
+	s.Host.ReserveInUse(r.Context())
 	var addr netip.Prefix
 	if _, err = s.IPAM.Verify(r.Context(), id); err == nil { // the client is about to use a stored address
 		addr, err = s.IPAM.Allocate(r.Context(), id, subnet)

@@ -56,6 +56,8 @@ type Host interface {
 	Expose(addr netip.Prefix, masquerade bool) error
 	// Hide removes an address of the host from the overlay.
 	Hide(addr netip.Prefix) error
+	// ReserveInUse reserves the addresses that containers have added by themselves. Call it before allocating.
+	ReserveInUse(ctx context.Context)
 	// Vacate frees an address if the container that has it no longer exists.
 	Vacate(ctx context.Context, addr netip.Addr) error
 	// Connect adds or replaces the peers to connect to. Forget removes peers from that list.

@@ -24,6 +24,7 @@ import (
 // noHost is a Host without containers that have ended. Its other methods are not called.
 type noHost struct{ Host }
 
+func (noHost) ReserveInUse(context.Context)             {}
 func (noHost) Vacate(context.Context, netip.Addr) error { return nil }
 
 // newAPI returns the handler for one peer with the configuration of the recorded calls.

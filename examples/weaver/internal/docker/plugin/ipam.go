@@ -19,8 +19,8 @@ import (
 // pool is a subnet and the range in it from which addresses are allocated. Its text form is the ID of the pool, which so contains
 // all that the driver needs to know, also after a restart. The format is that of Weave Net.
 //
-// The pool of a named network has a suffix with the name. Earlier releases reject such an ID, and so do
-// not start containers that they could not isolate. For the same reason, the ID starts with rulesPrefix if the network
+// The pool of a named network has a suffix with the name. Weave Net rejects such an ID, and so does
+// not start containers that it could not isolate. For the same reason, the ID starts with rulesPrefix if the network
 // has rulesOption.
 type pool struct {
 	subnet, within netip.Prefix
@@ -28,7 +28,7 @@ type pool struct {
 	needsRules     bool
 }
 
-// Earlier releases quote an ID that they reject, so rulesPrefix is also the explanation that the user gets.
+// Docker stores the IDs, so the prefixes cannot change. rulesPrefix explains itself in an error that quotes the ID.
 const poolPrefix, rulesPrefix = "weave-", "needs-a-weaver-with-access-rules:"
 
 func (p pool) String() string {
@@ -39,11 +39,7 @@ func (p pool) String() string {
 	return id
 }
 
-// NetworkOption is the IPAM option that names the isolated network to which a Docker network belongs.
-// The network driver has an option of the same name; see [Binder].
-const NetworkOption = driveropt.NetworkKey
-
-// rulesOption is the IPAM option that keeps releases without access rules from starting the network's containers.
+// rulesOption is the IPAM option that keeps a driver without access rules, such as Weave Net, from starting the network's containers.
 const rulesOption = "require-access-rules"
 
 // poolOf returns a pool without subnets for the IPAM options of a network. A mistyped option is an error, because the
@@ -54,10 +50,10 @@ func poolOf(options map[string]string) (p pool, err error) {
 	}
 	for key, value := range options {
 		switch {
-		case strings.EqualFold(input.Trim(key), NetworkOption):
+		case strings.EqualFold(input.Trim(key), driveropt.NetworkKey):
 			p.network = strings.ToLower(input.Trim(value))
 			if p.network == "" {
-				return p, fmt.Errorf("the IPAM option %s is empty", NetworkOption)
+				return p, fmt.Errorf("the IPAM option %s is empty", driveropt.NetworkKey)
 			}
 		case strings.EqualFold(input.Trim(key), rulesOption):
 			if p.needsRules, err = strconv.ParseBool(cmp.Or(input.Trim(value), "true")); err != nil {
@@ -65,7 +61,7 @@ func poolOf(options map[string]string) (p pool, err error) {
 			}
 		case driveropt.IsSelection(key): // requestPool reads it
 		case !strings.Contains(key, "."): // Docker's own options have a domain
-			return p, fmt.Errorf("unknown IPAM option %q (valid: %s, %s, %s)", key, NetworkOption, driveropt.DefaultKey, rulesOption)
+			return p, fmt.Errorf("unknown IPAM option %q (valid: %s, %s, %s)", key, driveropt.NetworkKey, driveropt.DefaultKey, rulesOption)
 		}
 	}
 	return p, nil
@@ -74,14 +70,11 @@ func poolOf(options map[string]string) (p pool, err error) {
 // resolve returns the subnet of a pool. It creates the pool's named network, or checks that an unnamed
 // pool does not allocate from a named network.
 func (d *driver) resolve(ctx context.Context, p pool, v6 bool) (netip.Prefix, error) {
-	named, ok := d.net.(NamedNetworks)
-	switch {
-	case !ok && p.network != "":
-		return p.subnet, errors.New("this overlay has no named networks")
-	case p.network != "":
-		return named.NamedSubnet(ctx, p.network, p.subnet, v6)
-	case ok && named.NameOf(p.within) != "":
-		return p.subnet, fmt.Errorf("%s belongs to the isolated network %s; to join it, %s", p.within, named.NameOf(p.within), remedy)
+	if p.network != "" {
+		return d.net.NamedSubnet(ctx, p.network, p.subnet, v6)
+	}
+	if name := d.net.NameOf(p.within); name != "" {
+		return p.subnet, fmt.Errorf("%s belongs to the isolated network %s; to join it, %s", p.within, name, remedy)
 	}
 	return p.subnet, nil
 }
@@ -120,13 +113,10 @@ func (d *driver) subnets(ctx context.Context, v6 bool) (all, standard netip.Pref
 	if !v6 {
 		return d.net.Subnets()
 	}
-	n, ok := d.net.(Network6)
-	if !ok {
-		return all, standard, errors.New("the overlay has no IPv6 addresses to allocate; create the network without --ipv6")
-	}
+
 	ctx, cancel := context.WithTimeout(ctx, addressTimeout)
 	defer cancel()
-	return n.Subnets6(ctx)
+	return d.net.Subnets6(ctx)
 }
 
 func (d *driver) requestPool(ctx context.Context, r poolRequest) (any, error) {
@@ -144,7 +134,7 @@ func (d *driver) requestPool(ctx context.Context, r poolRequest) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if r.Pool == "" && r.SubPool == "" && selection == (driveropt.Selection{}) && d.requiresSelection() {
+	if r.Pool == "" && r.SubPool == "" && selection == (driveropt.Selection{}) && d.net.RequiresSelection() {
 		return ticketPool(r.V6), nil
 	}
 
@@ -229,7 +219,7 @@ func (d *driver) requestAddress(ctx context.Context, r addressRequest) (any, err
 		return nil, err
 	}
 	if r.Address == "" {
-		addr, err = d.allocate(ctx, p, r.Options[containerOption])
+		addr, err = d.net.Allocate(ctx, r.Options[containerOption], p.subnet, p.within)
 	} else if addr != p.subnet.Addr() {
 		err = d.net.Claim(ctx, netip.PrefixFrom(addr, p.subnet.Bits()))
 		if errors.Is(err, ipam.ErrConflict) && r.forGateway() {
@@ -245,15 +235,6 @@ func (d *driver) requestAddress(ctx context.Context, r addressRequest) (any, err
 // containerOption is the option in which Docker 29 and later name the container that needs an address.
 const containerOption = "com.docker.network.endpoint.name"
 
-func (d *driver) allocate(ctx context.Context, p pool, container string) (netip.Addr, error) {
-	if allocator, ok := d.net.(interface {
-		AllocateFor(ctx context.Context, container string, subnet, within netip.Prefix) (netip.Addr, error)
-	}); ok {
-		return allocator.AllocateFor(ctx, container, p.subnet, p.within)
-	}
-	return d.net.Allocate(ctx, p.within)
-}
-
 func (d *driver) releaseAddress(ctx context.Context, r addressRequest) (any, error) {
 	addr, err := netip.ParseAddr(r.Address)
 	if err != nil {
@@ -262,8 +243,8 @@ func (d *driver) releaseAddress(ctx context.Context, r addressRequest) (any, err
 
 	// Docker also releases the gateway that requestPool has invented, when it removes the network.
 	if ticket, hasTicket := ticketOf(r.PoolID); hasTicket {
-		if binder, ok := d.net.(Binder); ok && addr == ticket {
-			return empty, binder.Unbind(ticket)
+		if addr == ticket {
+			return empty, d.net.Unbind(ticket)
 		}
 	} else if p, err := d.parsePool(r.PoolID); err != nil || addr == p.subnet.Addr() {
 		return empty, err

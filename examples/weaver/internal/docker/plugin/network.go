@@ -13,9 +13,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/exemption"
 )
 
-// MulticastOption is the network option that gives containers a multicast route.
-const MulticastOption = driveropt.MulticastKey
-
 // genericOptions is the key of the options that the user gives with --opt.
 const genericOptions = "com.docker.network.generic"
 
@@ -26,7 +23,7 @@ type networkRequest struct {
 }
 
 // remedy shows how to select the IPAM driver and a named network.
-const remedy = "add `--ipam-driver " + Name + " --ipam-opt " + NetworkOption + "=NAME`, " +
+const remedy = "add `--ipam-driver " + Name + " --ipam-opt " + driveropt.NetworkKey + "=NAME`, " +
 	"or in a Compose file `ipam: {driver: " + Name + "}` and `driver_opts: {" + driveropt.NetworkKey + ": NAME}`"
 
 func (d *driver) createNetwork(ctx context.Context, r networkRequest) (any, error) {
@@ -58,7 +55,7 @@ func (d *driver) createNetwork(ctx context.Context, r networkRequest) (any, erro
 	if err != nil {
 		return nil, err
 	}
-	if err := driveropt.Save(d.options, r.NetworkID, options); err != nil {
+	if err := d.options.Save(r.NetworkID, options); err != nil {
 		return nil, err
 	}
 	if err := d.selectNetwork(ctx, r, selection); err != nil {
@@ -78,16 +75,8 @@ func textOptions(options map[string]any) map[string]string {
 	return texts
 }
 
-// ParseMulticast parses the value of [MulticastOption]. An empty value enables the option.
-func ParseMulticast(value string) (bool, error) {
-	option, err := driveropt.ParseMulticast(value)
-	return option == driveropt.MulticastOn, err
-}
-
 func (d *driver) deleteNetwork(_ context.Context, r networkRequest) (any, error) {
-	if observer, ok := d.net.(CreationObserver); ok {
-		observer.Deleted(r.NetworkID)
-	}
+	d.net.Deleted(r.NetworkID)
 	return empty, d.options.Forget(r.NetworkID)
 }
 
@@ -114,7 +103,7 @@ func (d *driver) createEndpoint(ctx context.Context, r endpointRequest) (any, er
 	if err := accesslabel.CheckOptions(given); err != nil {
 		return nil, err
 	}
-	options, err := driveropt.Load(d.options, r.NetworkID).WithEndpoint(given)
+	options, err := d.options.Load(r.NetworkID).WithEndpoint(given)
 	if err != nil {
 		return nil, err
 	}
@@ -138,10 +127,8 @@ func (d *driver) createEndpoint(ctx context.Context, r endpointRequest) (any, er
 	}
 	ctx, cancel := context.WithTimeout(ctx, addressTimeout)
 	defer cancel()
-	if restricter, ok := d.net.(accesslabel.Restricter); ok {
-		if err := restricter.Postpone(ctx, r.NetworkID); err != nil {
-			return nil, err
-		}
+	if err := d.net.Postpone(ctx, r.NetworkID); err != nil {
+		return nil, err
 	}
 	mac, err := d.net.Connect(ctx, e)
 	if err != nil {
@@ -191,7 +178,7 @@ func (d *driver) join(ctx context.Context, r endpointRequest) (any, error) {
 	if err := checkID(r.EndpointID); err != nil {
 		return nil, err
 	}
-	options := driveropt.Load(d.options, r.NetworkID) // in case the daemon has restarted since CreateEndpoint
+	options := d.options.Load(r.NetworkID) // in case the daemon has restarted since CreateEndpoint
 	if own, known := d.joining.LoadAndDelete(r.EndpointID); known {
 		options = own.(driveropt.Options)
 	}
@@ -199,50 +186,30 @@ func (d *driver) join(ctx context.Context, r endpointRequest) (any, error) {
 	if err := d.restrict(ctx, r, &a); err != nil {
 		return nil, err
 	}
-	if observer, ok := d.net.(interface {
-		Joining(context.Context, string) error
-	}); ok {
-		if err := observer.Joining(ctx, r.EndpointID); err != nil {
-			return nil, err
-		}
+
+	if err := d.net.Joining(ctx, r.EndpointID); err != nil {
+		return nil, err
 	}
-	if observer, ok := d.net.(JoinObserver); ok {
-		observer.Joined(r.EndpointID, r.SandboxKey)
-	}
-	for _, destination := range d.multicastRoutes(r, options.Multicast) {
+	d.net.Joined(r.EndpointID, r.SandboxKey)
+
+	for _, destination := range d.net.MulticastRoutes(r.EndpointID, r.SandboxKey, options.Multicast) {
 		a.StaticRoutes = append(a.StaticRoutes, staticRoute{destination, connected})
 	}
 	return a, nil
 }
 
-func (d *driver) multicastRoutes(r endpointRequest, option driveropt.Multicast) []netip.Prefix {
-	if router, ok := d.net.(driveropt.MulticastRouter); ok {
-		return router.MulticastRoutes(r.EndpointID, r.SandboxKey, option)
-	}
-	if option == driveropt.MulticastOn {
-		return []netip.Prefix{netip.MustParsePrefix("224.0.0.0/4")}
-	}
-	return nil
-}
-
 // endpointInfo has no information for Docker. The call matters because it follows each join.
 func (d *driver) endpointInfo(_ context.Context, r endpointRequest) (any, error) {
-	if observer, ok := d.net.(interface{ Configured(endpoint string) }); ok {
-		observer.Configured(r.EndpointID)
-	}
+	d.net.Configured(r.EndpointID)
 	return map[string]any{"Value": empty}, nil
 }
 
 // restrict lets the network apply the container's access rules, and completes the answer for a container that must not
 // use Docker's bridge.
 func (d *driver) restrict(ctx context.Context, r endpointRequest, a *joinAnswer) error {
-	restricter, ok := d.net.(accesslabel.Restricter)
-	if !ok {
-		return nil
-	}
 	ctx, cancel := context.WithTimeout(ctx, addressTimeout)
 	defer cancel()
-	routing, err := restricter.Restrict(ctx, accesslabel.Join{
+	routing, err := d.net.Restrict(ctx, accesslabel.Join{
 		Network: r.NetworkID, Endpoint: r.EndpointID, NetNS: r.SandboxKey, PublishesPorts: r.publishesPorts(),
 	})
 	a.DisableGatewayService, a.Gateway, a.GatewayIPv6 = routing.NoBridge, routing.Gateway, routing.Gateway6

@@ -16,71 +16,87 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/overweave/overweave/examples/weaver/internal/accesslabel"
+	"github.com/overweave/overweave/examples/weaver/internal/driveropt"
 )
 
 // Name is the name of both drivers.
 const Name = "weavemesh"
 
 // Network is the drivers' interface to the overlay. Its methods are called concurrently.
-//
-// The drivers also use these methods if the Network has them:
-//
-//   - AllocateFor(ctx context.Context, container string, subnet, within netip.Prefix) (netip.Addr, error) replaces
-//     Allocate. within is the part of the subnet to allocate from. The container's name is empty before Docker 29.
-//   - Configured(endpoint string) is called at least once after Docker has joined an endpoint. Since Docker 28, the
-//     interface is complete by then, and a starting container has no process yet.
 type Network interface {
+	Addresses
+	Networks
+	Endpoints
+	accesslabel.Restricter
+
+	// CallFailed is called when a call has failed, and returns the error for Docker. Docker sends no event
+	// for a failed start, but it stores the error with the container.
+	CallFailed(error) error
+}
+
+// Addresses is the part of a [Network] that manages the addresses of both IP families.
+type Addresses interface {
 	// Subnets returns the overlay's address range and the default subnet for new networks.
 	Subnets() (all, standard netip.Prefix, err error)
-	// Allocate allocates an address in a subnet. It waits until an address is free or ctx is
-	// canceled.
-	Allocate(ctx context.Context, subnet netip.Prefix) (netip.Addr, error)
+	// Subnets6 is like Subnets for IPv6. It may have to wait for other hosts.
+	Subnets6(ctx context.Context) (all, standard netip.Prefix, err error)
+	// Allocate allocates an address in within, which is a part of subnet. It waits until an address is
+	// free or ctx is canceled. The container's name is empty before Docker 29.
+	Allocate(ctx context.Context, container string, subnet, within netip.Prefix) (netip.Addr, error)
 	// Claim reserves an address chosen by the user, with the prefix length of its network.
 	Claim(ctx context.Context, addr netip.Prefix) error
 	// Free frees an address, which need not be allocated.
 	Free(ctx context.Context, addr netip.Addr) error
-	// Connect creates a port for a container. It returns the MAC address of the other end, which Docker moves to the container.
-	Connect(ctx context.Context, e Endpoint) (net.HardwareAddr, error)
-	// Disconnect removes the port of an endpoint, which need not exist. The address stays reserved.
-	Disconnect(ctx context.Context, endpoint string) error
 }
 
-// Network6 is a [Network] that can have IPv6 addresses too. Allocate, Claim and Free then handle both
-// IP families.
-type Network6 interface {
-	Network
-	// Subnets6 is like Subnets for IPv6. It may have to wait for other hosts.
-	Subnets6(ctx context.Context) (all, standard netip.Prefix, err error)
-}
-
-// NamedNetworks is a [Network] that has named networks. A Docker network selects one with the IPAM option
-// [NetworkOption].
-type NamedNetworks interface {
-	Network
+// Networks is the part of a [Network] that connects Docker networks to named networks. A Docker network selects
+// one with the IPAM option or the driver option [driveropt.NetworkKey].
+//
+// A ticket is the gateway that Docker lists for a Docker network that only its driver options have assigned to
+// a network. The name "" stands for the default network.
+type Networks interface {
 	// NamedSubnet returns the IPv4 or IPv6 subnet of a network, and creates the network if necessary. If
 	// want is valid, it fails unless that is the subnet.
 	NamedSubnet(ctx context.Context, name string, want netip.Prefix, v6 bool) (netip.Prefix, error)
 	// NameOf returns the name of the network whose subnet contains all of p, or "".
 	NameOf(p netip.Prefix) string
-}
 
-// JoinObserver is a [Network] that wants to know the network namespace of an endpoint before its
-// container starts. If it also has a method Joining(ctx context.Context, endpoint string) error, the driver
-// calls that method first, and an error keeps the container from starting.
-type JoinObserver interface {
-	Network
-	// Joined is called with the path of the namespace, which Docker may not have created yet.
-	Joined(endpoint, netns string)
-}
-
-// CreationObserver is a [NamedNetworks] that may refuse a Docker network for a named network.
-type CreationObserver interface {
-	NamedNetworks
 	// Creating is called with the ID of a new Docker network, and the name of its named network. If it
 	// returns an error, Docker does not create the network.
 	Creating(ctx context.Context, id, name string) error
 	// Deleted is called with the ID of any Docker network that was removed, or whose creation has failed.
 	Deleted(id string)
+
+	// RequiresSelection reports whether to refuse a new Docker network that selects no network. If it
+	// returns false, new pools are compatible with Weave Net, and only the IPAM option can isolate them.
+	RequiresSelection() bool
+	// Bind stores the network of a ticket. It fails if the ticket is bound to another network.
+	Bind(ticket netip.Addr, name string) error
+	// Bound returns the network of a ticket. It fails if the ticket is unknown.
+	Bound(ctx context.Context, ticket netip.Addr) (name string, err error)
+	// Unbind forgets a ticket, which need not be known.
+	Unbind(ticket netip.Addr) error
+}
+
+// Endpoints is the part of a [Network] that manages the interfaces of containers. The methods are listed
+// in the order in which the driver calls them.
+type Endpoints interface {
+	// Connect creates a port for a container. It returns the MAC address of the other end, which Docker moves to the container.
+	Connect(ctx context.Context, e Endpoint) (net.HardwareAddr, error)
+	// Joining is called before an endpoint's container starts. An error keeps the container from starting.
+	Joining(ctx context.Context, endpoint string) error
+	// Joined is called with the path of the namespace, which Docker may not have created yet.
+	Joined(endpoint, netns string)
+	// MulticastRoutes returns the destinations that Docker is to route via an endpoint. It thereby chooses
+	// which of a container's networks carries multicast.
+	MulticastRoutes(endpoint, netns string, option driveropt.Multicast) []netip.Prefix
+	// Configured is called at least once after Docker has joined an endpoint. Since Docker 28, the
+	// interface is complete by then, and a starting container has no process yet.
+	Configured(endpoint string)
+	// Disconnect removes the port of an endpoint, which need not exist. The address stays reserved.
+	Disconnect(ctx context.Context, endpoint string) error
 }
 
 // Endpoint is a container's interface on a network.
@@ -107,9 +123,8 @@ func ContainerPort(endpoint string) string { return "vethwg" + endpoint[:min(por
 
 // Options stores network options, which Docker sends only when it creates a network.
 type Options interface {
-	// Multicast reports whether containers get a route for multicast.
-	Multicast(network string) bool
-	SetMulticast(network string, on bool) error
+	Load(network string) driveropt.Options
+	Save(network string, o driveropt.Options) error
 	Forget(network string) error
 }
 
@@ -191,20 +206,11 @@ func call[In any](d *driver, mux *http.ServeMux, method string, f func(context.C
 			return
 		}
 		if err != nil {
-			write(w, http.StatusInternalServerError, failure{strings.ReplaceAll(d.noteFailure(err).Error(), "\n", "; ")})
+			write(w, http.StatusInternalServerError, failure{strings.ReplaceAll(d.net.CallFailed(err).Error(), "\n", "; ")})
 			return
 		}
 		write(w, http.StatusOK, out)
 	})
-}
-
-// noteFailure tells the Network that a call has failed, and returns the error for Docker. Docker sends
-// no event for a failed start, but it stores the error with the container.
-func (d *driver) noteFailure(err error) error {
-	if observer, ok := d.net.(interface{ CallFailed(error) error }); ok {
-		return observer.CallFailed(err)
-	}
-	return err
 }
 
 // failure is the answer with an error, for both kinds of drivers if the status is not 200.

@@ -16,26 +16,35 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/examples/weaver/internal/accesslabel"
+	"github.com/overweave/overweave/examples/weaver/internal/driveropt"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
-// fake is an overlay in memory, with the range 10.32.0.0/12.
+// fake is an overlay in memory, with the range 10.32.0.0/12. It has no named networks.
 type fake struct {
+	Networks // nil, for the methods that only named networks need
+
 	free      netip.Addr
 	claimed   map[netip.Addr]bool
 	endpoints map[string]Endpoint
-	multicast map[string]bool
+	options   map[string]driveropt.Options
 }
 
 func newFake() *fake {
-	return &fake{netip.MustParseAddr("10.40.0.1"), map[netip.Addr]bool{}, map[string]Endpoint{}, map[string]bool{}}
+	return &fake{
+		free:      netip.MustParseAddr("10.40.0.1"),
+		claimed:   map[netip.Addr]bool{},
+		endpoints: map[string]Endpoint{},
+		options:   map[string]driveropt.Options{},
+	}
 }
 
 func (f *fake) Subnets() (all, standard netip.Prefix, err error) {
 	return netip.MustParsePrefix("10.32.0.0/12"), netip.MustParsePrefix("10.32.0.0/16"), nil
 }
 
-func (f *fake) Allocate(context.Context, netip.Prefix) (netip.Addr, error) {
+func (f *fake) Allocate(context.Context, string, netip.Prefix, netip.Prefix) (netip.Addr, error) {
 	defer func() { f.free = f.free.Next() }()
 	return f.free, nil
 }
@@ -63,15 +72,39 @@ func (f *fake) Disconnect(_ context.Context, id string) error {
 	return nil
 }
 
-func (f *fake) Multicast(network string) bool { return f.multicast[network] }
+func (*fake) Subnets6(context.Context) (all, standard netip.Prefix, err error) {
+	return all, standard, errors.New("no IPv6")
+}
 
-func (f *fake) SetMulticast(network string, on bool) error {
-	f.multicast[network] = on
+func (*fake) MulticastRoutes(_, _ string, option driveropt.Multicast) []netip.Prefix {
+	if option != driveropt.MulticastOn {
+		return nil
+	}
+	return []netip.Prefix{netip.MustParsePrefix("224.0.0.0/4")}
+}
+
+func (*fake) Restrict(context.Context, accesslabel.Join) (accesslabel.Routing, error) {
+	return accesslabel.Routing{}, nil
+}
+
+func (*fake) NameOf(netip.Prefix) string             { return "" }
+func (*fake) Deleted(string)                         {}
+func (*fake) RequiresSelection() bool                { return false }
+func (*fake) Postpone(context.Context, string) error { return nil }
+func (*fake) Joining(context.Context, string) error  { return nil }
+func (*fake) Joined(_, _ string)                     {}
+func (*fake) Configured(string)                      {}
+func (*fake) CallFailed(err error) error             { return err }
+
+func (f *fake) Load(network string) driveropt.Options { return f.options[network] }
+
+func (f *fake) Save(network string, o driveropt.Options) error {
+	f.options[network] = o
 	return nil
 }
 
 func (f *fake) Forget(network string) error {
-	delete(f.multicast, network)
+	delete(f.options, network)
 	return nil
 }
 
@@ -93,7 +126,7 @@ func TestProtocol(t *testing.T) {
 			`{"PoolID":"weave-10.40.0.0/16-10.40.3.0/24","Pool":"10.40.0.0/16","Data":{"com.docker.network.gateway":"10.40.0.0/16"}}`},
 		{"IpamDriver.RequestPool", `{}`, 200,
 			`{"PoolID":"weave-10.32.0.0/16-10.32.0.0/16","Pool":"10.32.0.0/16","Data":{"com.docker.network.gateway":"10.32.0.0/16"}}`},
-		{"IpamDriver.RequestPool", `{"V6":true}`, 500, `{"Err":"the overlay has no IPv6 addresses to allocate; create the network without --ipv6"}`},
+		{"IpamDriver.RequestPool", `{"V6":true}`, 500, `{"Err":"no IPv6"}`},
 		{"IpamDriver.RequestPool", `{"Pool":"10.99.0.0/16"}`, 500, `{"Err":"10.99.0.0/16 is not in the overlay's address range 10.32.0.0/12; choose a --subnet within it"}`},
 		{"IpamDriver.RequestPool", `{"Pool":"10.40.0.0/16","SubPool":"10.41.0.0/24"}`, 500, `{"Err":"--ip-range 10.41.0.0/24 is not in the subnet 10.40.0.0/16"}`},
 		{"IpamDriver.RequestAddress", `{"PoolID":"weave-10.40.0.0/16-10.40.3.0/24","Address":"","Options":null}`, 200, `{"Address":"10.40.0.1/16"}`},
@@ -136,7 +169,7 @@ func TestProtocol(t *testing.T) {
 	}
 	require.Empty(t, f.endpoints)
 	require.Empty(t, f.claimed)
-	require.Empty(t, f.multicast)
+	require.Empty(t, f.options)
 }
 
 // TestRelay calls the plugin while its daemon runs, and after it has ended.

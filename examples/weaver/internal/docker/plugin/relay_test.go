@@ -22,11 +22,11 @@ import (
 // interruptible fails like the allocator when its context is canceled.
 type interruptible struct{ Network }
 
-func (n interruptible) Allocate(ctx context.Context, subnet netip.Prefix) (netip.Addr, error) {
+func (n interruptible) Allocate(ctx context.Context, container string, subnet, within netip.Prefix) (netip.Addr, error) {
 	if err := ctx.Err(); err != nil {
 		return netip.Addr{}, err
 	}
-	return n.Network.Allocate(ctx, subnet)
+	return n.Network.Allocate(ctx, container, subnet, within)
 }
 
 // TestRelayRepeatsInterruptedCall checks that a container does not fail to start because the daemon stops during a call.

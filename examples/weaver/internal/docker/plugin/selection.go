@@ -17,29 +17,12 @@ import (
 // of Compose drop IPAM options, however, and the driver options arrive only after Docker has fixed that ID. A pool that
 // is requested with neither a name nor a subnet therefore gets a ticket, which CreateNetwork binds to a network.
 
-// A Binder is a [NamedNetworks] that stores which network the driver options of a Docker network have selected. With
-// any other [Network], a Docker network without the IPAM option [NetworkOption] belongs to the default network.
-//
-// A ticket is the gateway that Docker lists for such a Docker network. The name "" stands for the default network.
-type Binder interface {
-	NamedNetworks
-	// RequiresSelection reports whether to refuse a new Docker network that selects no network. If it
-	// returns false, new pools are compatible with Weave Net, and only the IPAM option can isolate them.
-	RequiresSelection() bool
-	// Bind stores the network of a ticket. It fails if the ticket is bound to another network.
-	Bind(ticket netip.Addr, name string) error
-	// Bound returns the network of a ticket. It fails if the ticket is unknown.
-	Bound(ctx context.Context, ticket netip.Addr) (name string, err error)
-	// Unbind forgets a ticket, which need not be known.
-	Unbind(ticket netip.Addr) error
-}
-
-// ticketPrefix precedes the ticket in the ID of a pool. Earlier releases reject such an ID and quote it.
+// ticketPrefix precedes the ticket in the ID of a pool. Release 0.9 rejects such an ID and quotes it.
 const ticketPrefix = "needs-a-newer-weaver:"
 
 const (
 	// createCommand creates an isolated Docker network with every version of Docker.
-	createCommand = "docker network create --driver " + Name + " --ipam-driver " + Name + " --ipam-opt " + NetworkOption + "="
+	createCommand = "docker network create --driver " + Name + " --ipam-driver " + Name + " --ipam-opt " + driveropt.NetworkKey + "="
 
 	// selectionRemedy shows how to select a network. It works with every version of Compose.
 	selectionRemedy = "run `" + createCommand + "NAME NAME`, " +
@@ -47,11 +30,6 @@ const (
 		"if the project runs on other hosts, take it down and up there too, or they stay in the default network and cannot reach this host's containers; " +
 		"to share the default network with all other projects, pass the driver option " + driveropt.DefaultKey + "=true"
 )
-
-func (d *driver) requiresSelection() bool {
-	binder, ok := d.net.(Binder)
-	return ok && binder.RequiresSelection()
-}
 
 // ticketPool returns a pool whose network CreateNetwork will select.
 func ticketPool(v6 bool) poolAnswer {
@@ -69,18 +47,17 @@ func ticketOf(id string) (ticket netip.Addr, ok bool) {
 // findPool returns the pool with an ID.
 func (d *driver) findPool(ctx context.Context, id string) (p pool, err error) {
 	ticket, hasTicket := ticketOf(id)
-	binder, ok := d.net.(Binder)
-	if !hasTicket || !ok {
+	if !hasTicket {
 		return d.parsePool(id)
 	}
 
-	if p.network, err = binder.Bound(ctx, ticket); err != nil {
+	if p.network, err = d.net.Bound(ctx, ticket); err != nil {
 		return p, err
 	}
 	if p.network == "" {
 		_, p.subnet, err = d.subnets(ctx, ticket.Is6())
 	} else {
-		p.subnet, err = binder.NamedSubnet(ctx, p.network, netip.Prefix{}, ticket.Is6())
+		p.subnet, err = d.net.NamedSubnet(ctx, p.network, netip.Prefix{}, ticket.Is6())
 	}
 	p.within = p.subnet
 	return p, err
@@ -96,14 +73,13 @@ type newPools struct {
 // poolsOf classifies the pools of a request. Docker passes on neither the IDs of the pools nor the IPAM options, so the
 // subnet has to identify the named network. The pool may be a placeholder, but the gateway has the real prefix.
 func (d *driver) poolsOf(r networkRequest) (pools newPools) {
-	named, hasNames := d.net.(NamedNetworks)
 	for _, data := range append(r.IPv4Data, r.IPv6Data...) {
 		gateway, _ := netip.ParsePrefix(cmp.Or(data.Gateway, data.Pool)) // the zero prefix has no name
 		switch {
 		case driveropt.IsTicket(gateway.Addr()):
 			pools.tickets = append(pools.tickets, gateway.Addr())
-		case hasNames && named.NameOf(gateway.Masked()) != "":
-			pools.isolated = named.NameOf(gateway.Masked())
+		case d.net.NameOf(gateway.Masked()) != "":
+			pools.isolated = d.net.NameOf(gateway.Masked())
 		default:
 			pools.shared = true
 		}
@@ -117,16 +93,16 @@ func (d *driver) choose(pools newPools, s driveropt.Selection) (string, error) {
 	case pools.isolated != "":
 		if s.Default || cmp.Or(s.Isolated, pools.isolated) != pools.isolated {
 			return "", fmt.Errorf("the IPAM option %s selects the isolated network %s, but the driver options select another network; make them agree",
-				NetworkOption, pools.isolated)
+				driveropt.NetworkKey, pools.isolated)
 		}
 		return pools.isolated, nil
 
 	case s.Isolated != "" && pools.shared:
 		return "", fmt.Errorf("the network would not be isolated: with a subnet, or after `weave launch`, it needs the IPAM option %s too, "+
 			"which many versions of Compose drop; run `%s%s NAME`, with your --subnet, and declare that network as external in a Compose file",
-			NetworkOption, createCommand, s.Isolated)
+			driveropt.NetworkKey, createCommand, s.Isolated)
 
-	case s == driveropt.Selection{} && (d.requiresSelection() || len(pools.tickets) > 0):
+	case s == driveropt.Selection{} && (d.net.RequiresSelection() || len(pools.tickets) > 0):
 		return "", errors.New("the network would not be isolated, because it names no isolated network; " + selectionRemedy)
 	}
 	return s.Isolated, nil
@@ -147,23 +123,18 @@ func (d *driver) selectNetwork(ctx context.Context, r networkRequest, s driverop
 		}
 	}
 
-	if observer, ok := d.net.(CreationObserver); ok && name != "" {
-		return observer.Creating(ctx, r.NetworkID, name)
+	if name != "" {
+		return d.net.Creating(ctx, r.NetworkID, name)
 	}
 	return nil
 }
 
 // bind binds a ticket, and creates its network if that is a named network.
 func (d *driver) bind(ctx context.Context, ticket netip.Addr, name string) error {
-	binder, ok := d.net.(Binder)
-	if !ok {
-		return fmt.Errorf("invalid gateway %s", ticket)
-	}
-
 	ctx, cancel := context.WithTimeout(ctx, addressTimeout)
 	defer cancel()
 	if _, err := d.resolve(ctx, pool{network: name}, ticket.Is6()); err != nil {
 		return err
 	}
-	return binder.Bind(ticket, name)
+	return d.net.Bind(ticket, name)
 }

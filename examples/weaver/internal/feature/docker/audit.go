@@ -29,8 +29,8 @@ type finding struct {
 
 var errUnattached = errors.New("it is not on the overlay")
 
-// ContainerRunning is called by the watcher. It covers the containers that have not passed Restrict: those that an earlier
-// release has started, and those for which Docker does not call our driver, such as a container that shares another
+// ContainerRunning is called by the watcher. It covers the containers that have not passed Restrict: those that Weave Net
+// has started, and those for which Docker does not call our driver, such as a container that shares another
 // container's namespace.
 //
 // If the labels cannot be enforced, ContainerRunning stops a container that has started during this run of the daemon.

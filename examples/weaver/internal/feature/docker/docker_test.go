@@ -73,7 +73,7 @@ func TestReconcileDockerNetwork(t *testing.T) {
 	}
 
 	d = start()
-	_, err := d.Allocate(t.Context(), netip.Prefix{})
+	_, err := d.Allocate(t.Context(), "", netip.Prefix{}, netip.Prefix{})
 	require.NoError(t, err)
 	anonymous := netip.MustParsePrefix(call(d, "POST", "/ip/_")).Addr().String()
 	call(d, "PUT", "/ip/_/10.32.0.9/16")
@@ -82,7 +82,7 @@ func TestReconcileDockerNetwork(t *testing.T) {
 	call(d, "DELETE", "/ip/"+anonymous)
 	d = start()
 	for range 2 { // the second one is that of the client
-		_, err = d.Allocate(t.Context(), netip.Prefix{})
+		_, err = d.Allocate(t.Context(), "", netip.Prefix{}, netip.Prefix{})
 		require.NoError(t, err)
 	}
 	require.Equal(t, []string{"10.32.0.9"}, reconciled())

@@ -171,7 +171,7 @@ func TestNetworkSelection(t *testing.T) {
 		require.Equal(t, tt.want, engine.IsolatedNetwork(listed), id)
 
 		portable := tt.weaveLaunch || tt.ipam != nil || tt.subnet != ""
-		require.Equal(t, portable, strings.HasPrefix(pool, "weave-"), "%s: earlier releases understand %s", id, pool)
+		require.Equal(t, portable, strings.HasPrefix(pool, "weave-"), "%s: Weave Net understands %s", id, pool)
 	}
 }
 

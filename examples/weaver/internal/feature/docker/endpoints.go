@@ -127,7 +127,7 @@ func (n *network) awaitInterface(port, netns string) {
 	}
 }
 
-// Configured is the optional method of [plugin.Network]. Since version 28, Docker calls it after it has
+// Configured implements [plugin.Network]. Since version 28, Docker calls it after it has
 // configured the interface, and before the container's first process starts.
 func (n *network) Configured(endpoint string) {
 	port := plugin.HostPort(endpoint)

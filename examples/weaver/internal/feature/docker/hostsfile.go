@@ -30,7 +30,7 @@ const (
 // hostsFiles corrects the files that Docker mounts as /etc/hosts.
 type hostsFiles struct{ node core.Records }
 
-// SetDataRoot is the optional method of [engine.Networks].
+// SetDataRoot implements [engine.Networks].
 func (n *network) SetDataRoot(dir string) error {
 	if dir == n.hostsFiles.dataRoot() {
 		return nil

@@ -177,7 +177,7 @@ func (k *knownNetworks) ignoredOptions(mtu int) (list []string) {
 }
 
 // remedyShared says how to give each Docker network its own isolated network.
-const remedyShared = "give each Docker network its own value for the option " + plugin.NetworkOption
+const remedyShared = "give each Docker network its own value for the option " + driveropt.NetworkKey
 
 // create accepts a new Docker network for an isolated network, unless that has a Docker network on this host already.
 func (k *knownNetworks) create(ctx context.Context, id, isolated string) error {

@@ -16,7 +16,7 @@ import (
 )
 
 // TestSharedIsolatedNetwork covers what the tests with Docker cannot arrange: concurrent creations, an
-// engine that does not answer, and a pair of networks from an earlier release.
+// engine that does not answer, and a pair of networks that exist already.
 func TestSharedIsolatedNetwork(t *testing.T) {
 	k, err := newKnownNetworks(gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: 1, UID: 1}))
 	require.NoError(t, err)

@@ -24,7 +24,7 @@ func startContainer(t *testing.T, n *network, name string, subnet netip.Prefix, 
 	if named {
 		told = name
 	}
-	addr, err := n.AllocateFor(t.Context(), told, subnet, subnet)
+	addr, err := n.Allocate(t.Context(), told, subnet, subnet)
 	require.NoError(t, err)
 	n.leases.running(container.InspectResponse{ID: name, Name: "/" + name}, []netip.Prefix{netip.PrefixFrom(addr, subnet.Bits())})
 	return addr

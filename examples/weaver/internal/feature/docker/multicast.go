@@ -52,9 +52,7 @@ func (c multicastClaim) routeBits(earlier []multicastClaim, existing int) int {
 	return max(multicastBits, longest+1)
 }
 
-var _ driveropt.MulticastRouter = (*network)(nil)
-
-// MulticastRoutes implements [driveropt.MulticastRouter].
+// MulticastRoutes implements [plugin.Endpoints].
 func (n *network) MulticastRoutes(endpoint, netns string, option driveropt.Multicast) []netip.Prefix {
 	port := plugin.HostPort(endpoint)
 	id, _ := n.core.Ext().Endpoints.OfPort(port)

@@ -14,9 +14,7 @@ import (
 	named "github.com/overweave/overweave/ipam/network"
 )
 
-var _ plugin.CreationObserver = (*network)(nil)
-
-// NamedSubnet implements [plugin.NamedNetworks].
+// NamedSubnet implements [plugin.Networks].
 func (n *network) NamedSubnet(ctx context.Context, name string, want netip.Prefix, v6 bool) (netip.Prefix, error) {
 	if n.core.Networks() == nil {
 		return want, core.ErrNoNetworks
@@ -40,7 +38,7 @@ func (n *network) NamedSubnet(ctx context.Context, name string, want netip.Prefi
 	return created.Subnet6, nil
 }
 
-// NameOf implements [plugin.NamedNetworks].
+// NameOf implements [plugin.Networks].
 func (n *network) NameOf(p netip.Prefix) string {
 	joined, ok := n.core.Networks().Containing(p.Addr())
 	subnet := joined.Subnet
@@ -53,15 +51,15 @@ func (n *network) NameOf(p netip.Prefix) string {
 	return joined.Name
 }
 
-// Creating implements [plugin.CreationObserver].
+// Creating implements [plugin.Networks].
 func (n *network) Creating(ctx context.Context, id, name string) error {
 	return n.known.create(ctx, id, name)
 }
 
-// Deleted implements [plugin.CreationObserver].
+// Deleted implements [plugin.Networks].
 func (n *network) Deleted(id string) { n.known.deleted(id) }
 
-// SetDockerNetworks is the optional method of [engine.Networks].
+// SetDockerNetworks implements [engine.Networks].
 func (n *network) SetDockerNetworks(list []dockernetwork.Summary) {
 	n.known.set(n.withDefaultSubnets(list))
 
@@ -71,7 +69,7 @@ func (n *network) SetDockerNetworks(list []dockernetwork.Summary) {
 	}
 }
 
-// Joined implements [plugin.JoinObserver]. It gives the container its DNS server and its rules for
+// Joined implements [plugin.Endpoints]. It gives the container its DNS server and its rules for
 // services before the first process starts.
 func (n *network) Joined(endpoint, netns string) {
 	port := plugin.HostPort(endpoint)

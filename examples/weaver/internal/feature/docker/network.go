@@ -31,7 +31,7 @@ type network struct {
 	known     *knownNetworks
 	watcher   *engine.Watcher
 	starter   *starter // nil without the plugin
-	*access            // adds the optional methods for access rules
+	*access            // adds the methods for access rules
 
 	leases     *leases
 	endpoints  *endpointTable
@@ -59,7 +59,7 @@ func (n *network) Subnets() (all, standard netip.Prefix, err error) {
 	return n.core.Config().Range, n.core.Config().DefaultSubnet, nil
 }
 
-// Subnets6 implements [plugin.Network6].
+// Subnets6 implements [plugin.Addresses].
 func (n *network) Subnets6(ctx context.Context) (all, standard netip.Prefix, err error) {
 	if n.core.IPAM6() == nil {
 		return all, standard, errors.New("the overlay has no IPv6 addresses to allocate; launch the daemon with --ipv6, or create the network without --ipv6")
@@ -77,13 +77,9 @@ func (n *network) hasEndpoint(addr netip.Addr) bool {
 	return n.core.Ext().Endpoints.InUse(addr)
 }
 
-func (n *network) Allocate(ctx context.Context, subnet netip.Prefix) (netip.Addr, error) {
-	return n.AllocateFor(ctx, "", subnet, subnet)
-}
-
-// AllocateFor is the optional method of [plugin.Network]. A container gets its previous address if possible,
+// Allocate implements [plugin.Network]. A container gets its previous address if possible,
 // and otherwise an address that no container has had recently.
-func (n *network) AllocateFor(ctx context.Context, container string, subnet, within netip.Prefix) (netip.Addr, error) {
+func (n *network) Allocate(ctx context.Context, container string, subnet, within netip.Prefix) (netip.Addr, error) {
 	if !n.core.Pools().Enabled() {
 		return netip.Addr{}, core.ErrNoRange
 	}

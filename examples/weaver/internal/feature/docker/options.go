@@ -10,14 +10,15 @@ import (
 )
 
 const (
-	// multicastKey stores true for each network whose multicast option is on, by the ID of the network.
-	multicastKey = "dockernetworks"
-	// optionsKey stores all options, by the ID of the network. Release 0.6 does not know this key.
+	// optionsKey stores the options by the ID of the network.
 	optionsKey = "docker/networkOptions"
+	// multicastKey is where release 0.6 has stored true for each network whose multicast option is on. The
+	// record applies to a network until the watcher has learned all of its options from Docker.
+	multicastKey = "dockernetworks"
 )
 
 // networkOptions stores the options of Docker networks, because Docker answers no requests while it
-// restarts containers after its own start. It implements [plugin.Options] and [driveropt.Store].
+// restarts containers after its own start. It implements [plugin.Options].
 type networkOptions struct {
 	multicast *storedMap[bool]
 	all       *storedMap[driveropt.Options]
@@ -27,21 +28,19 @@ func loadNetworkOptions(n core.Records) networkOptions {
 	return networkOptions{loadMap[bool](n, multicastKey), loadMap[driveropt.Options](n, optionsKey)}
 }
 
-func (o networkOptions) Multicast(network string) bool {
-	on, _ := o.multicast.get(network)
-	return on
-}
-
-func (o networkOptions) SetMulticast(network string, on bool) error {
-	if !on {
-		return o.multicast.delete(network)
+func (o networkOptions) Load(network string) driveropt.Options {
+	if options, known := o.all.get(network); known {
+		return options
 	}
-	return o.multicast.set(network, true)
+
+	// The user may have turned the option off, so the default does not apply.
+	if on, _ := o.multicast.get(network); !on {
+		return driveropt.Options{Multicast: driveropt.MulticastOff}
+	}
+	return driveropt.Options{Multicast: driveropt.MulticastOn}
 }
 
-func (o networkOptions) Options(network string) (driveropt.Options, bool) { return o.all.get(network) }
-
-func (o networkOptions) SetOptions(network string, options driveropt.Options) error {
+func (o networkOptions) Save(network string, options driveropt.Options) error {
 	return o.all.set(network, options)
 }
 

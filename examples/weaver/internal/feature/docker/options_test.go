@@ -14,18 +14,16 @@ func TestNetworkOptions(t *testing.T) {
 	for _, prefix := range []string{"", t.TempDir()} {
 		s := daemontest.NewHost(t).Open(core.Config{DBPrefix: prefix}).Node
 		o := loadNetworkOptions(s)
-		require.NoError(t, o.SetMulticast("kept", true))
-		require.NoError(t, driveropt.Save(o, "removed", driveropt.Options{Multicast: driveropt.MulticastOn}))
+		require.NoError(t, o.multicast.set("kept", true))
+		require.NoError(t, o.Save("removed", driveropt.Options{Multicast: driveropt.MulticastOn}))
 		custom := driveropt.Options{Multicast: driveropt.MulticastDefault, Prefix: "eth"}
-		require.NoError(t, driveropt.Save(o, "custom", custom))
+		require.NoError(t, o.Save("custom", custom))
 		require.NoError(t, o.Forget("removed"))
 		if prefix != "" {
 			o = loadNetworkOptions(s) // the daemon restarts
 		}
-		require.True(t, o.Multicast("kept"))
-		require.False(t, o.Multicast("custom"), "release 0.6 would add the route to each of a container's networks")
-		require.Equal(t, custom, driveropt.Load(o, "custom"))
-		require.Equal(t, driveropt.MulticastOn, driveropt.Load(o, "kept").Multicast, "as release 0.6 has stored it")
-		require.Equal(t, driveropt.Options{Multicast: driveropt.MulticastOff}, driveropt.Load(o, "removed"))
+		require.Equal(t, custom, o.Load("custom"))
+		require.Equal(t, driveropt.MulticastOn, o.Load("kept").Multicast, "as release 0.6 has stored it")
+		require.Equal(t, driveropt.Options{Multicast: driveropt.MulticastOff}, o.Load("removed"))
 	}
 }

@@ -22,7 +22,7 @@ const (
 	exitLabelKey = "docker/exitLabel"
 )
 
-// Joining is the optional method of [plugin.JoinObserver]. It chooses the routes of an endpoint before the
+// Joining implements [plugin.Endpoints]. It chooses the routes of an endpoint before the
 // container's first process starts, so that not even its first packet bypasses an exit gateway.
 func (n *network) Joining(ctx context.Context, endpoint string) error {
 	id, _ := n.core.Ext().Endpoints.OfPort(plugin.HostPort(endpoint))

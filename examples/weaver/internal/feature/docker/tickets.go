@@ -13,16 +13,14 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/driveropt"
 )
 
-// ticketsKey stores the network of each ticket; see [plugin.Binder]. Docker's list of networks has the same facts, but
+// ticketsKey stores the network of each ticket; see [plugin.Networks]. Docker's list of networks has the same facts, but
 // Docker answers no requests while it restarts containers after its own start.
 const ticketsKey = "docker/tickets"
 
-var _ plugin.Binder = (*network)(nil)
-
-// RequiresSelection implements [plugin.Binder].
+// RequiresSelection implements [plugin.Networks].
 func (n *network) RequiresSelection() bool { return !n.implicitDefault }
 
-// Bind implements [plugin.Binder].
+// Bind implements [plugin.Networks].
 func (n *network) Bind(ticket netip.Addr, name string) error {
 	if other, taken := n.tickets.get(ticket.String()); taken && other != name {
 		return fmt.Errorf("the random gateway %s belongs to another Docker network; try again", ticket)
@@ -30,10 +28,10 @@ func (n *network) Bind(ticket netip.Addr, name string) error {
 	return n.tickets.set(ticket.String(), name)
 }
 
-// Unbind implements [plugin.Binder].
+// Unbind implements [plugin.Networks].
 func (n *network) Unbind(ticket netip.Addr) error { return n.tickets.delete(ticket.String()) }
 
-// Bound implements [plugin.Binder]. If the daemon has lost its state, it asks Docker.
+// Bound implements [plugin.Networks]. If the daemon has lost its state, it asks Docker.
 func (n *network) Bound(ctx context.Context, ticket netip.Addr) (string, error) {
 	if name, known := n.tickets.get(ticket.String()); known {
 		return name, nil
