@@ -122,7 +122,7 @@ type AttachRequest struct {
 	Routes string `json:"routes,omitempty"`
 	// AllowFrom and AllowTo replace the access rules for inbound and outbound connections. Their syntax is described at
 	// [github.com/overweave/overweave/fastdp/allow.Parse], and "any" lifts a list. If a field is empty, an existing
-	// attachment keeps its list, and a new attachment is open. A daemon without access rules refuses the request.
+	// attachment keeps its list, and a new attachment is open.
 	AllowFrom string `json:"allowFrom,omitempty"`
 	AllowTo   string `json:"allowTo,omitempty"`
 	// StoredLists says that a container runtime has stored the lists, and repeats them at each start. The daemon then
@@ -135,10 +135,6 @@ type AttachRequest struct {
 	// Wait is the timeout for the request. When it expires, the error says what the daemon was
 	// waiting for. Zero means that the daemon waits until the client disconnects.
 	Wait time.Duration `json:"wait,omitempty"`
-	// Entry has no effect.
-	//
-	// Deprecated: Use [Client.AttachOpen] if the daemon cannot see NetNS.
-	Entry string `json:"-"`
 }
 
 // Attachment describes an interface on the overlay in a network namespace.
@@ -254,17 +250,17 @@ type Report struct {
 	DNS             *DNSStatus        `json:",omitempty"` // nil if DNS is disabled
 	Policies        *enforce.Status   `json:",omitempty"` // nil if no network policies are enforced
 	Cluster         *ClusterStatus    `json:",omitempty"` // nil unless the daemon runs as a Kubernetes add-on
-	Problems        []problem.Problem // including warnings; nil only if the daemon is too old to list them
+	Problems        []problem.Problem // including warnings
 	Gaps            []ProtectionGap   `json:",omitempty"`
 	Attachments     []Attachment
-	Conflicts       []Conflict // nil only if the daemon is too old to report conflicts
-	Targets         []string   // the peers to connect to, as configured
-	Outdated        bool       `json:",omitempty"` // the executable was replaced after the daemon started
+	Conflicts       []Conflict
+	Targets         []string // the peers to connect to, as configured
+	Outdated        bool     `json:",omitempty"` // the executable was replaced after the daemon started
 
 	Flows *FlowStatus `json:",omitempty"` // nil if flow records are off
 
 	Workloads *node.WorkloadStatus `json:",omitempty"` // nil only if the daemon is too old to count them
-	Presence  []node.PeerPresence  // of the other hosts; nil only if the daemon is too old to report it
+	Presence  []node.PeerPresence  // of the other hosts
 }
 
 // ClusterStatus describes the Kubernetes add-on on this node.

@@ -22,7 +22,7 @@ type ApplyResponse struct {
 // Export returns what operators have declared in the whole cluster, like node.Node.Export.
 func (c *Client) Export(ctx context.Context) (saved backup.Cluster, err error) {
 	err = c.Call(ctx, http.MethodPost, "/export", struct{}{}, &saved)
-	return saved, explainNoBackups(err)
+	return saved, err
 }
 
 // Apply creates whatever the daemon's host lacks of a backup, like node.Node.Apply.
@@ -32,17 +32,5 @@ func (c *Client) Apply(ctx context.Context, saved backup.Cluster, o backup.Optio
 	if response.Invalid != nil {
 		return nil, response.Invalid
 	}
-	return response.Results, explainNoBackups(err)
-}
-
-func explainNoBackups(err error) error {
-	if CodeOf(err) != CodeUnknownRequest {
-		return err
-	}
-
-	return &Error{
-		Status: http.StatusNotFound,
-		Text:   "the running daemon is too old to export or apply; restart it with this release",
-		Code:   CodeUnknownRequest,
-	}
+	return response.Results, err
 }

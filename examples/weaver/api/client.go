@@ -118,7 +118,7 @@ func newHTTPClient(dial func(ctx context.Context, network, addr string) (net.Con
 // Attach creates an interface on the overlay in a network namespace. It waits until an address is allocated.
 func (c *Client) Attach(ctx context.Context, r AttachRequest) (a Attachment, err error) {
 	err = c.Call(ctx, http.MethodPost, "/attach", r, &a)
-	return a, explainOldDaemon(r, err)
+	return a, explainUnknownField(err)
 }
 
 // AttachOpen is like Attach, but passes the open namespace to the daemon, which may be unable to

@@ -1,8 +1,8 @@
 package api
 
 import (
-	"cmp"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/url"
 	"strings"
@@ -38,8 +38,8 @@ type Error struct {
 	Status int
 	// Text is the error message, one line.
 	Text string
-	// Code identifies the cause. If the daemon is too old to send codes, the client derives the code
-	// from Text, and leaves it empty if it does not recognize the text.
+	// Code identifies the cause. Weave Net sends no codes, so the client derives the code of its
+	// responses from Text, and leaves it empty if it does not recognize the text.
 	Code Code
 	// Field is the JSON key that the daemon does not know, if Code is [CodeUnknownField].
 	Field string
@@ -50,7 +50,7 @@ func (e *Error) Error() string { return e.Text }
 // Is reports whether the response matches [ErrNotAttached] or [ErrOtherNetwork].
 func (e *Error) Is(target error) bool {
 	if target == ErrOtherNetwork {
-		return cmp.Or(e.Code, releasedCode(e)) == CodeOtherNetwork
+		return e.Code == CodeOtherNetwork
 	}
 	return target == ErrNotAttached && e.Status == http.StatusNotFound
 }
@@ -71,8 +71,7 @@ func responseError(resp *http.Response, body string) *Error {
 		Code:   Code(resp.Header.Get(CodeHeader)),
 	}
 	if e.Code == "" {
-		e.Code = releasedCode(e)
-		e.Field = releasedField(e)
+		e.Code = weaveNetCode(e)
 		return e
 	}
 
@@ -80,33 +79,27 @@ func responseError(resp *http.Response, body string) *Error {
 	return e
 }
 
-// explainOldDaemon replaces the error of a daemon that is too old for the access rules in a request.
-// Every release refuses a request with an unknown field before it changes anything, so the container
-// is not attached without its rules. The result does not have [CodeUnknownField], after which some
-// callers retry with fewer fields.
-func explainOldDaemon(r AttachRequest, err error) error {
+// weaveNetCode returns the code for a response of Weave Net, or "" if the text is not known. No other
+// code may search the text of a response.
+func weaveNetCode(e *Error) Code {
+	switch {
+	case e.Status == http.StatusNotFound && e.Text == "404 page not found":
+		return CodeUnknownRequest
+	case e.Status == http.StatusBadRequest && strings.Contains(e.Text, "Delete: no addresses for "):
+		return CodeNoAddresses
+	}
+	return ""
+}
+
+// explainUnknownField adds a remedy to the error of a daemon that is older than this client. That is the case
+// on every host between an upgrade of the program and the restart of the daemon.
+func explainUnknownField(err error) error {
 	refusal, ok := errors.AsType[*Error](err)
-	if !ok || r.AllowFrom+r.AllowTo == "" {
+	if !ok || refusal.Code != CodeUnknownField {
 		return err
 	}
 
-	var feature string
-	switch refusal.Code {
-	case CodeUnknownField:
-		// If the daemon only lacks an option for guests, the caller may retry without that option.
-		if !r.TAP || refusal.Field == "allowFrom" || refusal.Field == "allowTo" {
-			feature = "access rules"
-		}
-	case "":
-		feature = missingKeywords(r, refusal)
-	}
-	if feature == "" {
-		return err
-	}
-
-	return &Error{
-		Status: http.StatusUnprocessableEntity,
-		Text:   "the running daemon is too old for " + feature + ", and has changed nothing; upgrade and restart the daemon",
-		Code:   CodeOther,
-	}
+	explained := *refusal
+	explained.Text = fmt.Sprintf("the running daemon is too old for the field %q, and has changed nothing; upgrade and restart the daemon", refusal.Field)
+	return &explained
 }

@@ -3,8 +3,7 @@ groups:
   - name: overweave
     rules:
       - alert: OverweaveHostUnreachable
-        # The second part is for daemons of release 0.8 and older.
-        expr: weaver_hosts_missing > 0 or (weave_ipam_unreachable_count > 0 unless weaver_hosts_missing)
+        expr: weaver_hosts_missing > 0
         for: 10m
         annotations:
           summary: "{{ $labels.instance }} misses {{ $value }} hosts"

@@ -1,5 +1,4 @@
 // Package diagnose derives problems from the status of a host's engines. A node applies it to its own status.
-// The daemon's clients apply it to the reports of release 0.5 and older, which have no list of problems.
 package diagnose
 
 import (
@@ -101,9 +100,6 @@ func ofFirewall(code problem.Code, troubles []firewall.Trouble) (list []problem.
 func FirewallSubject(p problem.Problem) firewall.Subject {
 	if p.Code != problem.FirewallBlocks && p.Code != problem.FirewallMayBlock {
 		return ""
-	}
-	if p.Subject == "" {
-		return ReleasedTrouble(p.Text).Subject
 	}
 	return firewall.Subject(p.Subject)
 }

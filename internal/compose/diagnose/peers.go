@@ -25,7 +25,7 @@ func (s *Snapshot) peers() []problem.Problem {
 	}
 	list = append(list, outdatedPeers(s.Mesh, time.Now())...)
 	list = append(list, legacyPeers(s.Mesh, time.Now())...)
-	list = append(list, ReplacedPeers(s.Mesh, s.IPAM)...)
+	list = append(list, replacedPeers(s.Mesh, s.IPAM)...)
 	if m := s.PortMapping; m != nil && !m.External.IsValid() {
 		list = append(list, problem.PortNotMapped.New("", "the port is not mapped: %s", m.Reason))
 	}

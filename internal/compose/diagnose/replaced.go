@@ -13,12 +13,12 @@ import (
 // replacedRemedy uses a term that a node rewords, like the remedies in package problem.
 const replacedRemedy = "if the host was rebuilt, remove its former peer on one host: call Allocator.TakeOver for %s"
 
-// ReplacedPeers returns a problem for each unreachable owner of addresses whose nickname a running
+// replacedPeers returns a problem for each unreachable owner of addresses whose nickname a running
 // host has too. ring may be nil.
 //
 // A host that is rebuilt returns under a new peer name, and its former peer keeps its addresses.
 // However, two hosts may also share a nickname by accident, so only the operator can decide.
-func ReplacedPeers(m mesh.Status, ring *ipam.Status) (list []problem.Problem) {
+func replacedPeers(m mesh.Status, ring *ipam.Status) (list []problem.Problem) {
 	if ring == nil {
 		return nil
 	}

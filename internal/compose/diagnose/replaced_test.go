@@ -34,7 +34,7 @@ func TestReplacedPeers(t *testing.T) {
 			m.UnicastRoutes = []mesh.UnicastRoute{{Dest: tt.other, Via: tt.other}}
 		}
 
-		list := ReplacedPeers(m, &ipam.Status{Peers: []ipam.PeerSpace{tt.former}})
+		list := replacedPeers(m, &ipam.Status{Peers: []ipam.PeerSpace{tt.former}})
 		if !tt.reported {
 			require.Empty(t, list, name)
 			continue

@@ -11,7 +11,6 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/vishvananda/netlink"
 
-	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/host/nft/nfttest"
 	"github.com/overweave/overweave/internal/lab"
@@ -44,8 +43,7 @@ func reported(t *testing.T, h *lab.Host, f firewall.Rules, kind firewall.Traffic
 	t.Helper()
 	within(t, h, func() {
 		for _, o := range ensure(t, f).Obstacles {
-			// Released clients find the subject in the text, so the two must agree.
-			require.Equal(t, diagnose.ReleasedTrouble(o.Text).Subject, o.Subject)
+			require.NotEmpty(t, o.Subject, o.Text)
 			if strings.Contains(o.Text, string(kind)) {
 				text += o.Text + "\n"
 			}

@@ -20,8 +20,8 @@ import (
 // one node can succeed.
 //
 // A node counts as holding a ring from the moment that it is registered, until its Node object is
-// deleted or it reports that it has no ring. Release 0.8 and Weave Net know nothing of claims, but they
-// register too, so their rings are respected. Silence is not a report, so a claim never expires.
+// deleted or it reports that it has no ring. Weave Net knows nothing of claims, but it registers
+// too, so its ring is respected. Silence is not a report, so a claim never expires.
 
 // foundingDelay is how long a new node listens for an existing ring before it consults the register.
 // Most nodes receive a ring in that time, and the register may be incomplete after a reinstallation.

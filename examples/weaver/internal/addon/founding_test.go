@@ -142,7 +142,7 @@ func TestRefusedClaim(t *testing.T) {
 	require.Empty(t, r.members)
 }
 
-// TestOutdatedReports checks that a report does not outlast a rollback to a release that cannot withdraw it.
+// TestOutdatedReports checks that a report does not outlast a return to Weave Net, which cannot withdraw it.
 func TestOutdatedReports(t *testing.T) {
 	r := register{
 		members:  []member{{"1", "reached"}, {"2", "silent"}, {"3", "deleted"}},

@@ -90,7 +90,7 @@ func (in *installer) refresh(ctx context.Context) (warnings []string, err error)
 	// Plugins may be symbolic links that resolve only on the host, so they are not followed here.
 	dir := filepath.Join(in.host, pluginDir)
 	if _, err := os.Lstat(filepath.Join(dir, cninode.LoopbackName)); err != nil {
-		// A link to "weaver" would break after a rollback to a version that lacks this plugin.
+		// Every pod needs this plugin, so it is a copy. A link would break if "weaver" were removed.
 		if err := copySelf(filepath.Join(dir, cninode.LoopbackName)); err != nil {
 			return nil, fmt.Errorf("install CNI plugin %s: %w", cninode.LoopbackName, err)
 		}

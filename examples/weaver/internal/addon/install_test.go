@@ -132,8 +132,7 @@ func TestEditedConfigStays(t *testing.T) {
 	}
 }
 
-// TestConfigOfRelease08 checks that the file of release 0.8 gains the capability "mac". That release replaces
-// any file whose checksum matches, so the same checksum also serves a rollback.
+// TestConfigOfRelease08 checks that the file of release 0.8 gains the capability "mac".
 func TestConfigOfRelease08(t *testing.T) {
 	const released = `{"cniVersion":"0.3.0","cniVersions":["0.3.0","0.3.1","0.4.0","1.0.0","1.1.0"],"name":"weave",` +
 		`"plugins":[{"hairpinMode":true,"type":"weave-net"}],"weaverChecksum":"c7ec346000cdcd48b92aeb542cc188f1"}`

@@ -77,8 +77,8 @@ func TestNodesMoved(t *testing.T) {
 	}
 }
 
-// TestNodesMovedWithoutRecord moves machines whose state names no cluster, like the state of Weave Net and of
-// release 0.8. The machines that have not moved yet go on dialling the machines that have.
+// TestNodesMovedWithoutRecord moves machines whose state names no cluster, like the state of Weave Net.
+// The machines that have not moved yet go on dialling the machines that have.
 func TestNodesMovedWithoutRecord(t *testing.T) {
 	r := newRig(t)
 	first, second := r.cluster(), r.cluster()

@@ -40,7 +40,7 @@ type member struct{ PeerName, NodeName string }
 // a ConfigMap, in the form of Weave Net: section 7.3 of docs/protocol/weavenet-ipam.md.
 //
 // Annotations have room for about 2,700 members. Further members are kept in the ConfigMap's data,
-// which Weave Net and earlier versions preserve but do not read.
+// which Weave Net preserves but does not read.
 type register struct {
 	members     []member
 	annotations map[string]string
@@ -87,8 +87,8 @@ func (r *register) enter(m member) {
 }
 
 // dropOutdatedReports forgets the reports of a missing ring from nodes that are deleted, and from peers
-// that the caller reaches. The caller must have the ring, so those peers have it too. They may run a
-// release that would never say so.
+// that the caller reaches. The caller must have the ring, so those peers have it too. They may run
+// Weave Net, which would never say so.
 func (r *register) dropOutdatedReports(nodes, reached map[string]bool) {
 	maps.DeleteFunc(r.ringless, func(node string, _ bool) bool { return !nodes[node] })
 	for _, m := range r.members {
@@ -159,7 +159,7 @@ func (r *register) addOverflow(text string) error {
 	if err := json.Unmarshal([]byte(text), &rest); err != nil {
 		return fmt.Errorf("ConfigMap key %s: %w", overflowKey, err)
 	}
-	listed := map[member]bool{} // an earlier version may have added a member to the annotation again
+	listed := map[member]bool{} // Weave Net may have added a member to the annotation again
 	for _, m := range r.members {
 		listed[m] = true
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
 )
@@ -27,6 +28,7 @@ func TestPoorPathsAreNoFailure(t *testing.T) {
 		test.path.Peer = conn.Name
 		var o observation
 		o.Router.Connections = []mesh.ConnStatus{conn}
+		o.Presence = []node.PeerPresence{{Peer: conn.Name, Nickname: "b", State: "present", Expected: true}}
 		o.Switch.Paths = []overlay.PathStatus{test.path}
 
 		results := checkLinks(t.Context(), &Config{}, o)

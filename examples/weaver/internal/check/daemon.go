@@ -125,7 +125,7 @@ func checkNeighbours(ctx context.Context, c *Config, r api.Report) (list []Resul
 		}
 	}
 
-	// The daemon compares the MTU too, but not with peers of release 0.5.
+	// The daemon compares the MTU too, but only if both hosts allocate addresses.
 	knowsMTU := slices.ContainsFunc(r.Problems, func(p problem.Problem) bool { return p.Code == problem.SettingMismatch && p.Subject == "MTU" })
 	for _, n := range neighbours {
 		switch {

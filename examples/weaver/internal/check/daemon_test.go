@@ -10,6 +10,9 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/probe"
+	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -26,9 +29,15 @@ func judge(t *testing.T, change func(*api.Report)) (State, string) {
 			Peers:       []mesh.PeerStatus{{Name: 1, Connections: []mesh.PeerConnection{{Name: 2, Address: "192.0.2.2:40000"}}}, {Name: 2}},
 			Connections: []mesh.ConnStatus{{Name: 2, Nickname: "b", State: "established", Link: link, Links: []overlay.LinkStatus{link}}},
 		},
-		IPAM: &ipam.Status{Entries: []ipam.Entry{{Peer: 1}}},
+		IPAM:     &ipam.Status{Entries: []ipam.Entry{{Peer: 1}}},
+		Presence: []node.PeerPresence{{Peer: 2, Nickname: "b", State: "present", Expected: true}},
 	}
 	change(&r)
+
+	// The daemon derives its problems in the same way.
+	snapshot := diagnose.Snapshot{Mesh: r.Router, IPAM: r.IPAM}
+	r.Problems = append(r.Problems, snapshot.Problems()...)
+
 	c := &Config{Port: 6783}
 	o := observation{r, map[peer.Name]trouble{2: {rounds: confirmRounds}}}
 	results := slices.Concat(checkReport(t.Context(), c, r), checkRing(t.Context(), c, r), checkLinks(t.Context(), c, o))
@@ -46,11 +55,12 @@ func TestVerdicts(t *testing.T) {
 	noRing := func(s ipam.Status) func(*api.Report) {
 		return func(r *api.Report) { s.NotGiving = "no ring"; r.IPAM = &s }
 	}
-	stranger := func(reason string) func(*api.Report) {
+	stranger := func(state, reason string) func(*api.Report) {
 		return func(r *api.Report) {
 			r.Router.Sparse, r.Router.Peers = true, append(r.Router.Peers, mesh.PeerStatus{Name: 3, Nickname: "c"})
 			r.Router.UnicastRoutes = []mesh.UnicastRoute{{Dest: 3, Via: 2}}
 			r.Switch.Paths = []overlay.PathStatus{{Peer: 3, Reason: reason}}
+			r.Presence = append(r.Presence, node.PeerPresence{Peer: 3, Nickname: "c", State: state, Expected: true})
 		}
 	}
 	for _, tt := range []struct {
@@ -60,26 +70,22 @@ func TestVerdicts(t *testing.T) {
 		has, lack string
 	}{
 		{"healthy", func(*api.Report) {}, OK, "ok links 1 of 1 up", ""},
-		{"alone", func(r *api.Report) { r.Router = mesh.Status{} }, OK, "no peers are connected", "0 of"},
+		{"alone", func(r *api.Report) { r.Router, r.Presence = mesh.Status{}, nil }, OK, "no peers are connected", "0 of"},
 		{"discovered peer behind NAT", refused("192.0.2.3:6783", false), OK, "", "refused"},
 		{"configured peer that can only dial out", refused("192.0.2.2:6783", true), OK, "", "refused"},
 		{"before the first container", noRing(ipam.Status{Bootstrap: "consensus=3"}), OK, "will be created", ""},
 		{"observer before the first container", noRing(ipam.Status{Bootstrap: "observer"}), OK, "will be created", ""},
-		{"idle peer", stranger("no_direct_path"), OK, "reached via other peers: 1", "unreachable"},
+		{"idle peer", stranger("present", "no_direct_path"), OK, "reached via other peers: 1", "unreachable"},
 		{"new link", func(r *api.Report) {
 			r.Router.Connections[0].Since, r.Router.Connections[0].Link.Established = time.Now(), false
 		}, OK, "is being established", "0 of"},
 
 		{"too few peers for a ring", noRing(ipam.Status{Bootstrap: "consensus=4"}), Warning, "takes 3 of 4 peers, but the cluster has 2", ""},
-		{"failed peer without a connection", stranger("nothing_works"), Warning, "c is unreachable: the peer does not respond", "via other peers"},
+		{"failed peer without a connection", stranger("unreachable", "nothing_works"), Warning, "c is unreachable: the peer does not respond", "via other peers"},
 		{"slower overlay", func(r *api.Report) { r.Router.Connections[0].Links[0].Overlay = "fastdp2" }, Warning, "ok links 1 of 1 up", ""},
 		{"path is held down", func(r *api.Report) {
 			conn := &r.Router.Connections[0]
 			conn.State, conn.Reason, conn.Links[0].HeldDown = "relayed", "sleeve2: no answer", true
-		}, Warning, "is recovering", "6783"},
-		{"path is held down in release 0.5", func(r *api.Report) {
-			conn := &r.Router.Connections[0]
-			conn.State, conn.Reason, conn.Links[0].Reason = "relayed", "sleeve2: no answer", "held down after repeated failures"
 		}, Warning, "is recovering", "6783"},
 		{"frames over TCP", func(r *api.Report) {
 			r.Router.Connections[0].State, r.Router.Connections[0].Reason = "tcp", "sleeve2: no answer"
@@ -90,7 +96,8 @@ func TestVerdicts(t *testing.T) {
 		{"vote without a quorum", noRing(ipam.Status{Paxos: &ipam.Vote{Elector: true, KnownNodes: 1, Quorum: 2}}), Failed, "no ring", ""},
 		{"link is down", func(r *api.Report) { r.Router.Connections[0].Link.Established = false }, Failed, "not over UDP", "ok links"},
 		{"command in a name", func(r *api.Report) {
-			r.Bridge.Missing, r.Attachments = []string{"`reboot`\x1b"}, []api.Attachment{{ID: "`reboot`\x1b"}}
+			const name = "`reboot`\x1b"
+			r.Problems = []problem.Problem{problem.InterfaceMissing.New(name, "the interface of %s is missing", name)}
 		}, Failed, `\x1b`, "->"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

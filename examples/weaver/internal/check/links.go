@@ -104,16 +104,8 @@ func starting(conn mesh.ConnStatus) bool {
 // recovering reports whether the missing path responds to probes again, and is only held down to
 // prevent flapping. That can last for 30 seconds, but it proves that the ports are open.
 func recovering(conn mesh.ConnStatus) bool {
-	i := slices.IndexFunc(conn.Links, heldDown)
-	return i == 0 || i > 0 && conn.State != "established"
-}
-
-// heldDownReasons are the exact texts by which daemons up to release 0.5 report a held-down link. Those
-// daemons do not set [overlay.LinkStatus.HeldDown].
-var heldDownReasons = []string{"held down after repeated failures", "held down after a recent failure"}
-
-func heldDown(l overlay.LinkStatus) bool {
-	return l.HeldDown || slices.Contains(heldDownReasons, l.Reason)
+	i := slices.IndexFunc(conn.Links, func(l overlay.LinkStatus) bool { return l.HeldDown })
+	return i == 0 || (i > 0 && conn.State != "established")
 }
 
 // checkLinks checks the data path to each directly connected peer. It prints a line for each link

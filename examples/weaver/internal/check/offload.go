@@ -109,14 +109,14 @@ func judgeESPOffload(version ipVersion, sent bool, received reception) Result {
 		return note("offload", subject+"in use for sending; no received packet could be observed")
 	case received == inGRO:
 		result := note("offload", subject+"in use for receiving, but not for sending")
-		result.Detail = "Sending begins within a minute after the module is loaded, unless GSO is off or the daemon is from release 0.8 or older."
+		result.Detail = "Sending begins within a minute after the module is loaded, unless GSO is off."
 		return result
 	}
 
 	return note("offload", fmt.Sprintf("%snot in use; the optional module esp%d_offload would save CPU time", subject, version))
 }
 
-// These texts are from the status of a kernel link, in every release.
+// These texts are from the status of a kernel link.
 const (
 	gsoKey      = "checksums and segmentation"
 	gsoOff      = "off: "

@@ -2,11 +2,9 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os/user"
-	"slices"
 	"strconv"
 
 	"github.com/spf13/cobra"
@@ -71,35 +69,7 @@ func attachTAP(ctx context.Context, cmd *cobra.Command, client *api.Client, r ap
 	r.DefaultDHCP = !given("no-dhcp")
 	r.NoOwner = given("owner") && r.Owner == 0
 
-	a, err := client.Attach(ctx, r)
-
-	// An older daemon forgets the options of a device, so it needs no request to reset them.
-	if lacksField(err, "defaultDHCP", "noDHCP", "noOwner") {
-		r.DHCP = !r.NoDHCP
-		r.DefaultDHCP = false
-		r.NoDHCP = false
-		r.NoOwner = false
-		a, err = client.Attach(ctx, r)
-	}
-
-	if lacksField(err, "keep") && !given("keep") {
-		fmt.Fprintln(cmd.ErrOrStderr(), "WARNING: the running daemon is older than this command, and does not keep guests through a reboot")
-		r.Keep = false
-		a, err = client.Attach(ctx, r)
-	}
-
-	for _, flag := range []string{"tap", "device", "resume"} {
-		if lacksField(err, flag) {
-			return a, fmt.Errorf("the running daemon is older than this command, and does not support --%s; restart the daemon", flag)
-		}
-	}
-	return a, err
-}
-
-// lacksField reports whether the daemon has refused a request because it does not know one of the JSON keys.
-func lacksField(err error, keys ...string) bool {
-	refusal, ok := errors.AsType[*api.Error](err)
-	return ok && refusal.Code == api.CodeUnknownField && slices.Contains(keys, refusal.Field)
+	return client.Attach(ctx, r)
 }
 
 // printTAP prints the configuration of a guest, and the arguments for its hypervisor.

@@ -33,7 +33,7 @@ Another FILE may be meant for another host, so the command does not open the fil
 		Args:    cobra.MaximumNArgs(1),
 	}
 
-	// The unit passes this flag to find out whether the binary is a release that can use the kept sockets.
+	// The unit passes this flag, which limits the check to the file's syntax. If that fails, the unit closes the kept sockets.
 	byUnit := cmd.Flags().Bool("handover", false, "")
 	cmd.Flags().Lookup("handover").Hidden = true
 

@@ -156,7 +156,7 @@ func calledByWeaveNet(ctx context.Context) (done bool, err error) {
 }
 
 // secretVariable holds the path of the mounted Secret. The manifest sets WEAVE_PASSWORD too, because
-// an older image ignores this variable and would otherwise run unencrypted.
+// Weave Net's image ignores this variable and would otherwise run unencrypted.
 const secretVariable = "WEAVER_SECRET_FILE"
 
 // downgradeNode prepares a node for Weave Net. The init container runs again at each start of the pod, and also on nodes that have joined

@@ -6,8 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
+	"github.com/overweave/overweave/examples/weaver/internal/protection"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
@@ -24,7 +24,7 @@ func parseLaunch(args ...string) (launch.Config, error) {
 
 // TestLaunchFlags checks that variants of flags, as people and tools write them, have the same meaning as the canonical form.
 func TestLaunchFlags(t *testing.T) {
-	t.Setenv(core.PasswordVariable, "")
+	t.Setenv(protection.PasswordVariable, "")
 	one := peer.MustParse("0a::1")
 	local, private := netip.MustParsePrefix("10.0.0.0/24"), netip.MustParsePrefix("192.168.0.0/16")
 	for typed, want := range map[string]func(*launch.Config){
@@ -67,7 +67,7 @@ func TestLaunchFlags(t *testing.T) {
 
 // TestPasswordVariable checks that the environment variable is used without the flag, and that the password is not trimmed.
 func TestPasswordVariable(t *testing.T) {
-	t.Setenv(core.PasswordVariable, "secret\n")
+	t.Setenv(protection.PasswordVariable, "secret\n")
 	c, err := parseLaunch()
 	require.NoError(t, err)
 	require.Equal(t, "secret\n", string(c.Password))

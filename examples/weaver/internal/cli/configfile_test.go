@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/pflag"
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
+	"github.com/overweave/overweave/examples/weaver/internal/protection"
 	"github.com/overweave/overweave/internal/format/passwordfile"
 )
 
@@ -41,7 +41,7 @@ func configure(t *testing.T, file string, args ...string) (c launch.Config, err 
 }
 
 func TestConfigFile(t *testing.T) {
-	t.Setenv(core.PasswordVariable, "from the environment")
+	t.Setenv(protection.PasswordVariable, "from the environment")
 	const file = "\ufeff# cluster\r\npeers: [host2, host3]\r\nname: 10:00:00:00:00:01\r\npassword: 007\r\nmtu: 1300\r\nexpose: yes\r\n" +
 		"ipalloc-range: \"\"\r\ntrusted-subnets:\r\n  - 10.0.0.0/8\r\n  - 192.168.0.0/16\r\n"
 	c, err := configure(t, file)
@@ -123,7 +123,7 @@ func FuzzConfigFile(f *testing.F) {
 }
 
 func TestPasswordFile(t *testing.T) {
-	t.Setenv(core.PasswordVariable, "from the environment")
+	t.Setenv(protection.PasswordVariable, "from the environment")
 	for file, want := range map[string]string{
 		"secret": "secret", "secret\n\n": "secret", "\ufeffsecret\r\n": "secret", "\xff\xfea\x00b\x00\n\x00": "ab", " two words \n": " two words ",
 	} {

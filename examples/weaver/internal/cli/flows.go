@@ -97,7 +97,7 @@ func flowQuery(cmd *cobra.Command, parameter string, args []string, flags ...str
 func getFlows(cmd *cobra.Command, client *api.Client, path string, query url.Values) (r flows.Result, err error) {
 	err = client.Call(cmd.Context(), http.MethodGet, path+"?"+query.Encode(), nil, &r)
 	printWarnings(cmd, r.Warnings)
-	return r, explainOldDaemon(err)
+	return r, err
 }
 
 func followFlows(cmd *cobra.Command, client *api.Client, query url.Values, show func(flows.Result) error) error {
@@ -109,13 +109,6 @@ func followFlows(cmd *cobra.Command, client *api.Client, query url.Values, show 
 		printWarnings(cmd, r.Warnings)
 		return show(r)
 	})
-	return explainOldDaemon(err)
-}
-
-func explainOldDaemon(err error) error {
-	if api.CodeOf(err) == api.CodeUnknownRequest {
-		return errors.New("the running daemon is too old to record flows; upgrade and restart it")
-	}
 	return err
 }
 

@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 
@@ -31,8 +30,6 @@ the kernel's data path, and counters. The container must be on this host.
 		var result inspect.Result
 		err := client.Call(ctx, http.MethodPost, "/inspect", request, &result)
 		switch {
-		case api.CodeOf(err) == api.CodeUnknownRequest:
-			return errors.New("the running daemon is older than this command; restart the daemon")
 		case err != nil:
 			return err
 		case *asJSON:

@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/install"
+	"github.com/overweave/overweave/examples/weaver/internal/protection"
 	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
 	"github.com/overweave/overweave/internal/format/textfile"
 	"github.com/overweave/overweave/mesh"
@@ -66,7 +66,7 @@ type installation struct {
 }
 
 func installationOf(cmd *cobra.Command, peers []string) (i installation, err error) {
-	i.password = os.Getenv(core.PasswordVariable)
+	i.password = os.Getenv(protection.PasswordVariable)
 	i.lab = inLab()
 
 	i.commandLine.origin = fromCommandLine
@@ -124,7 +124,7 @@ func (i installation) choose(c *serviceChange) (err error) {
 		}
 		if !c.force && c.old.hasMoreThanPassword() {
 			return fmt.Errorf("$%s differs from the service's password, so this command would replace all settings; "+
-				`unset the variable to upgrade, use "weaver set --password-file" to change the password, or pass --force`, core.PasswordVariable)
+				`unset the variable to upgrade, use "weaver set --password-file" to change the password, or pass --force`, protection.PasswordVariable)
 		}
 	}
 

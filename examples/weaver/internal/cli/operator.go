@@ -191,7 +191,7 @@ func knownPeers(ctx context.Context, client security.Client) (keyring.Survey, er
 		add(h.Name, h.Nickname, offline+" since "+h.Seen.Local().Format("2006-01-02 15:04"))
 	}
 
-	// The ring also knows the stations, and the hosts that only older daemons have seen.
+	// The ring also knows the stations, and the hosts that left before any daemon kept a record of them.
 	if report.IPAM != nil {
 		for _, p := range report.IPAM.Peers {
 			add(p.Peer, p.Nickname, offline)

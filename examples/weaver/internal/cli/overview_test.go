@@ -10,8 +10,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/fastdp/node"
-	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
 )
@@ -48,7 +49,6 @@ func TestHealthFollowsPresence(t *testing.T) {
 	}
 }
 
-// The reports in this test have no list of presences, like the reports of release 0.8.
 func TestOverview(t *testing.T) {
 	r := api.Report{Router: mesh.Status{Name: 1, Nickname: "host1", Peers: []mesh.PeerStatus{{Name: 1}}}}
 	require.Equal(t, "Healthy: host1, no peers, 0 containers, unencrypted\n", overview(r, false))
@@ -62,6 +62,10 @@ func TestOverview(t *testing.T) {
 		Link: overlay.LinkStatus{Overlay: "fastdp2", Established: true, RTT: 250 * time.Microsecond},
 	}}
 	r.Router.UnicastRoutes = []mesh.UnicastRoute{{Dest: 2, Via: 2}, {Dest: 3, Via: 2}}
+	r.Presence = []node.PeerPresence{
+		{Peer: 2, Nickname: "host2", State: "present", Expected: true},
+		{Peer: 3, Nickname: "host3\x1b[2J", State: "present", Expected: true},
+	}
 	require.Equal(t, `Healthy: host1, 2 of 2 peers reachable, 1 container, encrypted
 
 NAME          ADDRESS    PATH               OVERLAY  RTT      LOSS  PRESENCE
@@ -72,18 +76,20 @@ host3\x1b[2J  192.0.2.3  relayed via host2  -        -        -     present
 	r.Router.Connections = append(r.Router.Connections, mesh.ConnStatus{
 		Name: 3, Nickname: "host3", Address: netip.MustParseAddrPort("192.0.2.3:6783"), State: "unreachable", Since: time.Now(),
 	})
+	r.Presence[1].Nickname, r.Presence[1].State = "host3", "unreachable"
 	require.Regexp(t, `^Degraded: host1, 1 of 2 peers reachable(?s:.*)\nhost3 +192.0.2.3 +unreachable `, overview(r, false))
 	c := &r.Router.Connections[1]
 	c.State, c.Via, c.ViaNickname = "relayed", 2, "host2"
+	r.Presence[1].State = "present"
 	require.Regexp(t, `^Degraded: host1, 2 of 2 peers reachable(?s:.*)\nhost3 +192.0.2.3 +relayed via host2 `, overview(r, false))
 
-	r.Gaps = []api.ProtectionGap{{Text: "the password is empty"}}
+	r.Problems = problems.OfGaps([]api.ProtectionGap{{Text: "the password is empty"}})
 	require.Contains(t, overview(r, false), "\n  ! the password is empty\n")
 
-	r.IPAM = &ipam.Status{Peers: []ipam.PeerSpace{{Peer: 1, Reachable: true}, {Peer: 4, Nickname: "host4"}}}
+	r.Presence = append(r.Presence, node.PeerPresence{Peer: 4, Nickname: "host4", State: "unreachable", Expected: true})
 	require.Regexp(t, `^Degraded: host1, 2 of 3 peers reachable(?s:.*)\nhost4 +- +unreachable `, overview(r, false))
 
-	r.Bridge.Faults = []string{"the bridge is down"}
+	r.Problems = append(r.Problems, problem.RepairFailed.New("", "the bridge is down"))
 	require.Regexp(t, `^Unhealthy: .*\n  ! the bridge is down\n`, overview(r, false))
 
 	coloured := overview(r, true)

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/internal/addon"
-	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/examples/weaver/internal/protection"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/keyring"
 	"github.com/overweave/overweave/mesh/peer"
@@ -17,7 +17,7 @@ import (
 var someKey = strings.Repeat("ab", 32)
 
 func TestSecurityFlags(t *testing.T) {
-	t.Setenv(core.PasswordVariable, "")
+	t.Setenv(protection.PasswordVariable, "")
 	c, err := parseLaunch("--password-file", writeFile(t, "# keyring\nnew\nold\n"), "--min-security", " PAKE", "--operator-key", someKey+"\n")
 	require.NoError(t, err)
 	require.Equal(t, "new", string(c.Password))
@@ -31,12 +31,12 @@ func TestSecurityFlags(t *testing.T) {
 		require.ErrorContains(t, err, want)
 	}
 
-	t.Setenv(core.PasswordVariable, "when the pod started")
+	t.Setenv(protection.PasswordVariable, "when the pod started")
 	t.Setenv(secretVariable, writeFile(t, "now\n"))
 	c, _, err = clusterConfig(addon.Environment{}, nil)
 	require.NoError(t, err)
 	require.Equal(t, "now", string(c.Password))
-	require.Equal(t, [][]byte{[]byte("now\n")}, c.MorePasswords, "older peers keep the newline")
+	require.Equal(t, [][]byte{[]byte("now\n")}, c.MorePasswords, "Weave Net keeps the newline")
 }
 
 func TestOperatorKeyFile(t *testing.T) {

@@ -95,7 +95,7 @@ type workloadRow struct {
 	allowTo   string
 }
 
-// The phases in the table. They are derived from facts that every release reports.
+// The phases in the table. They are derived from the report.
 const (
 	phasePending   = "pending"   // it is waiting for its first address
 	phaseRunning   = "running"   // it has its interface

@@ -11,7 +11,6 @@ import (
 	"github.com/spf13/pflag"
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/systemd"
 	"github.com/overweave/overweave/examples/weaver/internal/install"
 	"github.com/overweave/overweave/examples/weaver/internal/protection"
@@ -57,7 +56,7 @@ func chooseInEnvironment(t *testing.T, c *serviceChange, args ...string) error {
 func TestServiceConfig(t *testing.T) {
 	dir := t.TempDir()
 	t.Chdir(dir)
-	t.Setenv(core.PasswordVariable, "")
+	t.Setenv(protection.PasswordVariable, "")
 	const keyring = "# keyring\n" + newSecret + "\n# comment\n" + oldSecret + "\n"
 	require.NoError(t, os.WriteFile("keyring", []byte(keyring), 0o600))
 	const file = "--password-file=" + install.PasswordFile
@@ -103,7 +102,7 @@ func TestPathFlagsExist(t *testing.T) {
 }
 
 func TestOrigins(t *testing.T) {
-	t.Setenv(core.PasswordVariable, "")
+	t.Setenv(protection.PasswordVariable, "")
 	yaml := writeFile(t, "mtu: 1300\nnickname: yaml\npeers: [a]\n")
 
 	c := installedAs("WEAVER_FLAGS=--nickname file --config "+yaml, "WEAVE_PASSWORD=hunter2")
@@ -117,7 +116,7 @@ func TestOrigins(t *testing.T) {
 	require.Equal(t, "file", string(c.old.daemon.Password))
 	require.Equal(t, map[string]origin{"peers": fromSettings, "password": fromSettings}, c.old.origins)
 
-	t.Setenv(core.PasswordVariable, newSecret)
+	t.Setenv(protection.PasswordVariable, newSecret)
 	require.NoError(t, chooseInstall(t, c, "--config", yaml, "--nickname", "typed"))
 	require.Equal(t, "typed", c.next.daemon.Nickname)
 	require.Equal(t, map[string]origin{
@@ -170,7 +169,7 @@ func TestEveryFlagIsCompared(t *testing.T) {
 
 // TestShownSettingsChangeNothing passes both outputs of "weaver set" to "weaver install --config".
 func TestShownSettingsChangeNothing(t *testing.T) {
-	t.Setenv(core.PasswordVariable, "")
+	t.Setenv(protection.PasswordVariable, "")
 	password := writeFile(t, oldSecret+"\n")
 	yaml := writeFile(t, "password: "+oldSecret+"\nmin-security: pake\nexpose: true\npeers: [a]\n")
 
@@ -216,7 +215,7 @@ var badShownSettings = map[string]string{
 }
 
 func TestBadShownSettings(t *testing.T) {
-	t.Setenv(core.PasswordVariable, "")
+	t.Setenv(protection.PasswordVariable, "")
 	for text, want := range badShownSettings {
 		err := chooseInstall(t, new(serviceChange), "--config", writeFile(t, text))
 		require.ErrorContains(t, err, want, text)

@@ -299,7 +299,7 @@ func targetState(t mesh.TargetStatus, list []problem.Problem) string {
 	switch {
 	case t.Self:
 		return "this host"
-	case install.HasRefused(t):
+	case t.Refused:
 		return "refused: " + t.Reason
 	case t.State == "connected" || t.State == "suspended":
 		return "connected"

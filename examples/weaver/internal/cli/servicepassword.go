@@ -77,7 +77,7 @@ func (s *serviceConfig) placePassword() {
 	case source.File.Path == "":
 		s.password = passwordfile.Format([]string{string(s.daemon.Password)})
 	case strings.HasPrefix(path, "/etc/") || path == install.PasswordFile:
-	case len(source.Contents.Former) > 0: // this is the whole text, which older peers take as one password
+	case len(source.Contents.Former) > 0: // this is the whole text, which Weave Net takes as one password
 		s.password = source.Contents.Former[0] + "\n"
 	default:
 		s.password = passwordfile.Format(source.Contents.Listed)

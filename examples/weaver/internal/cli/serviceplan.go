@@ -113,7 +113,7 @@ func (c *serviceChange) whyStart(p install.Plan) string {
 
 	snapshot := c.service.Snapshot()
 	if snapshot == nil {
-		return "its release does not record its settings"
+		return "it has not recorded its settings"
 	}
 
 	changed := snapshot.Changed(p)

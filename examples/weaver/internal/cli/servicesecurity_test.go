@@ -7,7 +7,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/weavenet"
 	"github.com/overweave/overweave/examples/weaver/internal/protection"
 	"github.com/overweave/overweave/internal/compose/nodeext"
@@ -38,7 +37,7 @@ func TestLevelIsComparedByItsEffect(t *testing.T) {
 }
 
 func TestUpgradeWithoutPassword(t *testing.T) {
-	t.Setenv(core.PasswordVariable, "")
+	t.Setenv(protection.PasswordVariable, "")
 	settings := "WEAVER_FLAGS=--import= " + dataDirectory(t, nil)
 
 	err := chooseInstall(t, installedAs(settings))
@@ -50,7 +49,7 @@ func TestUpgradeWithoutPassword(t *testing.T) {
 }
 
 func TestInstallStoresLabVariable(t *testing.T) {
-	t.Setenv(core.PasswordVariable, "")
+	t.Setenv(protection.PasswordVariable, "")
 	t.Setenv(protection.LabVariable, "1")
 	data := dataDirectory(t, nil)
 
@@ -72,7 +71,7 @@ func TestInstallStoresLabVariable(t *testing.T) {
 
 // A host with state starts with any password, so only the command can refuse a new one.
 func TestInstallRefusesNewGuessablePassword(t *testing.T) {
-	t.Setenv(core.PasswordVariable, "")
+	t.Setenv(protection.PasswordVariable, "")
 	data := dataDirectory(t, map[string]string{nodeext.StateFile: "", nodeext.AllocationsFile: ""})
 	settings := "WEAVE_PASSWORD=first\nWEAVER_FLAGS=--import= " + data
 

@@ -10,9 +10,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/systemd"
 	"github.com/overweave/overweave/examples/weaver/internal/install"
+	"github.com/overweave/overweave/examples/weaver/internal/protection"
 	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
 	"github.com/overweave/overweave/internal/format/textfile"
 )
@@ -26,7 +26,7 @@ const (
 	fromSettings    origin = systemdunit.EnvironmentFile
 	fromDaemon      origin = "running daemon"
 	fromWeaveNet    origin = "inherited from Weave Net"
-	fromEnvironment origin = "$" + core.PasswordVariable
+	fromEnvironment origin = "$" + protection.PasswordVariable
 	fromCommandLine origin = "command line"
 )
 
@@ -89,7 +89,7 @@ func merge(src sources) serviceConfig {
 	}
 	s.effective = optionsOf(flags.FlagSet, peers, func(flag *pflag.Flag) bool { return flag.Value.String() != flag.DefValue })
 
-	if !hasPasswordFlag(s.effective) && flags.reader.Getenv(core.PasswordVariable) != "" {
+	if !hasPasswordFlag(s.effective) && flags.reader.Getenv(protection.PasswordVariable) != "" {
 		s.origins["password"] = fromDropIn
 		if s.file.Password != "" {
 			s.origins["password"] = fromSettings

@@ -115,7 +115,7 @@ func (e edit) choose(c *serviceChange) (err error) {
 	c.newSettings = true
 	c.newPeers = command.setsPeers
 
-	// A level is stored even if it is the default, because the default differs after a rollback.
+	// A level is stored even if it is the default, because the default differs after a rollback to 0.9.
 	addsLevel := e.given.Has("min-security") && !old.options.Has("min-security")
 	c.editsFile = addsLevel || slices.ContainsFunc(command.unset, old.options.Has)
 

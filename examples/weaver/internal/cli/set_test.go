@@ -7,7 +7,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/systemd"
 	"github.com/overweave/overweave/examples/weaver/internal/install"
 	"github.com/overweave/overweave/examples/weaver/internal/protection"
@@ -19,7 +18,7 @@ func TestEdit(t *testing.T) {
 	dir := t.TempDir()
 	t.Chdir(dir)
 	t.Setenv(protection.LabVariable, "")
-	t.Setenv(core.PasswordVariable, "the user's variable has no effect")
+	t.Setenv(protection.PasswordVariable, "the user's variable has no effect")
 	require.NoError(t, os.WriteFile("old", []byte(oldSecret+"\n"), 0o600))
 	require.NoError(t, os.WriteFile("new", []byte(newSecret+"\n"), 0o600))
 	require.NoError(t, os.WriteFile("yaml", []byte("password: "+oldSecret+"\npeers: [a]\n"), 0o600))

@@ -42,7 +42,7 @@ that scripts can rely on. An argument selects one part of the status.`,
 		out, part := cmd.OutOrStdout(), strings.Join(args, "")
 		forPerson := part == "" && !*details && isTerminal(os.Stdout)
 
-		// The problems are formatted here, because a daemon of release 0.5 does not have that part.
+		// The problems are formatted here, because they include the problems of the service, which the daemon does not know.
 		if !*asJSON && !forPerson && part != "problems" {
 			err := printStatusText(cmd, client, part)
 			if err == nil && part == "connections" && (*details || isTerminal(os.Stdout)) {

@@ -9,18 +9,18 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/examples/weaver/internal/protection"
 	"github.com/overweave/overweave/mesh"
 )
 
 func TestUIMinSecurity(t *testing.T) {
-	t.Setenv(core.PasswordVariable, "")
+	t.Setenv(protection.PasswordVariable, "")
 	for level, want := range map[string]string{"pake": "--min-security pake requires one", "high": "--min-security"} {
 		_, err := weaver(t, "ui", "--min-security", level, "127.0.0.1:1")
 		require.ErrorContains(t, err, want)
 	}
 
-	t.Setenv(core.PasswordVariable, oldSecret)
+	t.Setenv(protection.PasswordVariable, oldSecret)
 	require.False(t, uiJoinsLegacyPeer(t))
 	require.True(t, uiJoinsLegacyPeer(t, "--min-security=legacy"))
 }

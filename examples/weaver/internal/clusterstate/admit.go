@@ -8,8 +8,8 @@ import (
 	"github.com/overweave/overweave/mesh"
 )
 
-// The cluster ID in the handshake keeps two networks apart only if both ends have an ID. Release 0.8 and
-// Weave Net have none, and neither has a node that took over their state and has not heard from the API
+// The cluster ID in the handshake keeps two networks apart only if both ends have an ID. Weave Net
+// has no ID, and neither has a node that took over its state and has not heard from the API
 // server since. The methods in this file cover those cases through [mesh.Config.Admit].
 
 // AdmitOwnRing accepts only the peers of the stored ring. It is for a node that has moved, or may have

@@ -26,9 +26,9 @@ import (
 const maxRecord = 1 << 20
 
 // A Record holds the facts that the API server gave at an earlier start, so that a node can start
-// without the server. It has its own file, which release 0.8 ignores.
+// without the server. It has its own file.
 type Record struct {
-	// Cluster is the cluster's ID. It is empty if the state was written by release 0.8 or by Weave Net.
+	// Cluster is the cluster's ID. It is empty if the state has no record, like the state of Weave Net.
 	Cluster string `json:"cluster"`
 	// Authority is a hash of the API server's CA certificates.
 	Authority string `json:"authority,omitempty"`
@@ -93,7 +93,7 @@ func Load(c launch.Config, weaveNet string) (s State) {
 // IsForeign reports whether there is evidence that the state belongs to another cluster than m.
 func (s State) IsForeign(m addon.Membership, hasPods bool) bool {
 	// The register outranks the record. A cluster that is restored from a backup of its objects has a
-	// new ID, and a node may have moved while it was rolled back to a release that keeps no record.
+	// new ID, and a node may have moved while it ran Weave Net, which keeps no record.
 	if m.Cluster == "" || slices.Contains(m.Peers, s.Peer) {
 		return false
 	}

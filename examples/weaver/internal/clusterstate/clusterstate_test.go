@@ -32,19 +32,19 @@ func TestIsForeign(t *testing.T) {
 		membership addon.Membership
 		want       bool
 	}{
-		"new node":                           {State{}, registered(7), false},
-		"same cluster":                       {tied, addon.Membership{Cluster: "old", Peers: []peer.Name{7}}, false},
-		"moved":                              {tied, registered(7), true},
-		"first in a new cluster":             {tied, empty("self", "neighbour"), true},
-		"restored cluster":                   {tied, registered(1, 2), false},
-		"role cannot read the ID":            {tied, addon.Membership{Peers: []peer.Name{7}}, false},
-		"upgraded":                           {untied, registered(1), false},
-		"first after reinstallation":         {untied, empty("self", "neighbour"), false},
-		"later after reinstallation":         {untied, registered(2), false},
-		"only node after reinstallation":     {alone, empty("self"), false},
-		"moved from an old release":          {untied, registered(7), true},
-		"only node of an old release, moved": {alone, registered(7), true},
-		"old release, first in new cluster":  {untied, empty("self", "stranger"), true},
+		"new node":                          {State{}, registered(7), false},
+		"same cluster":                      {tied, addon.Membership{Cluster: "old", Peers: []peer.Name{7}}, false},
+		"moved":                             {tied, registered(7), true},
+		"first in a new cluster":            {tied, empty("self", "neighbour"), true},
+		"restored cluster":                  {tied, registered(1, 2), false},
+		"role cannot read the ID":           {tied, addon.Membership{Peers: []peer.Name{7}}, false},
+		"upgraded":                          {untied, registered(1), false},
+		"first after reinstallation":        {untied, empty("self", "neighbour"), false},
+		"later after reinstallation":        {untied, registered(2), false},
+		"only node after reinstallation":    {alone, empty("self"), false},
+		"moved without a record":            {untied, registered(7), true},
+		"only node, moved without a record": {alone, registered(7), true},
+		"no record, first in new cluster":   {untied, empty("self", "stranger"), true},
 	} {
 		require.Equal(t, tt.want, tt.state.IsForeign(tt.membership, false), name)
 		require.Equal(t, tt.want, tt.state.IsForeign(tt.membership, true), name)

@@ -69,9 +69,6 @@ func (c *config) attachWithoutAddress(ctx context.Context, r api.AttachRequest) 
 		_, err := c.attach(ctx, r)
 		return err
 	})
-	if fromOlderDaemon(err) {
-		return c.failure(fmt.Errorf("the daemon is too old for the IPAM plugin %s; restart it with this plugin's release", c.delegate))
-	}
 	if err != nil {
 		return c.failure(err)
 	}

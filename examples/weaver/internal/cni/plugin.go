@@ -203,10 +203,6 @@ func (c *config) attachAndExpose(ctx context.Context, r api.AttachRequest) (att 
 		att, err = c.attach(ctx, r)
 		return err
 	})
-	if fromOlderDaemon(err) {
-		r.Pod, r.Hairpin = nil, false // it enforces no policies
-		att, err = c.attach(ctx, r)
-	}
 	if err != nil {
 		return att, c.failure(err)
 	}
@@ -288,11 +284,6 @@ func describe(result *types100.Result, att api.Attachment, netns string) {
 	if att.Gateway6.IsValid() {
 		result.Routes = append(result.Routes, &types.Route{Dst: everywhere6, GW: att.Gateway6.AsSlice()})
 	}
-}
-
-// fromOlderDaemon reports whether an error is that of a daemon which is older than this plugin, until it is restarted.
-func fromOlderDaemon(err error) bool {
-	return api.CodeOf(err) == api.CodeUnknownField
 }
 
 // addonTime returns how long a command waits for the add-on of a cluster.

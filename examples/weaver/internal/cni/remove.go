@@ -80,8 +80,9 @@ func (n network) returnAddresses(ctx context.Context, args *skel.CmdArgs, added 
 	return nil
 }
 
-// wasAdded reports whether an ADD may have left something to remove. Earlier releases created no
-// markers, so it also looks for the interface in the container and in the runtime's cached result.
+// wasAdded reports whether an ADD may have left something to remove. A running container can be older than
+// the markers, for example if Weave Net has added it. So wasAdded also looks for the interface in the
+// container and in the runtime's cached result.
 func (n network) wasAdded(args *skel.CmdArgs) bool {
 	if n.marker(args.ContainerID, args.IfName).exists() || hasInterface(args.Netns, args.IfName) {
 		return true
@@ -114,9 +115,6 @@ func (n network) detach(ctx context.Context, id string) error {
 // detachWith succeeds if the attachment does not exist. It returns a CNI error.
 func (n network) detachWith(ctx context.Context, r api.DetachRequest) error {
 	err := awaitAddon(func() error { return n.client().Detach(ctx, r) })
-	if fromOlderDaemon(err) {
-		err = n.client().Detach(ctx, api.DetachRequest{ID: r.ID})
-	}
 	if err != nil && !errors.Is(err, api.ErrNotAttached) {
 		return n.failure(err)
 	}

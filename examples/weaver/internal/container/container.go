@@ -46,13 +46,9 @@ type Finder interface {
 	Find(ctx context.Context, ref string) (Container, error)
 }
 
-// ID returns the ID of the container in which a process runs, as found in the process's cgroup
-// path. It returns "" if the process is not in a container.
-func ID(pid int) string { return namespace.ContainerID(pid) }
-
 // IsElsewhere reports whether the container's process ID belongs to a different container on this
 // host, which means that the runtime runs on another host.
 func (c Container) IsElsewhere() bool {
-	id := ID(c.PID)
+	id := namespace.ContainerID(c.PID)
 	return id != "" && id != c.ID
 }

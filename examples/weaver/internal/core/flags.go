@@ -22,9 +22,6 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// PasswordVariable is the environment variable for the password. Unlike a flag, it is not visible in the list of processes.
-const PasswordVariable = protection.PasswordVariable
-
 // DefaultDBPrefix is the default of --db-prefix.
 const DefaultDBPrefix = "/var/lib/weaver/"
 
@@ -52,9 +49,9 @@ func (c *Config) AddFlags(s *userinput.FlagSet) {
 	userinput.Var(s, &c.Nickname, "nickname", "", "nickname of this peer (default: the host name)", input.Text)
 	userinput.Var(s, &c.Host, "host", "", "address to listen on for peers (default: all)", input.Addr)
 	userinput.Var(s, &c.Advertise, "advertise", "", "IP address, or address:port, at which peers should dial this host (default: the address that they see, then this host's own addresses)", parseAdvertise)
-	password := s.String("password", "", "encrypt traffic with this password, which all peers must share (default: $"+PasswordVariable+")")
+	password := s.String("password", "", "encrypt traffic with this password, which all peers must share (default: $"+protection.PasswordVariable+")")
 	s.OnRead(func() error {
-		c.Password = []byte(cmp.Or(*password, s.Getenv(PasswordVariable)))
+		c.Password = []byte(cmp.Or(*password, s.Getenv(protection.PasswordVariable)))
 		return nil
 	})
 	c.Admission.AddFlags(s)

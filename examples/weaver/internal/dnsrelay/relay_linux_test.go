@@ -12,7 +12,6 @@ import (
 	"github.com/google/nftables"
 	"github.com/miekg/dns"
 	"github.com/stretchr/testify/require"
-	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/internal/engine/fdstore"
 	"github.com/overweave/overweave/internal/host/namespace"
@@ -242,20 +241,6 @@ func TestKeptSockets(t *testing.T) {
 
 	r.open("fifth").Close()
 	require.Empty(t, r.load().Unclaimed(""), "a kept socket would keep the namespace alive")
-}
-
-// TestRollback checks that the table of release 0.6 takes over during the lease, although it has the same priority.
-func TestRollback(t *testing.T) {
-	r := newRig(t)
-	r.open("relay").Suspend()
-	port := r.serve("127.0.0.1:0", "former")
-	require.NoError(t, r.Do(func() error {
-		return nft.NewTable(nftables.TableFamilyIPv4, "overweave-dns", 0).Replace(func(b *nft.Batch) {
-			b.BaseChain("output", nftables.ChainTypeNAT, nftables.ChainHookOutput, *nftables.ChainPriorityNATDest-2)
-			b.Rule("output", nft.Protocol.Is(unix.IPPROTO_UDP), nft.DestinationPort.Is16(53), Redirect(port))
-		})
-	}))
-	require.Equal(t, "former", r.dial("udp").ask("db."))
 }
 
 // TestWithoutZones uses the rules for kernels without conntrack zones.

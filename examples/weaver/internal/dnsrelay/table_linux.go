@@ -3,7 +3,6 @@ package dnsrelay
 import (
 	"encoding/binary"
 	"errors"
-	"net/netip"
 	"slices"
 
 	"github.com/google/nftables"
@@ -18,7 +17,6 @@ import (
 )
 
 const (
-	// tableName differs from "overweave-dns", which release 0.6 must be able to create after a rollback.
 	tableName = "overweave-dns-relay"
 	leaseSet  = "lease"
 
@@ -28,7 +26,7 @@ const (
 	// rawPriority is before conntrack, and after the container's own rules that turn conntrack off.
 	rawPriority = -299
 	// natPriority is before the chain that sends queries to an exit gateway, which then applies to the relay's
-	// own queries, and before Docker's chain. Release 0.6 uses the same priority, and the newer chain runs first.
+	// own queries, and before Docker's chain.
 	natPriority = -102
 )
 
@@ -37,8 +35,6 @@ var (
 	leaseKey    = nft.Mark.Masked(0, 0, 0, 0)
 	viaLoopback = nft.Meta(expr.MetaKeyOIF, 4).Is(binary.NativeEndian.AppendUint32(nil, 1)...)
 	hasMark     = nft.Mark.Is(binary.NativeEndian.AppendUint32(nil, Mark)...)
-	// formerSource is the address from which release 0.6 passes queries on to Docker, without the mark.
-	formerSource = netip.MustParseAddr("127.0.0.211")
 )
 
 func table(ns *namespace.Handle) *nft.Table {
@@ -105,7 +101,7 @@ func (k *container) forQueries(b *nft.Batch, chain string, action nft.Expr) {
 	var scope nft.Expr
 	if k.server.IsValid() {
 		b.Rule(chain, hasMark, nft.Return())
-		scope = slices.Concat(nft.IPv4.Only(), nft.IPv4.Destination.Is(k.server.AsSlice()...), nft.IPv4.Source.Compare(expr.CmpOpNeq, formerSource.AsSlice()...))
+		scope = slices.Concat(nft.IPv4.Only(), nft.IPv4.Destination.Is(k.server.AsSlice()...))
 	} else {
 		Exempt(b, chain)
 		scope = nft.SourcePort.Compare(expr.CmpOpNeq, 0, overlayip.ResolverPort) // not the responses of a server in the container

@@ -260,7 +260,7 @@ func TestCNIDelWithoutDelegate(t *testing.T) {
 	t.Parallel()
 	h, _ := newNode(t)
 
-	// Earlier releases created no marker. Before CNI 0.4.0, a runtime passes no result to DEL.
+	// Weave Net creates no marker. Before CNI 0.4.0, a runtime passes no result to DEL.
 	for name, tt := range map[string]struct {
 		version             string
 		marker, inNamespace bool

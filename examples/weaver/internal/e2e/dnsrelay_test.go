@@ -148,7 +148,7 @@ func TestDNSFallback(t *testing.T) {
 	_, err = exchangeDNS(t, c, "tcp", lan4, "example.com.")
 	require.ErrorIs(t, err, syscall.ECONNREFUSED)
 
-	t.Log("the server of an earlier release gets them, except from the client of an exit gateway")
+	t.Log("a server at the daemon's address gets them, except from the client of an exit gateway")
 	stopFirst := serveLabel(t, h.Namespace, first.Resolver.String()+":53", "first")
 	stopSecond := serveLabel(t, h.Namespace, second.Resolver.String()+":53", "second")
 	require.Equal(t, "first", responder(c, lan4))

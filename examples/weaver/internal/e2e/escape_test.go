@@ -12,17 +12,18 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/mesh"
 )
 
-// TestOutputIsEscaped runs the commands against a stand-in for an older daemon, which passes on
+// TestOutputIsEscaped runs the commands against a stand-in for a daemon, which passes on
 // whatever other hosts call themselves.
 func TestOutputIsEscaped(t *testing.T) {
 	t.Parallel()
 	const hostile = "evil\x1b[2J\u009b\u202e\nFORGED"
 	quoted, err := json.Marshal(hostile)
 	require.NoError(t, err)
-	report, err := json.Marshal(api.Report{Router: mesh.Status{Nickname: hostile, Problems: []string{hostile}}})
+	report, err := json.Marshal(api.Report{Router: mesh.Status{Nickname: hostile}, Problems: []problem.Problem{{Text: hostile}}})
 	require.NoError(t, err)
 	responses := map[string]string{
 		"/status/peers": strings.ReplaceAll(hostile, "\n", ""),

@@ -80,7 +80,7 @@ func TestKernelFailedModeChange(t *testing.T) {
 	}
 }
 
-// leaveHalfADatapath does what a start in mode bridged_fastdp did in release 0.7 on a kernel without Open vSwitch.
+// leaveHalfADatapath leaves the devices and the record of a change to mode bridged_fastdp that has failed halfway.
 func (h *weaveHost) leaveHalfADatapath() {
 	require.NoError(h.t, h.Do(func() error {
 		_, err := device.EnsurePair(device.Pair{Bridge: "weave", Inner: "vethwe-bridge", Outer: "vethwe-datapath", Owner: "weave"})

@@ -5,8 +5,8 @@
 // so that they cannot control a terminal, forge a line of output or reorder the text around them.
 //
 // Code that formats output passes each untrusted value through [Line], or a whole struct through
-// [Strings]. In addition, every command writes through a [Writer], which also covers text that an
-// older daemon has formatted.
+// [Strings]. In addition, every command writes through a [Writer], which also covers text that
+// Weave Net has formatted.
 //
 // Backslashes are not escaped. Escaping is therefore idempotent and layers can be combined, but it
 // cannot be reversed: programs that need the exact text should use the JSON output.

@@ -74,7 +74,7 @@ func TestExpiry(t *testing.T) {
 	require.Nil(t, fetch(t, socket))
 }
 
-// TestOtherHelper uses a helper that keeps no files, like the helper of release 0.6.
+// TestOtherHelper uses a helper that keeps no files.
 func TestOtherHelper(t *testing.T) {
 	socket := serve(t, http.NotFoundHandler())
 	_, err := Fetch(socket)

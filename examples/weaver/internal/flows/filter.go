@@ -29,7 +29,7 @@ type Filter struct {
 	From, To, With string
 	// Containers maps the values of From, To and With to the containers that they name in other ways, such
 	// as by an ID. Each container is an address and the name of its owner, because an earlier owner of the
-	// address must not match. Hosts that run release 0.5 ignore this field.
+	// address must not match.
 	Containers map[string][]flowlog.Endpoint `json:",omitempty"`
 	// Namespace and Host match either end.
 	Namespace, Host string

@@ -172,9 +172,6 @@ func mergeEdges(responses []hostResponse) (list []Edge) {
 				if e.AtSource != atSource {
 					continue
 				}
-				if e.LastAllowed.IsZero() && e.Connections > e.Denied { // an older host does not report this time
-					e.LastAllowed = e.Last
-				}
 				key := keyOf(&e.Edge)
 				if groups[key] == nil {
 					groups[key] = &group{host: r.peer}

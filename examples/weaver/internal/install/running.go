@@ -111,7 +111,7 @@ func (s Snapshot) Changed(p Plan) (paths []string) {
 }
 
 // Snapshot returns the snapshot that the running daemon has passed to [Snapshot.Keep]. It returns nil if
-// no daemon runs, or if the daemon's release keeps no snapshot.
+// no daemon runs, or if the daemon has failed to keep a snapshot.
 func (s Service) Snapshot() (snapshot Snapshot) {
 	dir := fmt.Sprintf("/proc/%d/fd/", s.PID)
 	descriptors, _ := os.ReadDir(dir) // it fails if the daemon has exited

@@ -89,9 +89,9 @@ func (t Trial) wasConnected(target mesh.TargetStatus) bool {
 		switch {
 		case old.Reason == "":
 			return true
-		case suspended && !HasRefused(old):
+		case suspended && !old.Refused:
 			return true
-		case !suspended && HasRefused(old):
+		case !suspended && old.Refused:
 			return false
 		}
 	}
@@ -164,16 +164,11 @@ func Refusal(r api.Report) error { return Trial{}.verdict(r) }
 
 func refusals(r api.Report) (list []mesh.TargetStatus) {
 	for _, t := range r.Router.Targets {
-		if HasRefused(t) {
+		if t.Refused {
 			list = append(list, t)
 		}
 	}
 	return list
-}
-
-// HasRefused reports whether a target has refused this host. Release 0.7 reports only the text.
-func HasRefused(t mesh.TargetStatus) bool {
-	return t.Refused || strings.Contains(t.Reason, "password does not match")
 }
 
 // Abridge joins the first items of a list for a message, and counts the rest.

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -21,7 +22,6 @@ const (
 	silent neighbour = iota
 	down
 	refusing
-	refusingReleased // as release 0.7 reports it
 	noFrames
 	working
 )
@@ -41,14 +41,13 @@ func reportWith(states ...neighbour) (r api.Report) {
 		case refusing:
 			target.Reason = "password does not match"
 			target.Refused = true
-		case refusingReleased:
-			target.Reason = "password does not match"
 		case noFrames:
 			conn.State = "pending"
 			fallthrough
 		case working:
 			target.State = "connected"
 			r.Router.Connections = append(r.Router.Connections, conn)
+			r.Presence = append(r.Presence, node.PeerPresence{Peer: conn.Name, Nickname: name, State: "present", Expected: true})
 		}
 		r.Router.Targets = append(r.Router.Targets, target)
 	}
@@ -77,10 +76,6 @@ func TestTrial(t *testing.T) {
 		"one neighbour is too old":     {before: states{working, working}, first: states{working, refusing}, err: ErrCutOff},
 		"neighbour stays away":         {before: states{working}, first: states{down}, err: ErrCutOff, takes: returnTime},
 		"frames do not pass":           {before: states{working}, first: states{noFrames}, err: ErrCutOff, takes: returnTime},
-		"wrong password for 0.7":       {first: states{refusingReleased}, err: ErrRefused},
-		"upgrade beside a stale peer": {
-			before: states{working, refusingReleased}, first: states{down, refusing}, later: states{working, refusing}, takes: later,
-		},
 		"a new peer's refusal explains nothing": {
 			before: states{working}, first: states{down, refusing}, later: states{working, refusing}, takes: later,
 		},

@@ -17,7 +17,7 @@ func (c Config) WeakPasswords() []api.ProtectionGap {
 	return append(security.Gaps(c.ListedPasswords(), c.AcceptsWeak()), security.FileGaps(c.Security.SecretFile(), c.AcceptsWeak())...)
 }
 
-// ListedPasswords returns the passwords that the user has set, without the variants that exist only for older peers.
+// ListedPasswords returns the passwords that the user has set, without the variants that exist only for Weave Net.
 func (c Config) ListedPasswords() [][]byte {
 	if file := c.Security.Contents; len(file.Listed) > 0 {
 		return passwordfile.Bytes(file.Listed)

@@ -57,7 +57,7 @@ func attachments(report api.Report, text, netns string) []api.Attachment {
 			id, inNetwork := CutNetwork(report, text, att.Network)
 			return inNetwork && hasID(att, id) ||
 				att.Pod != nil && (text == att.Pod.String() || text == att.Pod.Name) ||
-				slices.ContainsFunc(att.Names, func(name string) bool { return IsName(report, text, name) }) ||
+				slices.ContainsFunc(att.Names, func(name string) bool { return isName(report, text, name) }) ||
 				slices.ContainsFunc(records, func(e dns.Entry) bool { return overlayip.Has(att.Addresses, e.Addr) })
 		},
 	} {
@@ -130,13 +130,13 @@ func Records(report api.Report, text string) []dns.Entry {
 		return nil
 	}
 	return filter(report.DNS.Entries, func(e dns.Entry) bool {
-		return e.Live() && (IsName(report, text, e.Hostname) || text == e.Addr.String())
+		return e.Live() && (isName(report, text, e.Hostname) || text == e.Addr.String())
 	})
 }
 
-// IsName reports whether text consists of the first labels of a DNS name. A name without a dot is in
+// isName reports whether text consists of the first labels of a DNS name. A name without a dot is in
 // the overlay's domain.
-func IsName(report api.Report, text, name string) bool {
+func isName(report api.Report, text, name string) bool {
 	name = normalize(name)
 	if !strings.Contains(name, ".") {
 		name += "." + domain(report)

@@ -12,11 +12,10 @@ import (
 
 // The values of overlay.PathStatus.Reason that affect the descriptions.
 const (
-	reasonPreferred    = "preferred"
-	reasonPending      = "pending"
-	reasonUnanswered   = "unanswered"
-	reasonCostlier     = "costlier"
-	reasonNothingWorks = "nothing_works"
+	reasonPreferred  = "preferred"
+	reasonPending    = "pending"
+	reasonUnanswered = "unanswered"
+	reasonCostlier   = "costlier"
 )
 
 // Cost is the measured quality of a path. The zero value means that the path has not been measured.
@@ -71,7 +70,7 @@ func (c Cost) String() string {
 func (p Path) Cost() Cost {
 	switch p.Kind {
 	case Direct, TCP:
-		// Older daemons report only the round trip of the link.
+		// Weave Net's sleeve and the TCP fallback measure only the round trip of their last heartbeat.
 		return Cost{cmp.Or(p.Choice.Best.RTT, p.Link.RTT), p.Choice.Best.Loss}
 	case Relayed:
 		return costOf(p.Choice.Best)

@@ -102,7 +102,7 @@ func Of(r api.Report) (list []Path) {
 	relays := func(c mesh.ConnStatus) bool { return !leaves[c.Name] }
 	onlyLeaves := len(conns) > 0 && !slices.ContainsFunc(r.Router.Connections, relays)
 
-	for _, host := range presenceOf(r) {
+	for _, host := range r.Presence {
 		name := host.Peer
 		p, via := describe(conns[name], sessions[name], hops[name])
 		p.PeerPresence = host

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -17,7 +18,11 @@ func TestOf(t *testing.T) {
 	r.Router.Name = 1
 	for i, nickname := range []string{"self", "b", "c", "d", "e", "f", "g", "h"} {
 		r.Router.Peers = append(r.Router.Peers, mesh.PeerStatus{Name: peer.Name(i + 1), Nickname: nickname})
+		if i > 0 {
+			r.Presence = append(r.Presence, node.PeerPresence{Peer: peer.Name(i + 1), Nickname: nickname, State: "present"})
+		}
 	}
+	r.Presence[6].State = "unreachable"
 	r.Router.Connections = []mesh.ConnStatus{
 		{Name: 2, Nickname: "b", State: "established"},
 		{Name: 3, Nickname: "c", State: "tcp", Reason: "no answer"},
@@ -42,6 +47,7 @@ func TestOf(t *testing.T) {
 
 	r.Router.Sparse = true
 	r.Switch.Paths = []overlay.PathStatus{{Peer: 5, Reason: "nothing_works"}, {Peer: 7, Reason: "no_direct_path"}}
+	r.Presence[3].State = "unreachable"
 	got = nil
 	for _, p := range Of(r) {
 		got = append(got, p.Kind)
@@ -56,13 +62,15 @@ func TestLeavesOpenPathsOnDemand(t *testing.T) {
 		r.Router.Name = 1
 		r.Router.Peers = []mesh.PeerStatus{{Name: 1}, {Name: 2}, {Name: 3}}
 		r.Router.UnicastRoutes = []mesh.UnicastRoute{{Dest: 3, Via: 2}}
+		r.Presence = []node.PeerPresence{{Peer: 3, State: "present"}}
 		require.Equal(t, Relayed, ByPeer(r)[3].Kind)
 
 		r.Router.Peers[leaf].Leaf = true
+		r.Presence[0].Leaf = r.Router.Peers[2].Leaf
 		require.Equal(t, Idle, ByPeer(r)[3].Kind)
 		require.Equal(t, leaf == 0, IsLeaf(r))
 
-		r.Switch.Paths = []overlay.PathStatus{{Peer: 3, Reason: "nothing_works"}}
+		r.Presence[0].State = "unreachable"
 		require.Equal(t, Unreachable, ByPeer(r)[3].Kind)
 	}
 }
@@ -84,6 +92,7 @@ func TestOnlyLeaves(t *testing.T) {
 	r.Router.Name = 1
 	r.Router.Peers = []mesh.PeerStatus{{Name: 1, Leaf: true}, {Name: 2, Leaf: true}, {Name: 3, Leaf: true}}
 	r.Router.Connections = []mesh.ConnStatus{{Name: 2, State: "established"}}
+	r.Presence = []node.PeerPresence{{Peer: 2, Leaf: true, State: "present"}, {Peer: 3, Leaf: true, State: "away"}}
 
 	list := Of(r)
 	require.Equal(t, Direct, list[0].Kind)

@@ -151,9 +151,6 @@ func (c container) setup(ctx context.Context, path string) (*status, error) {
 		enableForwarding()
 	}
 	att, err := client.Attach(ctx, r)
-	if api.CodeOf(err) == api.CodeUnknownField {
-		return nil, errors.New("the running daemon is older than this plugin; restart the daemon")
-	}
 	if err != nil {
 		return nil, err
 	}

@@ -41,7 +41,7 @@ func (r *run) anyRestricted(ctx context.Context, backends []netip.Addr) bool {
 	for _, host := range sample(slices.Collect(maps.Keys(hosts)), maxPeers) {
 		calls.Go(func() {
 			var restricted bool
-			if r.cfg.RPC.Call(ctx, host, methodRestricted, backends, &restricted) == nil && restricted { // earlier releases have no rules
+			if r.cfg.RPC.Call(ctx, host, methodRestricted, backends, &restricted) == nil && restricted { // Weave Net has no rules
 				found.Store(true)
 			}
 		})

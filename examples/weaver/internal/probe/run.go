@@ -30,7 +30,7 @@ import (
 const (
 	// maxPeers is the number of neighbours that are tested, so that the cost does not grow with the cluster.
 	maxPeers = 4
-	// defaultTimeout is the time after which the check of earlier releases gives up.
+	// defaultTimeout applies to a request without a timeout.
 	defaultTimeout = 8 * time.Second
 	// closeTime limits the wait for a neighbour to close its probe.
 	closeTime = time.Second
@@ -48,7 +48,7 @@ const (
 	LargeLost Outcome = "large packets lost"
 	Skipped   Outcome = "skipped"
 
-	late Outcome = "late" // reported as Skipped, which earlier clients understand
+	late Outcome = "late" // reported as Skipped, with Result.Late
 )
 
 // Result is the result of one test.
@@ -196,7 +196,7 @@ func (r *run) testPeer(ctx context.Context, conn mesh.ConnStatus) {
 			_ = r.cfg.RPC.Call(closing, conn.Name, methodClose, e.ID, nil) // otherwise the probe expires
 		}()
 		// The other daemon answers the echoes, so they cannot arrive while it is stalled. Closing an
-		// unknown probe does nothing, and serves as a ping in every release that has probes.
+		// unknown probe does nothing, and so serves as a ping.
 		responsive = func(ctx context.Context) bool { return r.cfg.RPC.Call(ctx, conn.Name, methodClose, "", nil) == nil }
 	}
 	var targets []netip.Addr
@@ -204,13 +204,13 @@ func (r *run) testPeer(ctx context.Context, conn mesh.ConnStatus) {
 		targets = append(targets, addr.Addr())
 	}
 	if r.network.ID != "" && !slices.ContainsFunc(targets, r.network.Contains) {
-		if result.Target == "" { // a neighbour need not have members, or may run an earlier release
+		if result.Target == "" { // a neighbour need not have members, or may run Weave Net
 			result.Outcome, result.Reason = Skipped, fmt.Sprint(errOpen)
 			r.add(result)
 		}
 		return
 	}
-	if errOpen != nil && r.cfg.Names != nil { // an earlier release: try its containers
+	if errOpen != nil && r.cfg.Names != nil { // perhaps Weave Net: try its containers
 		for _, entry := range r.cfg.Names.Entries() {
 			if entry.Origin == conn.Name && entry.Live() {
 				targets = append(targets, entry.Addr)
@@ -256,7 +256,7 @@ var errOutage = errors.New("the link is down")
 
 // openAt opens a probe on a host, and returns when it sent the successful request.
 func (r *run) openAt(ctx context.Context, host peer.Name) (e endpoint, asked time.Time, err error) {
-	if host != r.report.Router.Name { // this host may be slow, but unlike an earlier release it will respond
+	if host != r.report.Router.Name { // this host may be slow, but unlike Weave Net it will respond
 		var cancel context.CancelFunc
 		ctx, cancel = stall.WithTimeout(ctx, r.patience, nil)
 		defer cancel()

@@ -63,7 +63,7 @@ type Service struct {
 // openRequest is the body of methodOpen.
 type openRequest struct {
 	Patience time.Duration `json:"patience,omitempty"` // how long the caller waits for the response
-	Network  string        `json:"network,omitempty"`  // the ID of a named network; earlier releases ignore it
+	Network  string        `json:"network,omitempty"`  // the ID of a named network
 }
 
 // endpoint describes an open probe. It is the response to methodOpen.

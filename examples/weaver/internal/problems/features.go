@@ -9,9 +9,6 @@ import (
 	"github.com/overweave/overweave/internal/compose/diagnose"
 )
 
-// This file derives problems from the parts of a report. The features call these functions, and so does [Of]
-// for the report of an older daemon.
-
 // OfProgram returns a problem if the daemon's executable has been replaced.
 func OfProgram(replaced bool) []problem.Problem {
 	if !replaced {

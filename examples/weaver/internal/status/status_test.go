@@ -10,6 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/problems"
+	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
 )
@@ -39,6 +41,9 @@ func TestOwnTarget(t *testing.T) {
 	out := httptest.NewRecorder()
 	MetricsHandler(func() api.Report { return r }).ServeHTTP(out, httptest.NewRequest(http.MethodGet, "/metrics", nil))
 	require.Contains(t, out.Body.String(), `weave_connections{encryption="",state="failed",type="unknown"} 1`)
+
+	snapshot := diagnose.Snapshot{Mesh: r.Router}
+	r.Problems = snapshot.Problems()
 	require.Equal(t, []string{"cannot connect to peer 10.0.0.2:6783: connection refused"}, Problems(r))
 }
 
@@ -49,11 +54,9 @@ func TestFieldIsALine(t *testing.T) {
 }
 
 func TestClusterProblems(t *testing.T) {
-	r := api.Report{
-		Cluster:     &api.ClusterStatus{Problems: []string{"API server unreachable"}, Warnings: []string{"no portmap"}},
-		Attachments: []api.Attachment{{ID: "cni:weave/1f/eth0", Pod: &api.Pod{Namespace: "shop", Name: "web"}}},
-		Bridge:      api.BridgeStatus{Missing: []string{"cni:weave/1f/eth0"}},
-	}
-	require.Equal(t, []string{"the interface of shop/web is missing", "API server unreachable"}, Problems(r))
+	cluster := api.ClusterStatus{Problems: []string{"API server unreachable"}, Warnings: []string{"no portmap"}}
+	r := api.Report{Cluster: &cluster, Problems: problems.OfCluster(cluster)}
+
+	require.Equal(t, []string{"API server unreachable"}, Problems(r))
 	require.Contains(t, Summary(r), "no portmap")
 }

@@ -12,7 +12,6 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/daemonrpc"
 	"github.com/overweave/overweave/fastdp/node"
-	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -255,7 +254,9 @@ func (c *Collector) ask(ctx context.Context, m gossip.Member) {
 		return
 	}
 	if err == nil {
-		description, err = normalize(description)
+		// A newline between JSON tokens would end the message in a line-based stream. The description is
+		// only compacted, because decoding it would drop the keys of later releases.
+		description, err = json.Marshal(description)
 	}
 	// A host behind a failed path is asked again without a pause, so that its recovery shows promptly.
 	silent := errors.Is(err, rpc.ErrUnknownMethod) || errors.Is(err, rpc.ErrNoAnswer) && (c.rpc.Outage == nil || c.rpc.Outage(m.Name) == "")
@@ -275,23 +276,6 @@ func (c *Collector) ask(ctx context.Context, m gossip.Member) {
 	if _, member := c.bus.Member(m.Name); member {
 		c.set(h, description)
 	}
-}
-
-// normalize prepares the description that a host has sent for the clients.
-func normalize(description json.RawMessage) ([]byte, error) {
-	// Release 0.8 and earlier list the host's own interfaces as containers. Other descriptions are not
-	// decoded, which would drop the keys of later releases.
-	if bytes.Contains(description, []byte(`"id":"`+overlayip.HostNetworkPrefix)) {
-		var h Host
-		if err := json.Unmarshal(description, &h); err != nil {
-			return nil, err
-		}
-		h.separateOwnInterfaces()
-		return json.Marshal(h)
-	}
-
-	// A newline between JSON tokens would end the message in a line-based stream.
-	return json.Marshal(description)
 }
 
 // describeSilent returns a description of a host that does not describe itself.

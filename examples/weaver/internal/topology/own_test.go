@@ -1,7 +1,6 @@
 package topology
 
 import (
-	"encoding/json"
 	"log/slog"
 	"net/netip"
 	"testing"
@@ -21,13 +20,4 @@ func TestOwnInterfacesAreNoContainers(t *testing.T) {
 	local := NewDescriber(traffic.NewTalks(slog.New(slog.DiscardHandler))).Describe(time.Now(), report)
 	require.Equal(t, want, local.Containers)
 	require.Equal(t, own, local.Addresses)
-
-	const release08 = `{"containers":[{"id":"db"},{"id":"weave:expose:0123456789ab","addresses":["10.40.0.2/24"]}]}`
-	description, err := normalize(json.RawMessage(release08))
-	require.NoError(t, err)
-
-	var remote Host
-	require.NoError(t, json.Unmarshal(description, &remote))
-	require.Equal(t, want, remote.Containers)
-	require.Equal(t, own, remote.Addresses)
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/daemonrpc"
 	"github.com/overweave/overweave/examples/weaver/internal/topology"
 	"github.com/overweave/overweave/examples/weaver/internal/traffic"
+	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/gossip/gossiptest"
@@ -108,7 +109,7 @@ func TestCollector(t *testing.T) {
 }
 
 // TestCollectorFollowsOutages checks how often hosts are asked: the local host every MinInterval even in a
-// large mesh, and a host behind a failed path without the pause that applies to older versions.
+// large mesh, and a host behind a failed path without the pause that applies to Weave Net.
 func TestCollectorFollowsOutages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const self, cutOff, size = 1, 2, 100
@@ -185,6 +186,7 @@ func TestDescribe(t *testing.T) {
 		Link:  overlay.LinkStatus{Overlay: "sleeve2", Established: true, MTU: 1000, RTT: 1234567},
 		Links: []overlay.LinkStatus{{Overlay: "fastdp2", Reason: "no\nanswer"}, {Overlay: "sleeve2"}},
 	}}}
+	r.Presence = []node.PeerPresence{{Peer: 2, Nickname: "b", State: "present"}}
 	r.Switch.Groups = []overlay.GroupEntry{
 		{Group: overlay.MAC{1, 0, 0x5e, 1, 2, 3}, Members: []peer.Name{1}}, {Group: overlay.MAC{1, 0, 0x5e, 1, 2, 4}, Members: []peer.Name{2}},
 		{Group: overlay.MAC{0x33, 0x33, 0xff, 1, 2, 3}, Members: []peer.Name{1}},
@@ -215,6 +217,7 @@ func TestDescribeCostlierPath(t *testing.T) {
 			Name: 2, State: "established", Via: 3, Link: overlay.LinkStatus{Overlay: "sleeve2", Established: true, RTT: 30*time.Millisecond + jitter},
 		}}
 		r.Router.Peers = []mesh.PeerStatus{{Name: 3, Nickname: "hub"}}
+		r.Presence = []node.PeerPresence{{Peer: 2, State: "present"}}
 		r.Switch.Paths = []overlay.PathStatus{{
 			Peer: 2, Reason: "costlier",
 			Best:      overlay.Path{Kind: "relay", Via: 3, RTT: 32*time.Millisecond + jitter},

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"net"
 	"net/netip"
-	"slices"
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
@@ -67,25 +66,4 @@ func (a *Agent) endpoint(r api.Report, att api.Attachment) Endpoint {
 		a.Log.Debug("trace: MAC address unknown", "attachment", att.ID, "err", err)
 	}
 	return e
-}
-
-// dropLooseMatches removes the endpoints that a peer has matched by ignoring the end of text. Release 0.5
-// answers "web.nonsense" with the container web, and "web.shop.nonsense" with web in the network shop.
-func (a *Agent) dropLooseMatches(text string, found []Endpoint) []Endpoint {
-	label, rest, _ := strings.Cut(text, ".")
-	if rest == "" || len(found) == 0 {
-		return found
-	}
-	report := a.Report()
-	var registered []netip.Addr
-	if a.Resolve != nil {
-		registered = a.Resolve(label)
-	}
-	return slices.DeleteFunc(found, func(e Endpoint) bool {
-		if e.Network != "" {
-			_, exact := match.CutNetwork(report, text, e.Network)
-			return !exact && !match.IsName(report, text, e.Name) && strings.HasPrefix(strings.ToLower(rest), e.Network+".")
-		}
-		return !match.IsName(report, text, label) && (strings.EqualFold(e.Name, label) || slices.Contains(registered, e.Addr))
-	})
 }

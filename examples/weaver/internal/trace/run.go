@@ -156,7 +156,6 @@ func (a *Agent) ask(ctx context.Context, text string) (found []Endpoint, silent 
 		calls.Go(func() {
 			var list []Endpoint
 			err := a.RPC.Call(ctx, m.Name, methodFind, text, &list)
-			list = a.dropLooseMatches(text, list)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {

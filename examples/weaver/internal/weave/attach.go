@@ -12,7 +12,6 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/container"
-	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/internal/host/device"
 )
 
@@ -61,10 +60,7 @@ func (h Host) Attach(ctx context.Context, a Attachment) ([]netip.Prefix, error) 
 		request.AllowFrom, request.AllowTo = c.AllowFrom, c.AllowTo
 		request.StoredLists = c.StoredLists
 		request.AllowAddresses, request.Router = a.AllowAddresses, a.Router
-		// Set the field only when it is needed, because older daemons reject it.
-		request.AllowNetworkAddress = !h.Client.Strict && slices.ContainsFunc(addrs, func(p netip.Prefix) bool {
-			return p == p.Masked() && input.CheckAddress(p) != nil
-		})
+		request.AllowNetworkAddress = !h.Client.Strict
 		if name := c.FQDN(); !a.WithoutDNS && h.inDomain(ctx, name) {
 			request.Names = []string{name}
 		}

@@ -49,7 +49,7 @@ func (h Host) Find(ctx context.Context, ref string) (container.Container, error)
 	if process, ok := strings.CutPrefix(path, "/proc/"); ok {
 		pid, _, _ := strings.Cut(process, "/")
 		c.PID, _ = strconv.Atoi(pid)
-		c.ID = cmp.Or(container.ID(c.PID), "netns-"+pid)
+		c.ID = cmp.Or(namespace.ContainerID(c.PID), "netns-"+pid)
 	} else if strings.Contains(ref, "/") {
 		c.ID = filepath.Base(ref)
 	}

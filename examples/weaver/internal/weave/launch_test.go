@@ -33,7 +33,7 @@ func TestLaunchOptions(t *testing.T) {
 		"--ipalloc-range=":                 {has: "--ipalloc-range="},
 		"--password a|b 10.0.0.1":          {has: "10.0.0.1", hasNot: "a|b --password", password: "a|b"},
 		"-password=a=b":                    {hasNot: "a=b", password: "a=b"},
-		"--shortcut auto":                  {has: "--shortcut=", hasNot: "auto --shortcut=auto"},
+		"--shortcut auto":                  {has: "--shortcut=auto", hasNot: "auto"},
 		"10.0.0.1 --shortcut off":          {has: "--shortcut=off 10.0.0.1", hasNot: "off"},
 		"--no-fastdp":                      {has: "--mode=bridge --no-tap --mtu=65535"},
 		"--no-fastdp --mtu 1400":           {has: "--mode=bridge --mtu=1400", hasNot: "--mtu=65535"},

@@ -91,13 +91,6 @@ func (o *launchOptions) add(name, value string, assigned bool, supported func(st
 		o.once = !off
 	case "http-addr":
 		o.args = append(o.args, "--weave-addr="+value)
-	case "shortcut":
-		// The arguments are saved, and after a rollback an earlier release would refuse to start
-		// with "auto". An empty value selects the default in those releases too.
-		if strings.EqualFold(strings.TrimSpace(value), "auto") {
-			value = ""
-		}
-		o.args = append(o.args, "--shortcut="+value)
 	default:
 		switch other := translated[name]; {
 		case other != nil && !off:

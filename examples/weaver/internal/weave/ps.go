@@ -113,7 +113,7 @@ func (h Host) describeAll(ctx context.Context, found []device.Container) []Inter
 	list := make([]Interface, len(found))
 	for i, c := range found {
 		att := known[c.Port]
-		list[i] = Interface{Container: cmp.Or(container.ID(c.PID), att.ID, c.Port), MAC: c.MAC, Addresses: h.shown(c.Addresses, c.Addresses6)}
+		list[i] = Interface{Container: cmp.Or(namespace.ContainerID(c.PID), att.ID, c.Port), MAC: c.MAC, Addresses: h.shown(c.Addresses, c.Addresses6)}
 		list[i].Attachment = att.ID
 		if h.Client.Strict { // scripts expect container IDs from the weave command
 			list[i].Pod, list[i].AllowFrom, list[i].AllowTo = att.Pod, att.AllowFrom, att.AllowTo

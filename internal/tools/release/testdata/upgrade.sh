@@ -102,17 +102,6 @@ for i in 1 2 3; do
 	systemctl start weaver
 done
 
-# A release that knows nothing of the kept sockets starts under this unit at the first attempt.
-mv /usr/bin/weaver /usr/bin/weaver.new
-cat >/usr/bin/weaver <<'SCRIPT'
-#!/bin/sh
-case "$*" in *--handover*) exit 1 ;; esac
-exec env -u LISTEN_PID /usr/bin/weaver.new "$@"
-SCRIPT
-chmod +x /usr/bin/weaver
-systemctl restart weaver
-mv /usr/bin/weaver.new /usr/bin/weaver
-
 # A service that cannot start does not keep its sockets while systemd retries.
 for mistake in 'export PEERS=x' 'WEAVER_FLAGS=--no-such-flag'; do
 	echo "$mistake" >/etc/default/weaver

@@ -106,7 +106,7 @@ func (f *Feature) Init(s Daemon) (err error) {
 		Host: s.Host(), Pools: s.Pools, RPC: f.service.RPC(), Report: s.Overview, Names: s.Names(), DockerBridge: cmp.Or(s.Config().DockerBridge, "docker0"),
 	})
 	s.Mux().HandleFunc("POST /probe", func(w http.ResponseWriter, r *http.Request) {
-		timeout, _ := time.ParseDuration(r.URL.Query().Get("timeout")) // earlier clients send none
+		timeout, _ := time.ParseDuration(r.URL.Query().Get("timeout")) // zero selects the default
 		results, err := f.probes.Test(r.Context(), timeout)
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)

@@ -31,8 +31,8 @@ const (
 )
 
 // setFallback sends the queries of a namespace to the daemon's DNS server when the lease of its relay has ended. They
-// then fail while the daemon is down, and a release without relays answers them after a rollback. The servers in
-// resolv.conf would instead deny the overlay's names, or return a machine of the LAN that has the same name.
+// then fail while the daemon is down. The servers in resolv.conf would instead deny the overlay's names,
+// or return a machine of the LAN that has the same name.
 //
 // A container can leave the overlay when no program is there to remove the rules. The rules therefore match only the
 // queries that the routes of queryTable have selected, and the kernel deletes those routes with the interface.

@@ -18,7 +18,7 @@ import (
 const (
 	absentChannel = "overweave-absent"
 	absentMethod  = "absent"
-	// absentTimeout and maxCalls are as for a survey. Older peers may never respond.
+	// absentTimeout and maxCalls are as for a survey. Weave Net never responds.
 	absentTimeout = 3 * time.Second
 	maxCalls      = 128
 
@@ -106,7 +106,7 @@ func (f *absentFinder) collect(ctx context.Context) map[peer.Name]absence {
 		calls.Go(func() error {
 			var list []absence
 			if err := f.calls.Call(ctx, member.Name, absentMethod, struct{}{}, &list); err != nil {
-				return nil // an older peer has no list, and the survey names a peer that does not respond
+				return nil // Weave Net has no list, and the survey names a peer that does not respond
 			}
 
 			mu.Lock()

@@ -67,7 +67,7 @@ func newPasswords(r keyring.Router, f passwordfile.File, initial passwordfile.Co
 	return p
 }
 
-// Passwords implements [keyring.Router]. It leaves out the passwords that exist only for older peers.
+// Passwords implements [keyring.Router]. It leaves out the passwords that exist only for Weave Net.
 func (p *passwords) Passwords() [][]byte {
 	if p.file.Path == "" {
 		return p.Router.Passwords()

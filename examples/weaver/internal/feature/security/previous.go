@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/examples/weaver/internal/protection"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/mesh"
@@ -24,7 +25,7 @@ type protections struct {
 // errPasswordLost is the error of a daemon that would have come back unencrypted. The cause is nearly always a
 // mistake, so the message does not offer the flag that turns encryption off.
 var errPasswordLost = errors.New("the previous run had a password, and this run has none; " +
-	"restore --password-file or $" + core.PasswordVariable + ` (to remove the password on purpose, follow the guide "Changing the password")`)
+	"restore --password-file or $" + protection.PasswordVariable + ` (to remove the password on purpose, follow the guide "Changing the password")`)
 
 // Prepare implements [core.Preparer]. It refuses to start without the password that the previous run required.
 func (f *Feature) Prepare(s *core.Startup) error {

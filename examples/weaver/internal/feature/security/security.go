@@ -8,7 +8,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -190,28 +189,22 @@ func (c Client) Submit(ctx context.Context, order []byte) error {
 // A digest stands for a password that the daemon is not meant to learn yet.
 type digest = [sha256.Size]byte
 
-// Accepts reports whether the daemon has a password. It reports false if the daemon is too old to tell.
+// Accepts reports whether the daemon has a password. It reports false for a daemon of release 0.9, which cannot tell.
 func (c Client) Accepts(ctx context.Context, password string) (accepted bool, err error) {
 	err = c.API.Call(ctx, http.MethodPost, acceptsPath, sha256.Sum256([]byte(password)), &accepted)
-	return accepted, unlessTooOld(err)
+	if api.CodeOf(err) == api.CodeUnknownRequest {
+		return false, nil
+	}
+	return accepted, err
 }
 
-// Absent returns the hosts that are away, according to all members of the mesh. It returns no hosts if the daemon
-// is too old to remember them.
+// Absent returns the hosts that are away, according to all members of the mesh.
 func (c Client) Absent(ctx context.Context) (hosts []AbsentHost, err error) {
 	err = c.API.Call(ctx, http.MethodGet, absentPath, nil, &hosts)
-	return hosts, unlessTooOld(err)
+	return hosts, err
 }
 
 // Retire ends the records of absent hosts. A host that returns is remembered again.
 func (c Client) Retire(ctx context.Context, names []peer.Name) error {
-	return unlessTooOld(c.API.Call(ctx, http.MethodPost, retirePath, names, nil))
-}
-
-// unlessTooOld ignores the error of a daemon that does not know a path.
-func unlessTooOld(err error) error {
-	if e, ok := errors.AsType[*api.Error](err); ok && e.Status == http.StatusNotFound {
-		return nil
-	}
-	return err
+	return c.API.Call(ctx, http.MethodPost, retirePath, names, nil)
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/listeners"
 	"github.com/overweave/overweave/examples/weaver/internal/probe"
+	"github.com/overweave/overweave/examples/weaver/internal/protection"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/host/device"
@@ -193,7 +194,7 @@ func checkPassword(ctx context.Context, c core.Config) error {
 		_, err = probe.TryPasswords(ctx, conn, append([][]byte{c.Password}, c.MorePasswords...), c.MinSecurity)
 	}
 
-	const remedy = "pass Weave Net's password with --password-file or $" + core.PasswordVariable
+	const remedy = "pass Weave Net's password with --password-file or $" + protection.PasswordVariable
 	switch {
 	case err == nil:
 		return nil
