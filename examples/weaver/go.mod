@@ -9,7 +9,7 @@ require (
 	github.com/containernetworking/cni v1.3.1
 	github.com/godbus/dbus/v5 v5.2.4
 	github.com/google/gopacket v1.1.19
-	github.com/google/nftables v0.3.0
+	github.com/google/nftables v0.4.0
 	github.com/miekg/dns v1.1.76
 	github.com/moby/moby/api v1.57.1
 	github.com/moby/moby/client v0.6.4

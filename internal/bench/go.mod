@@ -3,7 +3,7 @@ module github.com/overweave/overweave/internal/bench
 go 1.27.0
 
 require (
-	github.com/google/nftables v0.3.0
+	github.com/google/nftables v0.4.0
 	github.com/hashicorp/memberlist v0.7.0
 	github.com/overweave/overweave v0.0.0-20270109115843-35aa993d1a1e
 	github.com/overweave/overweave/examples/weaver v0.0.0-20270109115843-35aa993d1a1e

@@ -26,8 +26,7 @@ type Batch struct {
 	kept           map[string]elements              // the sets that the table had before a replacement
 	contents       *contents                        // of the table after the changes so far
 	added, deleted map[string][]nftables.SetElement // by set, not yet queued
-	sets           uint32
-	piecemeal      bool // the changes need not be atomic; see Uint64Set
+	piecemeal      bool                             // the changes need not be atomic; see Uint64Set
 	err            error
 }
 
@@ -75,7 +74,7 @@ func (b *Batch) DeleteChain(name string) {
 
 // Rule appends a rule to a chain, and returns the ID by which a [Difference] refers to the rule.
 //
-// A rule that tests an IPsec request ID or [OriginalPort], or that uses a new [Batch.ConnectionSet], follows in a
+// A rule that tests an IPsec request ID, or that uses a new [Batch.ConnectionSet], follows in a
 // second transaction, together with the rest of its chain. The chain must be usable without those rules for a moment.
 func (b *Batch) Rule(chain string, parts ...Expr) RuleID {
 	rule := &nftables.Rule{Table: b.table, Chain: b.chain(chain), Exprs: slices.Concat(parts...)}
@@ -96,11 +95,10 @@ func (b *Batch) Rule(chain string, parts ...Expr) RuleID {
 	return id
 }
 
-// Set adds an empty set or map. It fills in the fields Table and ID. The elements of a dynamic set belong to
+// Set adds an empty set or map. It fills in the field Table. The elements of a dynamic set belong to
 // the rules that add them, so they are neither compared nor deleted.
 func (b *Batch) Set(s nftables.Set) {
-	b.sets++
-	s.Table, s.ID = b.table, b.sets // the library would take the ID from an unguarded global counter
+	s.Table = b.table
 	if s.KeyType == nftables.TypeIFName {
 		s.KeyByteOrder = binaryutil.NativeEndian // otherwise nft lists every name as ""
 	}

@@ -4,8 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -28,7 +26,12 @@ const (
 )
 
 // ErrMissing means that the kernel has no nftables at all. It wraps [errors.ErrUnsupported].
-var ErrMissing error = condensed{errors.ErrUnsupported, "this kernel has no nftables"}
+var ErrMissing error = missingError{}
+
+type missingError struct{}
+
+func (missingError) Error() string { return "this kernel has no nftables" }
+func (missingError) Unwrap() error { return errors.ErrUnsupported }
 
 // conn is a connection to nftables that opens on demand.
 type conn struct {
@@ -61,40 +64,12 @@ func (c *conn) do(f func(*nftables.Conn) error) (err error) {
 	}
 	if err != nil {
 		c.close() // responses may be left unread
-		err = condense(err)
 	}
 	return err
 }
 
-// condensed is an error with a shorter text.
-type condensed struct {
-	error
-	text string
-}
-
-func (c condensed) Error() string { return c.text }
-func (c condensed) Unwrap() error { return c.error }
-
-// condense removes the repeated lines from an error. If the kernel refuses a table or a chain, it also refuses
-// every rule in it, and the library returns a line for each.
-func condense(err error) error {
-	var lines []string
-	for line := range strings.SplitSeq(err.Error(), "\n") {
-		repeats := func(earlier string) bool { return strings.HasSuffix(earlier, line) }
-		if !slices.ContainsFunc(lines, repeats) {
-			lines = append(lines, line)
-		}
-	}
-
-	text := strings.Join(lines, "\n")
-	if text == err.Error() {
-		return err
-	}
-	return condensed{err, text}
-}
-
-// interruptIfIdle calls f, and makes its reads fail if it waits for a response that does not come. The library
-// does that if the kernel rejects a batch as a whole.
+// interruptIfIdle calls f, and makes its reads fail if it waits for a response that does not come.
+// [exchange] may do that, because the kernel can reject a batch without acknowledging its requests.
 //
 // A plain deadline would also fail transactions that the kernel has committed: sending one waits for those of
 // other programs, and this process may stall before it reads the responses.
@@ -127,8 +102,7 @@ func interruptIfIdle(socket *netlink.Conn, interval time.Duration, f func() erro
 }
 
 // open opens the socket, and makes sure that nftables is behind it. A kernel without nftables has no
-// netfilter sockets at all, or it rejects every request. It rejects a batch as a whole, and the library
-// would then wait for acknowledgements until [interruptIfIdle] gives up.
+// netfilter sockets at all, or it rejects every request with an error that does not name the cause.
 func (c *conn) open() (err error) {
 	c.nft, err = nftables.New(nftables.AsLasting(), nftables.WithNetNSFd(c.netns), nftables.WithSockOptions(c.configure))
 	if errors.Is(err, unix.EPROTONOSUPPORT) {

@@ -49,9 +49,20 @@ func Meta(key expr.MetaKey, size uint32) Field {
 	return Field{size, func(r uint32) Expr { return Expr{&expr.Meta{Key: key, Register: r}} }}
 }
 
-// Conntrack returns a field of the packet's connection.
+// Conntrack returns a field of the packet's connection. Addresses and ports are read from its original direction.
 func Conntrack(key expr.CtKey, size uint32) Field {
 	return Field{size, func(r uint32) Expr { return Expr{&expr.Ct{Key: key, Register: r}} }}
+}
+
+// OriginalPort is the destination port of the connection's first packet before NAT.
+var OriginalPort = Conntrack(expr.CtKeyPROTODST, 2)
+
+// OriginalDestination is like [OriginalPort] for the destination address.
+func (ip *IP) OriginalDestination() Field {
+	if ip == IPv6 {
+		return Conntrack(expr.CtKeyDSTIP6, ip.Addr.Bytes)
+	}
+	return Conntrack(expr.CtKeyDSTIP, ip.Addr.Bytes)
 }
 
 // Link returns a field at an offset from the link-layer header.

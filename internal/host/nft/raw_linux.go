@@ -60,23 +60,6 @@ func (t *secondTransaction) addRule(r *nftables.Rule) error {
 	return err
 }
 
-// OriginalPort is the destination port of the connection's first packet before NAT. The library encodes
-// this field with the wrong length, and [Table.Rules] fails for a chain that contains it.
-var OriginalPort = Field{2, func(r uint32) Expr {
-	return Expr{newRaw("ct", number(unix.NFTA_CT_DREG, r), number(unix.NFTA_CT_KEY, unix.NFT_CT_PROTO_DST), nlmsg.Attr(unix.NFTA_CT_DIRECTION, []byte{0}))}
-}}
-
-// OriginalDestination is like [OriginalPort] for the destination address.
-func (ip *IP) OriginalDestination() Field {
-	key := uint32(unix.NFT_CT_DST_IP)
-	if ip == IPv6 {
-		key = unix.NFT_CT_DST_IP6
-	}
-	return Field{ip.Addr.Bytes, func(r uint32) Expr {
-		return Expr{newRaw("ct", number(unix.NFTA_CT_DREG, r), number(unix.NFTA_CT_KEY, key), nlmsg.Attr(unix.NFTA_CT_DIRECTION, []byte{0}))}
-	}}
-}
-
 // SetOriginalZone puts the original direction of the packet's connection into a conntrack zone. Replies
 // need no such rule. It must run before conntrack, and needs CONFIG_NF_CONNTRACK_ZONES.
 func SetOriginalZone(zone uint16) Expr {

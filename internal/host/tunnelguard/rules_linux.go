@@ -17,7 +17,7 @@ import (
 // Their first rule therefore dismisses the packets that do not concern them, and a tunnel packet gets its verdict
 // without a jump.
 //
-// The rules that read a request ID or the original port come in a second transaction; see [nft.Batch.Rule]. The
+// The rules that read a request ID come in a second transaction; see [nft.Batch.Rule]. The
 // rules that stop plaintext precede them, so that those are never missing.
 const (
 	setPorts     = "tunnel-ports"
