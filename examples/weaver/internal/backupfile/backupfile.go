@@ -15,7 +15,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/overweave/overweave/fastdp/node/backup"
 )
@@ -97,8 +97,7 @@ func checkText(text []byte) error {
 
 // parseDocument returns the only YAML document in text that is not empty.
 func parseDocument(text []byte) (root *yaml.Node, err error) {
-	unread := bytes.NewReader(text)
-	decoder := yaml.NewDecoder(unread)
+	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	for {
 		var document yaml.Node
 		err := decoder.Decode(&document)
@@ -108,7 +107,7 @@ func parseDocument(text []byte) (root *yaml.Node, err error) {
 		case err == io.EOF:
 			return root, nil
 		case err != nil:
-			return nil, locateSyntaxError(text[:len(text)-unread.Len()], err)
+			return nil, fmt.Errorf("%.400s; check the indentation, the brackets and the quotes", err)
 		case isNull(document.Content[0]):
 		case root != nil:
 			return nil, errorAt(document.Line, "a second YAML document; a file holds one backup")

@@ -9,7 +9,7 @@ import (
 	"regexp"
 	"slices"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/node/backup"
@@ -24,9 +24,12 @@ func Format(c backup.Cluster) ([]byte, error) {
 		out.WriteString("# INCOMPLETE: see the hosts with the key \"missed\".\n")
 	}
 
-	encoder := yaml.NewEncoder(out)
-	encoder.SetIndent(2)
-	err := errors.Join(encoder.Encode(encode(reflect.ValueOf(c))), encoder.Close())
+	// Each value stays on one line, so that grep and diff show it whole.
+	dumper, err := yaml.NewDumper(out, yaml.WithV3Defaults(), yaml.WithIndent(2), yaml.WithLineWidth(-1))
+	if err != nil {
+		return nil, err
+	}
+	err = errors.Join(dumper.Dump(encode(reflect.ValueOf(c))), dumper.Close())
 	return out.Bytes(), err
 }
 

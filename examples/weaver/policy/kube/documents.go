@@ -13,7 +13,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 )
 
 const (
@@ -150,7 +150,7 @@ func yamlDocuments(text []byte) (docs []document, err error) {
 		if err := d.Decode(&doc); err == io.EOF {
 			return docs, nil
 		} else if err != nil {
-			return nil, fmt.Errorf("neither JSON nor YAML: %w%s", err, syntaxHint(text))
+			return nil, fmt.Errorf("neither JSON nor YAML: %.400s", err)
 		}
 		start, root := len(e.out), doc.Content[0]
 		if root.ShortTag() == "!!null" {
@@ -161,22 +161,6 @@ func yamlDocuments(text []byte) (docs []document, err error) {
 		}
 		docs = append(docs, document{root.Line, bytes.Clone(e.out[start:])})
 	}
-}
-
-// syntaxHint names common causes of syntax errors that are hard to see in an editor.
-func syntaxHint(text []byte) string {
-	number := 0
-	for line := range bytes.Lines(text) {
-		switch number++; {
-		case bytes.HasPrefix(bytes.TrimLeft(line, " "), []byte("\t")):
-			return fmt.Sprintf("; line %d is indented with a tab", number)
-		case bytes.HasPrefix(line, []byte("```")):
-			return fmt.Sprintf("; line %d is a Markdown code fence", number)
-		case bytes.ContainsRune(line, '\u00a0'):
-			return fmt.Sprintf("; line %d contains a no-break space", number)
-		}
-	}
-	return ""
 }
 
 // checkYAML applies the limits that have to hold before the parser runs.
