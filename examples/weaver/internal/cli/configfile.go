@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/internal/format/textfile"
@@ -226,6 +226,16 @@ func checkComments(node *yaml.Node) error {
 	return nil
 }
 
+// yamlError describes a syntax error without quoting the file, which may hold the password.
 func yamlError(err error) error {
-	return fmt.Errorf("invalid YAML: %s", strings.TrimPrefix(err.Error(), "yaml: "))
+	load, ok := errors.AsType[*yaml.LoadError](err)
+	if !ok {
+		return fmt.Errorf("invalid YAML: %w", err)
+	}
+
+	// A value that starts with * is an alias, and the composer's message would repeat it.
+	if load.Stage == yaml.ComposerStage {
+		return fmt.Errorf("line %d: invalid YAML; quote values that start with punctuation", load.Mark.Line)
+	}
+	return fmt.Errorf("line %d: invalid YAML: %s", load.Mark.Line, load.Message)
 }

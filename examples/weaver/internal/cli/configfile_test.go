@@ -82,6 +82,8 @@ var badConfigs = map[string]string{
 	"password: #secret":                    "has no value",
 	`password: ""`:                         "password is empty",
 	"password: !secret word":               "quote values",
+	"mtu: 1300\npassword: *secret":         "line 2: invalid YAML; quote values",
+	"password: !":                          "password is empty",
 	"password: &secret word":               "quote values",
 	"password: a\npassword-file: b":        "cannot be combined",
 	"dns: {ttl: 1}":                        "plain value or a list",
@@ -103,6 +105,7 @@ func TestBadConfigFile(t *testing.T) {
 	for file, want := range badConfigs {
 		_, err := configure(t, file)
 		require.ErrorContains(t, err, want, "%.40s", file)
+		require.NotContains(t, err.Error(), "secret")
 	}
 	_, err := configure(t, "mtu: large", "--mtu", "1300")
 	require.Error(t, err, "an overridden key is still checked")
