@@ -17,6 +17,7 @@ import (
 
 	"go.yaml.in/yaml/v4"
 
+	"github.com/overweave/overweave/examples/weaver/internal/yamlerror"
 	"github.com/overweave/overweave/fastdp/node/backup"
 )
 
@@ -107,7 +108,7 @@ func parseDocument(text []byte) (root *yaml.Node, err error) {
 		case err == io.EOF:
 			return root, nil
 		case err != nil:
-			return nil, fmt.Errorf("%.400s; check the indentation, the brackets and the quotes", err)
+			return nil, fmt.Errorf("%w; check the indentation, the brackets and the quotes", yamlerror.Reword(err))
 		case isNull(document.Content[0]):
 		case root != nil:
 			return nil, errorAt(document.Line, "a second YAML document; a file holds one backup")

@@ -52,7 +52,8 @@ func (f *File) explain(path string, err error) error {
 // checkPlain refuses the features of YAML that would hide a part of a value. For example, the
 // parser takes "!db web" for the value "web" with a tag.
 func checkPlain(n *yaml.Node) error {
-	if n.Kind == yaml.AliasNode || n.Anchor != "" || n.Style&yaml.TaggedStyle != 0 {
+	tagged := n.Style&yaml.TaggedStyle != 0 || n.Tag == "!"
+	if n.Kind == yaml.AliasNode || n.Anchor != "" || tagged {
 		return errorAt(n.Line, "YAML anchors, aliases and tags are not supported; write the value out, in quotes")
 	}
 	return nil

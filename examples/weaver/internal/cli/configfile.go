@@ -13,6 +13,7 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
+	"github.com/overweave/overweave/examples/weaver/internal/yamlerror"
 	"github.com/overweave/overweave/internal/format/textfile"
 )
 
@@ -177,8 +178,10 @@ func parseConfig(text []byte) (settings []setting, err error) {
 			items = value.Content
 		}
 		for _, item := range items {
+			tagged := item.Style&yaml.TaggedStyle != 0 || item.Tag == "!"
+
 			switch {
-			case item.Kind != yaml.ScalarNode || item.Style&yaml.TaggedStyle != 0 || item.Anchor != "":
+			case item.Kind != yaml.ScalarNode || tagged || item.Anchor != "":
 				// An unquoted value that starts with ! or & would silently lose its first word.
 				return nil, fmt.Errorf("line %d: %q takes a plain value or a list; quote values that start with punctuation", item.Line, s.key)
 			case item.Tag == "!!null":
@@ -198,7 +201,7 @@ func parseMapping(text []byte) (*yaml.Node, error) {
 	if err := decoder.Decode(&document); errors.Is(err, io.EOF) {
 		return nil, nil // only comments
 	} else if err != nil {
-		return nil, yamlError(err)
+		return nil, yamlerror.Reword(err)
 	}
 
 	if err := decoder.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
@@ -224,18 +227,4 @@ func checkComments(node *yaml.Node) error {
 		}
 	}
 	return nil
-}
-
-// yamlError describes a syntax error without quoting the file, which may hold the password.
-func yamlError(err error) error {
-	load, ok := errors.AsType[*yaml.LoadError](err)
-	if !ok {
-		return fmt.Errorf("invalid YAML: %w", err)
-	}
-
-	// A value that starts with * is an alias, and the composer's message would repeat it.
-	if load.Stage == yaml.ComposerStage {
-		return fmt.Errorf("line %d: invalid YAML; quote values that start with punctuation", load.Mark.Line)
-	}
-	return fmt.Errorf("line %d: invalid YAML: %s", load.Mark.Line, load.Message)
 }

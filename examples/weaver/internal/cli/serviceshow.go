@@ -145,7 +145,7 @@ func parseShown(root *yaml.Node) (o install.Options, hasPassword bool, err error
 
 	var shown shownSettings
 	if err := root.Decode(&shown); err != nil {
-		return o, false, yamlError(err)
+		return o, false, fmt.Errorf("invalid settings: %w", err)
 	}
 	if err := userinput.CheckWords(shown.Flags); err != nil {
 		return o, false, fmt.Errorf("flags: %w", err)

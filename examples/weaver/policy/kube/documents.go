@@ -14,6 +14,8 @@ import (
 	"unicode/utf8"
 
 	"go.yaml.in/yaml/v4"
+
+	"github.com/overweave/overweave/examples/weaver/internal/yamlerror"
 )
 
 const (
@@ -150,7 +152,7 @@ func yamlDocuments(text []byte) (docs []document, err error) {
 		if err := d.Decode(&doc); err == io.EOF {
 			return docs, nil
 		} else if err != nil {
-			return nil, fmt.Errorf("neither JSON nor YAML: %.400s", err)
+			return nil, fmt.Errorf("neither JSON nor YAML: %w", yamlerror.Reword(err))
 		}
 		start, root := len(e.out), doc.Content[0]
 		if root.ShortTag() == "!!null" {
