@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
+	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -68,7 +70,7 @@ func (c *conn) do(f func(*nftables.Conn) error) (err error) {
 	return err
 }
 
-// interruptIfIdle calls f, and makes its reads fail if it waits for a response that does not come.
+// interruptIfIdle calls f, and closes the socket if f waits for a response that does not come.
 // [exchange] may do that, because the kernel can reject a batch without acknowledging its requests.
 //
 // A plain deadline would also fail transactions that the kernel has committed: sending one waits for those of
@@ -78,6 +80,8 @@ func interruptIfIdle(socket *netlink.Conn, interval time.Duration, f func() erro
 	if err != nil {
 		return err
 	}
+
+	interrupted := false
 	var watchdog sync.WaitGroup
 	ctx, cancel := context.WithCancel(context.Background())
 	watchdog.Go(func() {
@@ -93,12 +97,20 @@ func interruptIfIdle(socket *netlink.Conn, interval time.Duration, f func() erro
 				return true
 			})
 		}
-		_ = socket.SetReadDeadline(time.Unix(1, 0))
+
+		// With a read deadline instead, the library would retry forever while a late response is queued.
+		_ = socket.Close()
+		interrupted = true
 	})
+
 	err = f()
 	cancel()
 	watchdog.Wait()
-	return errors.Join(err, socket.SetReadDeadline(time.Time{}))
+
+	if interrupted {
+		return fmt.Errorf("nftables request: %w", os.ErrDeadlineExceeded)
+	}
+	return err
 }
 
 // open opens the socket, and makes sure that nftables is behind it. A kernel without nftables has no

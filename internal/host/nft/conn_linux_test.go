@@ -20,7 +20,6 @@ func TestInterruptIfIdle(t *testing.T) {
 		_, err := socket.Receive()
 		return err
 	}
-	require.ErrorIs(t, interruptIfIdle(socket, interval, receive), os.ErrDeadlineExceeded)
 
 	_, err = socket.Send(netlink.Message{Header: netlink.Header{Type: netlink.Noop, Flags: netlink.Request | netlink.Acknowledge}})
 	require.NoError(t, err)
@@ -28,4 +27,13 @@ func TestInterruptIfIdle(t *testing.T) {
 		time.Sleep(5 * maxIdleChecks * interval) // a stall; synctest cannot be used with a real socket
 		return receive()
 	}))
+
+	require.ErrorIs(t, interruptIfIdle(socket, interval, receive), os.ErrDeadlineExceeded)
+
+	// The library keeps reading after an error for as long as it can poll the socket.
+	raw, err := socket.SyscallConn()
+	if err == nil {
+		err = raw.Control(func(uintptr) {})
+	}
+	require.Error(t, err, "the socket is closed")
 }
