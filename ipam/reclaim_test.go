@@ -317,3 +317,30 @@ func TestUnannouncedReclaim(t *testing.T) {
 		})
 	}
 }
+
+// An operator turns reclaiming off while a host is being repaired, and on again when the host turns out to be lost.
+func TestReclaimResumesAfterItWasDisabled(t *testing.T) {
+	for _, universe := range []string{"10.32.0.0/12", "fd00:1::/64"} {
+		inWorld(t, universe, gossiptest.Config{Seed: 1}, func(t *testing.T, w *world) {
+			four(w)
+			w.pass(time.Minute)
+			w.kill(name(4))
+
+			disabled := func(c *ipam.Config) {
+				reclaiming(c)
+				c.ReclaimAfter = -1
+			}
+			for _, setting := range []func(*ipam.Config){disabled, disabled, reclaiming} {
+				for i := 1; i <= 3; i++ {
+					w.kill(name(i))
+					w.start(i, setting)
+					w.pass(30 * time.Second)
+				}
+			}
+
+			w.pass(20 * time.Minute)
+			w.requireVoters(1, 2, 3)
+			w.requireAllReclaimed()
+		})
+	}
+}

@@ -86,7 +86,7 @@ func (c *core) saved() wire.SavedState {
 	}
 	if c.hasRing() {
 		s.Ring, s.Disputes, s.Nicknames = c.ring, c.disputes, c.ownerNicknames()
-		s.Roster = c.rosterState()
+		s.Roster = cmp.Or(c.rosterState(), c.keptRoles)
 		s.Absentees = c.absentees.save()
 	} else if c.boot.elector != nil {
 		s.Voter, s.Claims = c.boot.elector.Self(), c.boot.elector.Claims()
@@ -210,9 +210,17 @@ func (c *core) restoreRing(s wire.SavedState, now time.Time) {
 	c.unconfirmed = true
 	c.staleStore = s.Stale
 	c.liveness.Restore(s.Contact, s.Delays)
-	if s.Roster != nil && c.liveness.Enabled() {
+
+	switch {
+	case s.Roster == nil:
+	case c.liveness.Enabled():
 		c.roster.Restore(s.Roster)
+	default:
+		// A dead owner cannot announce its role again. Without that role, no voters could be elected
+		// once reclaiming is turned back on.
+		c.keptRoles = s.Roster.Roles(c.self)
 	}
+
 	c.promises = storedPromises(s)
 	c.lost = fromWireHoldings(s.Lost)
 	c.recent.restore(s.Freed)

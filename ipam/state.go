@@ -50,7 +50,8 @@ type state struct {
 
 	// These fields hold the announcements that we exchange with other peers.
 	roster    roster.Elector
-	role      roster.Role // as configured
+	role      roster.Role   // as configured
+	keptRoles *roster.State // stored in place of the roster while reclaiming is disabled
 	promises  promises
 	merger    conflict.Merger
 	tentative tentative

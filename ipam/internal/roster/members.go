@@ -57,6 +57,18 @@ func (m Member) merge(other Member) Member {
 	return m
 }
 
+// Roles returns a state that has only the roles of the other peers in s. Any entry that a peer announces
+// overrides them.
+func (s *State) Roles(self peer.Name) *State {
+	roles := &State{Members: make(map[peer.Name]Member)}
+	for p, m := range s.Members {
+		if p != self {
+			roles.Members[p] = Member{Role: m.Role, Leaf: m.Leaf}
+		}
+	}
+	return roles
+}
+
 // Role returns the role of a peer.
 func (e *Elector) Role(p peer.Name) Role { return e.state.Members[p].Role }
 

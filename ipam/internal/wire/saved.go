@@ -93,7 +93,7 @@ type SavedState struct {
 	Disputes   conflict.Disputes
 	Nicknames  map[peer.Name]string // of the other owners in Ring; nil if empty
 	Former     []*ring.Ring         // as in [State]; only for IPv4
-	Roster     *roster.State        // nil without a ring, with reclaiming disabled, or in a store from before release 0.7
+	Roster     *roster.State        // may be nil; it has only the roles of other peers while reclaiming is disabled
 	Freed      []Freed              // the recently freed addresses of small subnets
 	Absentees  []Absentee           // in the order of names
 	Aside      []Aside              // oldest first
