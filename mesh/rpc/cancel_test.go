@@ -107,7 +107,7 @@ func TestHandlerEndsIfNoticeIsLost(t *testing.T) {
 		began := time.Now()
 		callWithoutNotice(t, a, 1)
 
-		require.WithinDuration(t, began.Add(defaultTimeout), <-ended, 100*time.Millisecond)
+		require.WithinDuration(t, began.Add(noticeTimeout), <-ended, 100*time.Millisecond)
 	})
 }
 
@@ -117,8 +117,8 @@ func TestLateNoticeReplacesTheTimeout(t *testing.T) {
 		callWithoutNotice(t, a, 1)
 		time.Sleep(time.Second)
 
-		deadline := time.Now().Add(time.Minute)
-		require.NoError(t, a.sender.Unicast(t.Context(), 2, notice(1, time.Minute).encode()))
+		deadline := time.Now().Add(2 * noticeTimeout)
+		require.NoError(t, a.sender.Unicast(t.Context(), 2, notice(1, 2*noticeTimeout).encode()))
 		require.WithinDuration(t, deadline, <-ended, 100*time.Millisecond)
 	})
 }

@@ -11,6 +11,10 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
+// noticeTimeout is how long a handler runs at least if the caller's notice is lost. It is generous, because
+// the caller may have a longer timeout than this peer.
+const noticeTimeout = time.Minute
+
 var (
 	errAbandoned = errors.New("the caller has given up or left")
 	errOverdue   = errors.New("the request has exceeded the timeout, and the caller's deadline is unknown")
@@ -116,7 +120,7 @@ func (s *incomingSet) start(r *incoming) {
 
 	// The notice may have been lost. A handler that waits for its context would then keep its slot forever.
 	if r.expiry == nil {
-		r.overdue = time.AfterFunc(s.timeout, func() { r.cancel(errOverdue) })
+		r.overdue = time.AfterFunc(max(s.timeout, noticeTimeout), func() { r.cancel(errOverdue) })
 	}
 }
 

@@ -41,7 +41,7 @@ type handler func(ctx context.Context, from peer.Name, body []byte) (any, error)
 //
 // The context of f ends when f returns, when the caller cancels the call, times out or leaves the mesh,
 // and when [Service.Run] stops. If the message with the caller's deadline is lost, the context ends after
-// Config.Timeout, or after 5 seconds if that is zero.
+// a minute, or after Config.Timeout if that is longer.
 func Handle[In, Out any](s *Service, method string, f func(ctx context.Context, from peer.Name, in In) (Out, error)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
