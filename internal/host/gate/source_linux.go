@@ -205,8 +205,12 @@ func (s *Source) commit() error {
 	s.keeper.cfg.Recheck("") // the seals of the previous run may now be changed
 	s.keeper.loop.Poke()     // a review may be due
 
-	// The ports must get their label from the rules before the passage requires it.
-	return nftchecks.Unsupported(nft.ChangeAll(nft.Edit{Owner: s.rules}, nft.Edit{Owner: s.passage}), s.feature())
+	// The passage may require the label only while the rules give it to the ports, as in takeEdits.
+	edits := []nft.Edit{{Owner: s.rules}, {Owner: s.passage}}
+	if s.listed == 0 {
+		slices.Reverse(edits)
+	}
+	return nftchecks.Unsupported(nft.ChangeAll(edits...), s.feature())
 }
 
 // feature returns the feature that the source's lists belong to.
