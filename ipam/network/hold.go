@@ -182,8 +182,7 @@ func (c *creator) unconfirmed(silent []peer.Name, owners map[peer.Name]owner, su
 }
 
 // mayHaveMembers reports whether an owner has allocated more than virtual addresses in a network. Its
-// tokens may be older than its record, and Weave Net does not report every allocation, so the
-// backends in the record count as well.
+// tokens may be older than its record, so the backends in the record count as well.
 func (c *creator) mayHaveMembers(name peer.Name, o owner, n Network) bool {
 	record, virtual := c.roster.get(name), uint64(0)
 	for _, h := range record.Held {

@@ -259,7 +259,7 @@ type Report struct {
 
 	Flows *FlowStatus `json:",omitempty"` // nil if flow records are off
 
-	Workloads *node.WorkloadStatus `json:",omitempty"` // nil only if the daemon is too old to count them
+	Workloads *node.WorkloadStatus `json:",omitempty"`
 	Presence  []node.PeerPresence  // of the other hosts
 }
 

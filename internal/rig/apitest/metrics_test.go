@@ -55,7 +55,7 @@ func TestMetrics(t *testing.T) {
 	for name := range strings.FieldsSeq(`
 		mesh_peers_len mesh_channels_sent_bytes_total mesh_connections_rtt_seconds mesh_connections_link_sent_frames_total
 		map_keys ipam_free_ips ipam_range_num_ips ipam_commits_total dns_live server_queries_total switch_port_errors_total
-		sleeve_strangers_total fastdp_kernel_flows fastdp_kernel_missed_total fastdp_readers_stats_overruns_total
+		sleeve_unknown_link_total fastdp_kernel_flows fastdp_kernel_missed_total fastdp_readers_stats_overruns_total
 		esp_repaired_total esp_tunnels_sent_total`) {
 		require.Contains(t, names, name)
 	}

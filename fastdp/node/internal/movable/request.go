@@ -217,7 +217,7 @@ func (v *Mover) CheckUnknown(ctx context.Context, att workload.Record, a workloa
 
 	defer nodeext.WaitRecords.Begin(ctx)()
 
-	// A host that does not answer is too old to have records.
+	// A host that does not answer may run Weave Net, which has no records.
 	var asking sync.WaitGroup
 	for _, host := range v.directory.witnesses() {
 		asking.Go(func() { _, _ = v.fetch(ctx, host, fetchRequest{ID: att.ID}) })
