@@ -11,8 +11,8 @@ func (m *Mux) Rerouted() {
 	for _, p := range m.paths {
 		for _, c := range p.conns {
 			switch {
-			case c.err != nil || c.remoteID == 0:
-			case c.timeouts > 0, c.out.sent > 0 && p.srtt == 0: // without an RTT sample, even the first timeout takes a second
+			case c.err != nil:
+			case c.remoteID == 0, c.mayHaveStalled():
 				c.timeouts = 0
 				c.retry(now)
 				c.armTimer(now)
@@ -21,4 +21,19 @@ func (m *Mux) Rerouted() {
 			}
 		}
 	}
+}
+
+// mayHaveStalled reports whether only a timeout would reveal that frames of the stream were lost. A stream with
+// many segments in flight learns that from the acknowledgements of later segments, and must not repeat them all
+// whenever a route changes anywhere.
+func (c *Conn) mayHaveStalled() bool {
+	if c.timeouts > 0 {
+		return true
+	}
+	if c.out.sent == 0 {
+		return false
+	}
+
+	// Without an RTT sample, even the first timeout takes a second.
+	return c.out.sent <= maxSmall || c.path.srtt == 0
 }
