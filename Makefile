@@ -243,7 +243,7 @@ test-package: ## install the Debian package in a sandbox, run it with systemd an
 # The workspace selects the highest version that any module requires, so the other targets never see the SDK's own
 # versions. These are the SDK's packages that call third-party modules.
 MINIMUM := ./crypto/... ./dns/dnsserver ./ipam ./odp ./sleeve/port/... ./sleeve/portmap ./mesh/keyring ./fastdp/shortcut/... \
-           ./internal/format/boltfile ./internal/host/device ./internal/host/firewall ./internal/host/namespace
+           ./internal/format/boltfile ./internal/kernel/device ./internal/host/firewall ./internal/kernel/namespace
 
 # "go list -export" compiles all packages and their tests without linking them.
 test-minimum: ## test the SDK with the lowest versions of dependencies that its go.mod allows
@@ -258,7 +258,7 @@ test-importers: ## use the committed HEAD as other projects do: go get, go insta
 
 # The end-to-end tests start first, because they mostly wait.
 RACE := $(E2E) ./mesh/... ./ipam/... ./dns/... ./crypto/... ./sleeve/... ./odp/... ./fastdp/... ./examples/weaver/... \
-        ./internal/host/device ./internal/host/firewall ./internal/host/namespace
+        ./internal/kernel/device ./internal/host/firewall ./internal/kernel/namespace
 
 # With OVERWEAVE_TIER=all, as in "make soak", it also runs the heavy tier, except for tests that need a guest.
 # Daemons that the weave command starts report races only to their log.

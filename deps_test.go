@@ -131,7 +131,7 @@ var bans = []ban{
 		`mesh/internal/topology mesh/internal/identity mesh/internal/detector mesh/internal/plumtree mesh/gossip/internal/replica
 		ipam/internal/... !ipam/internal/vectortest fastdp/internal/translate fastdp/internal/flowtable fastdp/internal/v1 fastdp/internal/v2
 		fastdp/internal/echo fastdp/internal/retain
-		sleeve/internal/fq sleeve/internal/packet internal/link/ippacket internal/engine/acl`,
+		sleeve/internal/fq sleeve/internal/packet internal/packet/ippacket internal/engine/acl`,
 		"std/os std/syscall golang.org/x/sys/... internal/host/...", "protocol logic does no I/O, so that it can be simulated",
 	},
 
@@ -275,15 +275,15 @@ func TestRulesRefuse(t *testing.T) {
 	for _, c := range []struct{ pkg, imported, want string }{
 		{"ipam", "mesh", "ipam -> mesh"},
 		{"ipam/internal/ring", "dns", "ipam/internal/ring -> dns"},
-		{"internal/engine/backoff", "github.com/miekg/dns", "internal/engine/backoff -> github.com/miekg/dns"},
-		{"mesh", "internal/host/device", "-> github.com/vishvananda/netlink"},
+		{"internal/base/backoff", "github.com/miekg/dns", "internal/base/backoff -> github.com/miekg/dns"},
+		{"mesh", "internal/kernel/device", "-> github.com/vishvananda/netlink"},
 		{"sleeve/station", "fastdp/allow", "sleeve/station -> fastdp/allow"},
 		{"internal/compose", "sleeve/port/netstack", "fastdp/node -> "},
 		{"crypto/newcomer", "example.org/pad", "crypto/newcomer -> example.org/pad"},
 		{"crypto", "std/C", "without cgo"},
 		{"ipam/internal/ring", "std/os", "no I/O"},
 		{"examples/weaver/internal/core", "examples/weaver/internal/feature/docker", "through hooks"},
-		{"examples/weaver/internal/core", "internal/host/device", "not in kernelUsers"},
+		{"examples/weaver/internal/core", "internal/kernel/device", "not in kernelUsers"},
 		{"examples/weaver/internal/cni", "internal/compose/nodeext", "not in nodeextUsers"},
 	} {
 		g := maps.Clone(real)

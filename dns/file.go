@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/backoff"
-	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/base/backoff"
+	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/internal/format/atomicfile"
 	"github.com/overweave/overweave/mesh/peer"
 )

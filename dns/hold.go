@@ -3,7 +3,7 @@ package dns
 import (
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/mesh/peer"
 )

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/near"
+	"github.com/overweave/overweave/internal/base/near"
 	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/mesh/peer"
 )

@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/overweave/overweave/internal/base/lifecycle"
 	"github.com/overweave/overweave/internal/engine/dnsstale"
-	"github.com/overweave/overweave/internal/engine/lifecycle"
 	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/internal/solo"

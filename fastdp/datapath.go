@@ -13,7 +13,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/netdev"
 	"github.com/overweave/overweave/fastdp/internal/simkernel"
 	"github.com/overweave/overweave/fastdp/internal/translate"
-	"github.com/overweave/overweave/internal/engine/cowmap"
+	"github.com/overweave/overweave/internal/base/cowmap"
 	"github.com/overweave/overweave/internal/link/paths"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/odp"

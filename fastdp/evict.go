@@ -3,7 +3,7 @@ package fastdp
 import (
 	"context"
 
-	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 

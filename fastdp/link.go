@@ -13,7 +13,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/fastdp/internal/v1"
 	"github.com/overweave/overweave/fastdp/internal/v2"
-	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/link/liveness"
 	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/internal/link/runner"

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/aeshw"
+	"github.com/overweave/overweave/internal/base/aeshw"
 	"github.com/overweave/overweave/mesh/internal/admit"
 	"github.com/overweave/overweave/mesh/internal/auth"
 	"github.com/overweave/overweave/mesh/internal/dial"

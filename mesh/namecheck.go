@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/ratelimit"
+	"github.com/overweave/overweave/internal/base/ratelimit"
 	"github.com/overweave/overweave/mesh/internal/identity"
 	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/internal/topology"

@@ -7,8 +7,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/sockerr"
-	"github.com/overweave/overweave/internal/engine/srvname"
+	"github.com/overweave/overweave/internal/base/sockerr"
+	"github.com/overweave/overweave/internal/base/srvname"
 	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/internal/transport"
 )

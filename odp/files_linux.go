@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/overweave/overweave/internal/engine/fdstore"
+	"github.com/overweave/overweave/internal/base/fdstore"
 )
 
 // fileConn is an inherited upcall socket. Package netlink cannot adopt a file.

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/sleeve/internal/link"
 	"github.com/overweave/overweave/sleeve/internal/pages"

@@ -12,9 +12,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/chans"
-	"github.com/overweave/overweave/internal/engine/ratelimit"
-	"github.com/overweave/overweave/internal/gcmchain"
+	"github.com/overweave/overweave/internal/base/chans"
+	"github.com/overweave/overweave/internal/base/gcmchain"
+	"github.com/overweave/overweave/internal/base/ratelimit"
 )
 
 // closeTimeout is the longest that Close waits for a peer that does not read. It is the same as in crypto/tls.

@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/crypto"
-	"github.com/overweave/overweave/internal/engine/ratelimit"
+	"github.com/overweave/overweave/internal/base/ratelimit"
 )
 
 // This file implements section 1 of docs/protocol/conn.md.

@@ -5,7 +5,7 @@ import (
 	"net"
 	"slices"
 
-	"github.com/overweave/overweave/internal/engine/ratelimit"
+	"github.com/overweave/overweave/internal/base/ratelimit"
 )
 
 // NewListener returns a listener that wraps each connection of inner as [Server] does. Its Accept method

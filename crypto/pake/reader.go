@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/crypto"
-	"github.com/overweave/overweave/internal/gcmchain"
+	"github.com/overweave/overweave/internal/base/gcmchain"
 )
 
 // idleBufferSize is the initial size of the buffer in which a connection waits for its next record. It

@@ -5,7 +5,7 @@ import (
 	"sync"
 
 	"github.com/overweave/overweave/crypto"
-	"github.com/overweave/overweave/internal/gcmchain"
+	"github.com/overweave/overweave/internal/base/gcmchain"
 )
 
 // This file implements the record format in section 2 of docs/protocol/conn.md.

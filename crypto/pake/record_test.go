@@ -15,8 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/crypto"
-	"github.com/overweave/overweave/internal/engine/ratelimit"
-	"github.com/overweave/overweave/internal/gcmchain"
+	"github.com/overweave/overweave/internal/base/gcmchain"
+	"github.com/overweave/overweave/internal/base/ratelimit"
 )
 
 // A memoryConn returns the bytes that were written to it, and then io.EOF. If input is set, it reads

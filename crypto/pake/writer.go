@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/internal/gcmchain"
+	"github.com/overweave/overweave/internal/base/gcmchain"
 )
 
 var (

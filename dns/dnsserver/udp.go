@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/base/backoff"
 )
 
 // readPause is how long to wait after a failed read or accept before trying again.

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/link/mmsg"
+	"github.com/overweave/overweave/internal/base/mmsg"
 )
 
 // maxBatch is the most datagrams that one system call reads. A socket starts with one buffer and gets

@@ -28,7 +28,7 @@ import (
 	"sync"
 
 	"github.com/overweave/overweave/fastdp/internal/nsrules"
-	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
 // Client is a network namespace with the services and routes that it uses.

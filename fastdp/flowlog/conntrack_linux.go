@@ -8,8 +8,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/conntrack"
-	"github.com/overweave/overweave/internal/link/mmsg"
+	"github.com/overweave/overweave/internal/base/mmsg"
+	"github.com/overweave/overweave/internal/kernel/conntrack"
 )
 
 const (

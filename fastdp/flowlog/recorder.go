@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/lifecycle"
-	"github.com/overweave/overweave/internal/host/prereq"
+	"github.com/overweave/overweave/internal/base/lifecycle"
+	"github.com/overweave/overweave/internal/kernel/prereq"
 )
 
 // Config configures a [Recorder]. Bridge and Report are required.

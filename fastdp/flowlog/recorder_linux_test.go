@@ -20,8 +20,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/fastdp/flowlog"
-	"github.com/overweave/overweave/internal/host/nft/nfttest"
-	"github.com/overweave/overweave/internal/host/repair"
+	"github.com/overweave/overweave/internal/kernel/nft/nfttest"
+	"github.com/overweave/overweave/internal/kernel/repair"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )

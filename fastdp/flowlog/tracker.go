@@ -3,7 +3,7 @@ package flowlog
 import (
 	"time"
 
-	"github.com/overweave/overweave/internal/host/conntrack"
+	"github.com/overweave/overweave/internal/kernel/conntrack"
 )
 
 // tracker turns scans of the conntrack table and its destroy events into updates. It has no sockets

@@ -6,10 +6,10 @@ import (
 	"net"
 	"net/netip"
 
-	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/engine"
-	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/host/wiring"
+	"github.com/overweave/overweave/internal/kernel/device"
+	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
 var (

@@ -9,11 +9,11 @@ import (
 	"net/netip"
 
 	"github.com/overweave/overweave/fastdp"
-	"github.com/overweave/overweave/internal/engine/fdstore"
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/base/fdstore"
 	"github.com/overweave/overweave/internal/host/engine"
 	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/internal/host/wiring"
+	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/mesh/peer"
 )
 

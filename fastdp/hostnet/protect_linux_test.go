@@ -7,8 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
-	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/engine"
+	"github.com/overweave/overweave/internal/kernel/device"
 )
 
 func TestPortIsProtectedBeforeItJoinsBridge(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/internal/host/firewall"
-	"github.com/overweave/overweave/internal/link/netmac"
+	"github.com/overweave/overweave/internal/packet/netmac"
 )
 
 // A Route leads from one of the overlay's networks to a subnet behind a gateway. It affects only the host's

@@ -14,7 +14,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/hostnet"
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/overlay"

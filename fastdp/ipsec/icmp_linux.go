@@ -6,7 +6,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/nlmsg"
+	"github.com/overweave/overweave/internal/kernel/nlmsg"
 )
 
 // If a firewall rejects a tunnel packet, or its port is closed, the kernel quotes the decrypted packet in

@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp"
-	"github.com/overweave/overweave/internal/engine/backoff"
-	"github.com/overweave/overweave/internal/engine/chans"
-	"github.com/overweave/overweave/internal/engine/lifecycle"
-	"github.com/overweave/overweave/internal/engine/usedkeys"
+	"github.com/overweave/overweave/internal/base/backoff"
+	"github.com/overweave/overweave/internal/base/chans"
+	"github.com/overweave/overweave/internal/base/lifecycle"
+	"github.com/overweave/overweave/internal/base/usedkeys"
 )
 
 // Defaults of [Config].

@@ -14,8 +14,8 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/nlwatch"
-	"github.com/overweave/overweave/internal/host/prereq"
+	"github.com/overweave/overweave/internal/kernel/nlwatch"
+	"github.com/overweave/overweave/internal/kernel/prereq"
 )
 
 const (

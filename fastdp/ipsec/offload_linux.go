@@ -8,7 +8,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/nlmsg"
+	"github.com/overweave/overweave/internal/kernel/nlmsg"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/nameservice"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/host/quota"
-	"github.com/overweave/overweave/internal/link/igmp"
+	"github.com/overweave/overweave/internal/packet/igmp"
 )
 
 // buildQuota builds the keeper that shares the kernel's tables between the workloads.

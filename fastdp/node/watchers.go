@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/ipam/network"
 )
 

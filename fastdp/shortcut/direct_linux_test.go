@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/fastdp"
-	"github.com/overweave/overweave/internal/host/device"
-	"github.com/overweave/overweave/internal/host/ethtool"
+	"github.com/overweave/overweave/internal/kernel/device"
+	"github.com/overweave/overweave/internal/kernel/ethtool"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 

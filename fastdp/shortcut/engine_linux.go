@@ -13,7 +13,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/shortcut/internal/program"
 	"github.com/overweave/overweave/internal/host/ruleset"
-	"github.com/overweave/overweave/internal/host/tchook"
+	"github.com/overweave/overweave/internal/kernel/tchook"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )

@@ -14,12 +14,12 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/gate/checks"
 	"github.com/overweave/overweave/internal/host/gate/tcchecks"
-	"github.com/overweave/overweave/internal/host/nlmsg"
-	"github.com/overweave/overweave/internal/host/nlwatch"
-	"github.com/overweave/overweave/internal/host/tchook"
+	"github.com/overweave/overweave/internal/kernel/device"
+	"github.com/overweave/overweave/internal/kernel/nlmsg"
+	"github.com/overweave/overweave/internal/kernel/nlwatch"
+	"github.com/overweave/overweave/internal/kernel/tchook"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/overlay"
 )

@@ -6,7 +6,7 @@ import (
 
 	"github.com/overweave/overweave/internal/host/gate/tcchecks"
 	"github.com/overweave/overweave/internal/host/ruleset"
-	"github.com/overweave/overweave/internal/host/tchook"
+	"github.com/overweave/overweave/internal/kernel/tchook"
 )
 
 // The program on a container's port runs before the port's tc filters and before nftables, so the frames

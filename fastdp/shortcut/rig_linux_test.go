@@ -17,7 +17,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/shortcut/internal/program"
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/overlay"

@@ -22,9 +22,9 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/device"
-	"github.com/overweave/overweave/internal/host/ethtool"
 	hostfirewall "github.com/overweave/overweave/internal/host/firewall"
+	"github.com/overweave/overweave/internal/kernel/device"
+	"github.com/overweave/overweave/internal/kernel/ethtool"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 

@@ -10,11 +10,11 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/nlmsg"
-	"github.com/overweave/overweave/internal/host/prereq"
 	"github.com/overweave/overweave/internal/host/ruleset"
+	"github.com/overweave/overweave/internal/kernel/nlmsg"
+	"github.com/overweave/overweave/internal/kernel/prereq"
 
-	"github.com/overweave/overweave/internal/host/tchook"
+	"github.com/overweave/overweave/internal/kernel/tchook"
 )
 
 // stack finds out what the host's IP stack, apart from netfilter, would do with tunnel packets. It

@@ -13,8 +13,8 @@ import (
 
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/shortcut/internal/program"
-	"github.com/overweave/overweave/internal/host/tchook"
-	"github.com/overweave/overweave/internal/link/netmac"
+	"github.com/overweave/overweave/internal/kernel/tchook"
+	"github.com/overweave/overweave/internal/packet/netmac"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )

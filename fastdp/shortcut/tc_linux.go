@@ -6,7 +6,7 @@ import (
 
 	"github.com/mdlayher/netlink"
 
-	"github.com/overweave/overweave/internal/host/tchook"
+	"github.com/overweave/overweave/internal/kernel/tchook"
 )
 
 // hasFilter reports whether a hook may have a tc filter whose role is not among the harmless roles.

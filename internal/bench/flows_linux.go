@@ -9,7 +9,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/base/backoff"
 )
 
 // runFlows compares two pairs of daemons that differ only in --flow-records.

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/ethtool"
+	"github.com/overweave/overweave/internal/kernel/ethtool"
 	"github.com/overweave/overweave/internal/lab"
 )
 

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/net/ipv4"
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/bench/stats"
-	"github.com/overweave/overweave/internal/engine/backoff"
 )
 
 const (

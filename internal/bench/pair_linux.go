@@ -12,7 +12,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/lab"
 )
 

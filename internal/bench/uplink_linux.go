@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/bench/stats"
-	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/lab"
 )
 

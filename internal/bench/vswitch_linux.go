@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/lab/toolbox"
 	"github.com/overweave/overweave/odp"
 )

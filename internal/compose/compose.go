@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/dns"
+	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/internal/compose/distance"
-	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/ipam"

@@ -9,8 +9,8 @@ import (
 	"os"
 	"strconv"
 
+	"github.com/overweave/overweave/internal/base/fdstore"
 	"github.com/overweave/overweave/internal/compose/simulated"
-	"github.com/overweave/overweave/internal/engine/fdstore"
 	"github.com/overweave/overweave/sleeve"
 )
 

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/base/backoff"
 )
 
 // downloadPatience is how long a download of the map may make no progress before it counts as abandoned. The

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/lifecycle"
+	"github.com/overweave/overweave/internal/base/lifecycle"
 	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/ipam"

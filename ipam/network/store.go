@@ -9,7 +9,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/base/chans"
 )
 
 var errStopped = errors.New("the registry has stopped")

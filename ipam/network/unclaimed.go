@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/internal/inspect"
 	"github.com/overweave/overweave/mesh/peer"

@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/chans"
-	"github.com/overweave/overweave/internal/engine/lifecycle"
+	"github.com/overweave/overweave/internal/base/chans"
+	"github.com/overweave/overweave/internal/base/lifecycle"
 	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/gossip/internal/replica"
 )

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/chans"
-	"github.com/overweave/overweave/internal/engine/lifecycle"
+	"github.com/overweave/overweave/internal/base/chans"
+	"github.com/overweave/overweave/internal/base/lifecycle"
 	"github.com/overweave/overweave/mesh/gossip/internal/replica"
 	"github.com/overweave/overweave/mesh/peer"
 )

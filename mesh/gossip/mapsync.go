@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/mesh/gossip/internal/replica"
 	"github.com/overweave/overweave/mesh/peer"
 )

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"sync"
 
-	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/mesh/gossip/internal/replica"
 	"github.com/overweave/overweave/mesh/peer"
 )

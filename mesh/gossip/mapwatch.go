@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/base/chans"
 )
 
 // A MapEvent reports the new state of one key of a [Map].

@@ -15,8 +15,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/lifecycle"
-	"github.com/overweave/overweave/internal/engine/ratelimit"
+	"github.com/overweave/overweave/internal/base/lifecycle"
+	"github.com/overweave/overweave/internal/base/ratelimit"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/rpc"

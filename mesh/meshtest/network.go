@@ -30,7 +30,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/base/backoff"
 )
 
 // A Network connects simulated hosts. It is safe for concurrent use.

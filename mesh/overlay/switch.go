@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/lifecycle"
+	"github.com/overweave/overweave/internal/base/lifecycle"
 	"github.com/overweave/overweave/internal/link/floodsplit"
 	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/internal/link/presence"

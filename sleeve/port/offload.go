@@ -5,7 +5,7 @@ import (
 	"errors"
 	"hash/crc32"
 
-	"github.com/overweave/overweave/internal/link/ether"
+	"github.com/overweave/overweave/internal/packet/ether"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 

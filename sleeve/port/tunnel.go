@@ -3,8 +3,8 @@ package port
 import (
 	"encoding/binary"
 
-	"github.com/overweave/overweave/internal/link/checksum"
-	"github.com/overweave/overweave/internal/link/ether"
+	"github.com/overweave/overweave/internal/packet/checksum"
+	"github.com/overweave/overweave/internal/packet/ether"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 

@@ -23,8 +23,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/backoff"
-	"github.com/overweave/overweave/internal/engine/lifecycle"
+	"github.com/overweave/overweave/internal/base/backoff"
+	"github.com/overweave/overweave/internal/base/lifecycle"
 )
 
 const (

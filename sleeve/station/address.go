@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/compose"
-	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"

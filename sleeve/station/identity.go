@@ -12,8 +12,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/overweave/overweave/internal/base/srvname"
 	"github.com/overweave/overweave/internal/compose"
-	"github.com/overweave/overweave/internal/engine/srvname"
 	"github.com/overweave/overweave/internal/format/atomicfile"
 	"github.com/overweave/overweave/internal/format/textfile"
 	"github.com/overweave/overweave/mesh"

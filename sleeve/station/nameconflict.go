@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/dns"
-	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/base/chans"
 )
 
 // holderPrefix begins the owner of the DNS entry of a station that has won its name. The time of

@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/dns"
+	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/internal/compose/simulated"
-	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/internal/rig/underlay"
 )
 

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/dns"
-	"github.com/overweave/overweave/internal/engine/backoff"
-	"github.com/overweave/overweave/internal/engine/dnsalias"
+	"github.com/overweave/overweave/internal/base/backoff"
+	"github.com/overweave/overweave/internal/base/dnsalias"
 )
 
 // ErrNameTaken is returned by [Join] if another host has registered Config.Hostname. It is also

@@ -14,9 +14,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/overweave/overweave/dns"
+	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/internal/compose/simulated"
-	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sync/singleflight"
 
-	"github.com/overweave/overweave/internal/engine/dnsalias"
+	"github.com/overweave/overweave/internal/base/dnsalias"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/sleeve/station"
 )

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/overweave/overweave/internal/engine/sockerr"
+	"github.com/overweave/overweave/internal/base/sockerr"
 )
 
 const localhost = "localhost"

@@ -23,7 +23,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/flowlog"
-	"github.com/overweave/overweave/internal/engine/lifecycle"
+	"github.com/overweave/overweave/internal/base/lifecycle"
 )
 
 const (

@@ -15,8 +15,8 @@ import (
 	"sync"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
-	"github.com/overweave/overweave/internal/host/device"
-	"github.com/overweave/overweave/internal/link/netmac"
+	"github.com/overweave/overweave/internal/kernel/device"
+	"github.com/overweave/overweave/internal/packet/netmac"
 )
 
 // Fake is an in-memory [hostnet.Attacher]. It carries no frames. The zero value is a host without

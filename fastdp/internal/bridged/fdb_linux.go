@@ -12,7 +12,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/internal/echo"
 	"github.com/overweave/overweave/fastdp/internal/translate"
-	"github.com/overweave/overweave/internal/host/nlmsg"
+	"github.com/overweave/overweave/internal/kernel/nlmsg"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 

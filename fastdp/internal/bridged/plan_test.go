@@ -11,7 +11,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/keeper"
 	"github.com/overweave/overweave/fastdp/internal/testbed"
 	"github.com/overweave/overweave/fastdp/internal/translate"
-	"github.com/overweave/overweave/internal/link/checksum"
+	"github.com/overweave/overweave/internal/packet/checksum"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )

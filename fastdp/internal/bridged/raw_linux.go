@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/engine/fdstore"
+	"github.com/overweave/overweave/internal/base/fdstore"
 )
 
 // rawSocket receives the tunnel packets that the kernel does not deliver by itself.

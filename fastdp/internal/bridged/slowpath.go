@@ -9,9 +9,9 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/echo"
 	"github.com/overweave/overweave/fastdp/internal/link"
 	"github.com/overweave/overweave/fastdp/internal/translate"
-	"github.com/overweave/overweave/internal/engine/chans"
-	"github.com/overweave/overweave/internal/link/checksum"
-	"github.com/overweave/overweave/internal/link/ether"
+	"github.com/overweave/overweave/internal/base/chans"
+	"github.com/overweave/overweave/internal/packet/checksum"
+	"github.com/overweave/overweave/internal/packet/ether"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 

@@ -16,7 +16,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/internal/netdev"
 	"github.com/overweave/overweave/fastdp/internal/translate"
-	"github.com/overweave/overweave/internal/engine/fdstore"
+	"github.com/overweave/overweave/internal/base/fdstore"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/internal/quota"
-	"github.com/overweave/overweave/internal/engine/backoff"
-	"github.com/overweave/overweave/internal/engine/fdstore"
+	"github.com/overweave/overweave/internal/base/backoff"
+	"github.com/overweave/overweave/internal/base/fdstore"
 	"github.com/overweave/overweave/odp"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/ethtool"
+	"github.com/overweave/overweave/internal/kernel/ethtool"
 )
 
 // With PACKET_VNET_HDR, each frame on a packet socket is preceded by a struct virtio_net_hdr in

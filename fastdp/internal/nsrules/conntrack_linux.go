@@ -3,8 +3,8 @@ package nsrules
 import (
 	"errors"
 
-	"github.com/overweave/overweave/internal/host/conntrack"
-	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/kernel/conntrack"
+	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
 // prepareConntrack configures conntrack for our tables, and reports whether the namespace has any flows yet.

@@ -13,8 +13,8 @@ import (
 	"github.com/google/nftables"
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/internal/host/namespace"
-	"github.com/overweave/overweave/internal/host/nft"
+	"github.com/overweave/overweave/internal/kernel/namespace"
+	"github.com/overweave/overweave/internal/kernel/nft"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
 // translation is the contents of the two nftables tables of a namespace. It is not modified in place.

@@ -6,8 +6,8 @@ import (
 	"context"
 	"errors"
 
-	"github.com/overweave/overweave/internal/host/conntrack"
-	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/kernel/conntrack"
+	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
 func watchTables(context.Context, func(notices)) error { return errors.ErrUnsupported }

@@ -8,8 +8,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/overweave/overweave/internal/host/conntrack"
-	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/kernel/conntrack"
+	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
 const (

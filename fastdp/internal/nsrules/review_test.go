@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/internal/host/conntrack"
+	"github.com/overweave/overweave/internal/kernel/conntrack"
 )
 
 func TestContradicts(t *testing.T) {

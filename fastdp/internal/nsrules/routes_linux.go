@@ -11,9 +11,9 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/device"
-	"github.com/overweave/overweave/internal/host/namespace"
-	"github.com/overweave/overweave/internal/host/nlwatch"
+	"github.com/overweave/overweave/internal/kernel/device"
+	"github.com/overweave/overweave/internal/kernel/namespace"
+	"github.com/overweave/overweave/internal/kernel/nlwatch"
 )
 
 const (

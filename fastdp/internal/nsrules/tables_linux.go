@@ -8,9 +8,9 @@ import (
 	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/namespace"
-	"github.com/overweave/overweave/internal/host/nft"
-	"github.com/overweave/overweave/internal/host/nlwatch"
+	"github.com/overweave/overweave/internal/kernel/namespace"
+	"github.com/overweave/overweave/internal/kernel/nft"
+	"github.com/overweave/overweave/internal/kernel/nlwatch"
 )
 
 const (

@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/base/chans"
 )
 
 const (

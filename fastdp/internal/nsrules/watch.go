@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/base/backoff"
 )
 
 // A cause is a reason to verify a namespace although its wanted state has not changed.

@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/ratelimit"
+	"github.com/overweave/overweave/internal/base/ratelimit"
 )
 
 // RateLimiter limits the total rate of events, and limits each origin to 1/RateShare of that rate.

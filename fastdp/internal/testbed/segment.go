@@ -3,7 +3,7 @@ package testbed
 import (
 	"encoding/binary"
 
-	"github.com/overweave/overweave/internal/link/checksum"
+	"github.com/overweave/overweave/internal/packet/checksum"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 

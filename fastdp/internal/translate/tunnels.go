@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/overweave/overweave/fastdp/internal/retain"
-	"github.com/overweave/overweave/internal/engine/cowmap"
+	"github.com/overweave/overweave/internal/base/cowmap"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )

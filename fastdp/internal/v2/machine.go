@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/internal/link"
-	"github.com/overweave/overweave/internal/engine/ratelimit"
+	"github.com/overweave/overweave/internal/base/ratelimit"
 	"github.com/overweave/overweave/internal/link/liveness"
 	"github.com/overweave/overweave/internal/link/pathmtu"
 	"github.com/overweave/overweave/mesh/overlay"

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 
 	"github.com/overweave/overweave/fastdp/internal/link"
-	"github.com/overweave/overweave/internal/link/checksum"
+	"github.com/overweave/overweave/internal/packet/checksum"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/odp"
 )

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/internal/format/input"
-	"github.com/overweave/overweave/internal/link/netmac"
+	"github.com/overweave/overweave/internal/packet/netmac"
 )
 
 func (k *checker) workload(path string, h Host, w Workload) {

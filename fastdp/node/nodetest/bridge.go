@@ -17,11 +17,11 @@ import (
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/shortcut"
-	"github.com/overweave/overweave/internal/engine/chans"
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/internal/host/dhcp"
 	"github.com/overweave/overweave/internal/host/firewall"
-	"github.com/overweave/overweave/internal/link/netmac"
+	"github.com/overweave/overweave/internal/kernel/device"
+	"github.com/overweave/overweave/internal/packet/netmac"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 

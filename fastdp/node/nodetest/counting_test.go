@@ -9,7 +9,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/internal/engine/dnsscreen"
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/kernel/device"
 )
 
 // JoinCounting is like Join, and counts how often the node asks the kernel about a device. The caller closes the node.

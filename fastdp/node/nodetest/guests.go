@@ -6,7 +6,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
-	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/base/chans"
 )
 
 // StartGuest lets a virtual machine send frames on its TAP device, as it does when its hypervisor starts it or

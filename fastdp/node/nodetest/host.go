@@ -17,7 +17,7 @@ import (
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
-	"github.com/overweave/overweave/internal/engine/dnsalias"
+	"github.com/overweave/overweave/internal/base/dnsalias"
 	"github.com/overweave/overweave/internal/engine/dnsscreen"
 )
 

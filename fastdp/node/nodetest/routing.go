@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/internal/host/device"
-	"github.com/overweave/overweave/internal/link/netmac"
+	"github.com/overweave/overweave/internal/kernel/device"
+	"github.com/overweave/overweave/internal/packet/netmac"
 )
 
 // lan is a simulated Ethernet segment, as one host sees it. Only this package's own tests connect a host to a LAN.

@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/chans"
-	"github.com/overweave/overweave/internal/engine/near"
-	"github.com/overweave/overweave/internal/engine/ratelimit"
+	"github.com/overweave/overweave/internal/base/chans"
+	"github.com/overweave/overweave/internal/base/near"
+	"github.com/overweave/overweave/internal/base/ratelimit"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )

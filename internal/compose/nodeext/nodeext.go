@@ -13,8 +13,8 @@ import (
 	"net/netip"
 
 	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/internal/engine/fdstore"
-	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/base/fdstore"
+	"github.com/overweave/overweave/internal/kernel/namespace"
 	"github.com/overweave/overweave/mesh/peer"
 )
 

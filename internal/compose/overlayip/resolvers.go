@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/overweave/overweave/internal/engine/srvname"
+	"github.com/overweave/overweave/internal/base/srvname"
 	"github.com/overweave/overweave/internal/format/hosttarget"
 	"github.com/overweave/overweave/internal/format/textfile"
 )

@@ -3,7 +3,7 @@ package acl
 import (
 	"strings"
 
-	"github.com/overweave/overweave/internal/engine/dnsalias"
+	"github.com/overweave/overweave/internal/base/dnsalias"
 )
 
 // Qualify interprets the name in an access rule of a workload in a network, which is "" for the default

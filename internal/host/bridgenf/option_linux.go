@@ -11,9 +11,9 @@ import (
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/nft"
-	"github.com/overweave/overweave/internal/host/nlmsg"
 	"github.com/overweave/overweave/internal/host/ruleset"
+	"github.com/overweave/overweave/internal/kernel/nft"
+	"github.com/overweave/overweave/internal/kernel/nlmsg"
 )
 
 // Options say for which IP versions one bridge passes its packets through netfilter, even while the sysctls

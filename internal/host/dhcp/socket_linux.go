@@ -9,7 +9,7 @@ import (
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/prereq"
+	"github.com/overweave/overweave/internal/kernel/prereq"
 )
 
 // receiveBuffer limits the kernel memory that a flooding guest can fill. It holds about a burst of requests.

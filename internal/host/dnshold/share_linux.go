@@ -11,7 +11,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/nft"
+	"github.com/overweave/overweave/internal/kernel/nft"
 )
 
 // The rules change ports without NAT, as close to the socket as possible. With NAT, the host's firewall

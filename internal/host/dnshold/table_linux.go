@@ -7,8 +7,8 @@ import (
 
 	"github.com/google/nftables"
 
-	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/ruleset"
+	"github.com/overweave/overweave/internal/kernel/nft"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/kernel/device"
 )
 
 // ContainerAddresses returns the IPv4 addresses that the containers' interfaces have now, by port name.

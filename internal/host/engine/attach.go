@@ -10,11 +10,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/backoff"
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/host/gate"
-	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/host/wiring"
+	"github.com/overweave/overweave/internal/kernel/device"
+	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
 // An Attachment asks for a port. Its fields have the same meaning as in hostnet.Attachment.

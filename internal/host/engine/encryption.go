@@ -6,11 +6,11 @@ import (
 
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/ipsec"
-	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/firewall"
-	"github.com/overweave/overweave/internal/host/prereq"
 	"github.com/overweave/overweave/internal/host/tunnelguard"
 	"github.com/overweave/overweave/internal/host/wiring"
+	"github.com/overweave/overweave/internal/kernel/device"
+	"github.com/overweave/overweave/internal/kernel/prereq"
 )
 
 // adoptTunnelGuard keeps the guard of a previous run in the firewall until NewDatapath decides about it.

@@ -20,15 +20,15 @@ import (
 	"sync/atomic"
 
 	"github.com/overweave/overweave/fastdp"
-	"github.com/overweave/overweave/internal/engine/fdstore"
-	"github.com/overweave/overweave/internal/engine/lifecycle"
+	"github.com/overweave/overweave/internal/base/fdstore"
+	"github.com/overweave/overweave/internal/base/lifecycle"
 	"github.com/overweave/overweave/internal/host/dhcp"
 	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/internal/host/gate/routing"
 	"github.com/overweave/overweave/internal/host/guest"
-	"github.com/overweave/overweave/internal/host/repair"
 	"github.com/overweave/overweave/internal/host/wiring"
+	"github.com/overweave/overweave/internal/kernel/repair"
 	"github.com/overweave/overweave/mesh/peer"
 )
 

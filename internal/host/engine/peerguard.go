@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/internal/host/gate/checks"
+	"github.com/overweave/overweave/internal/kernel/device"
 )
 
 // This file keeps workloads away from the peer ports. The firewall has the rules, and the gate has their backstop.

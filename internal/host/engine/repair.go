@@ -7,10 +7,10 @@ import (
 	"os"
 	"slices"
 
-	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/gate/checks"
-	"github.com/overweave/overweave/internal/host/repair"
 	"github.com/overweave/overweave/internal/host/wiring"
+	"github.com/overweave/overweave/internal/kernel/device"
+	"github.com/overweave/overweave/internal/kernel/repair"
 )
 
 // portSettings are the settings that all ports of the bridge depend on.

@@ -5,8 +5,8 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/backoff"
-	"github.com/overweave/overweave/internal/host/conntrack"
+	"github.com/overweave/overweave/internal/base/backoff"
+	"github.com/overweave/overweave/internal/kernel/conntrack"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 

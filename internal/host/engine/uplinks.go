@@ -5,8 +5,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/overweave/overweave/internal/host/repair"
 	"github.com/overweave/overweave/internal/host/wiring"
+	"github.com/overweave/overweave/internal/kernel/repair"
 )
 
 // bridgedUplinks tracks the ports of other bridges on which tunnel packets may arrive.

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/host/gate"
+	"github.com/overweave/overweave/internal/kernel/device"
 )
 
 // This file tells the firewall which packets come from this host's workloads, which may use it as their gateway.

@@ -3,8 +3,8 @@ package firewall
 import (
 	"errors"
 
-	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/ruleset"
+	"github.com/overweave/overweave/internal/kernel/nft"
 )
 
 // bridgedGuard is the part of the tunnel guard that keeps bridges from forwarding decrypted packets. Every frame

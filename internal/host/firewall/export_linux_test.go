@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/overweave/overweave/internal/host/nft"
+	"github.com/overweave/overweave/internal/kernel/nft"
 )
 
 // AddLegacy adds the rules of Weave Net, and one of another program, to the table filter of iptables-legacy: the chain

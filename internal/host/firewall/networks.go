@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/overweave/overweave/internal/link/netmac"
+	"github.com/overweave/overweave/internal/packet/netmac"
 )
 
 // A Network is a named network in which the host has an interface.

@@ -6,7 +6,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/overweave/overweave/internal/link/netmac"
+	"github.com/overweave/overweave/internal/packet/netmac"
 )
 
 // Traffic describes packets that a host's firewall has to accept.

@@ -10,10 +10,10 @@ import (
 
 	"github.com/google/nftables"
 
-	"github.com/overweave/overweave/internal/host/device"
-	"github.com/overweave/overweave/internal/host/nft"
-	"github.com/overweave/overweave/internal/host/privilege"
 	"github.com/overweave/overweave/internal/host/ruleset"
+	"github.com/overweave/overweave/internal/kernel/device"
+	"github.com/overweave/overweave/internal/kernel/nft"
+	"github.com/overweave/overweave/internal/kernel/privilege"
 )
 
 // Obstacles evaluates the host's firewall, and returns the rules and policies that drop the traffic by

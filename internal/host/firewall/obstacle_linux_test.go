@@ -12,10 +12,10 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/overweave/overweave/internal/host/firewall"
-	"github.com/overweave/overweave/internal/host/nft/nfttest"
+	"github.com/overweave/overweave/internal/kernel/nft/nfttest"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
-	"github.com/overweave/overweave/internal/link/netmac"
+	"github.com/overweave/overweave/internal/packet/netmac"
 )
 
 // table returns a script for a table named t with one base chain named c.

@@ -7,8 +7,8 @@ import (
 	"log/slog"
 	"net/netip"
 
-	"github.com/overweave/overweave/internal/host/repair"
 	"github.com/overweave/overweave/internal/host/tunnelguard"
+	"github.com/overweave/overweave/internal/kernel/repair"
 )
 
 // The files for Linux document these functions.

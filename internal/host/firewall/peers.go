@@ -1,6 +1,6 @@
 package firewall
 
-import "github.com/overweave/overweave/internal/link/netmac"
+import "github.com/overweave/overweave/internal/packet/netmac"
 
 // peerGuard returns the chains for [Rules.GuardPeers], which belong in the filter table. They need no connection
 // tracking and no review of the open connections, because they judge every packet by itself.

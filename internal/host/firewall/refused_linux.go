@@ -9,7 +9,7 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 
-	"github.com/overweave/overweave/internal/host/nft"
+	"github.com/overweave/overweave/internal/kernel/nft"
 )
 
 // This file records the clients that a host refuses merely because nobody has asked it to route. The kernel keeps

@@ -10,7 +10,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/nft"
+	"github.com/overweave/overweave/internal/kernel/nft"
 )
 
 // SetWorkload replaces the workload with a name, such as that of its port. The zero Workload removes it. The rules

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/internal/host/firewall"
-	"github.com/overweave/overweave/internal/host/repair"
+	"github.com/overweave/overweave/internal/kernel/repair"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 

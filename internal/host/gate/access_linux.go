@@ -10,10 +10,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/internal/engine/acl"
-	"github.com/overweave/overweave/internal/host/conntrack"
-	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/nftacl"
-	"github.com/overweave/overweave/internal/link/netmac"
+	"github.com/overweave/overweave/internal/kernel/conntrack"
+	"github.com/overweave/overweave/internal/kernel/nft"
+	"github.com/overweave/overweave/internal/packet/netmac"
 )
 
 // The rules run after DNAT, and before other filters and network policies. In the forward hook they run first of all,

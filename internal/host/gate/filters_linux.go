@@ -7,10 +7,10 @@ import (
 
 	"github.com/cilium/ebpf/asm"
 
-	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/gate/checks"
 	"github.com/overweave/overweave/internal/host/gate/tcchecks"
-	"github.com/overweave/overweave/internal/host/tchook"
+	"github.com/overweave/overweave/internal/kernel/device"
+	"github.com/overweave/overweave/internal/kernel/tchook"
 )
 
 // This file keeps the tc filters of the ports. No firewall tool removes them, and they stay when the process exits.

@@ -9,9 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/internal/host/gate/nftchecks"
-	"github.com/overweave/overweave/internal/host/nft"
-	"github.com/overweave/overweave/internal/host/tchook"
-	"github.com/overweave/overweave/internal/link/netmac"
+	"github.com/overweave/overweave/internal/kernel/nft"
+	"github.com/overweave/overweave/internal/kernel/tchook"
+	"github.com/overweave/overweave/internal/packet/netmac"
 )
 
 var bothRanges = []netip.Prefix{allNetworks, netip.MustParsePrefix("fd00::/48")}

@@ -8,15 +8,15 @@ import (
 
 	"github.com/google/nftables"
 
-	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/gate/nftchecks"
 	"github.com/overweave/overweave/internal/host/gate/routing"
-	"github.com/overweave/overweave/internal/host/nft"
-	"github.com/overweave/overweave/internal/host/prereq"
-	"github.com/overweave/overweave/internal/host/repair"
 	"github.com/overweave/overweave/internal/host/ruleset"
-	"github.com/overweave/overweave/internal/host/tchook"
-	"github.com/overweave/overweave/internal/link/netmac"
+	"github.com/overweave/overweave/internal/kernel/device"
+	"github.com/overweave/overweave/internal/kernel/nft"
+	"github.com/overweave/overweave/internal/kernel/prereq"
+	"github.com/overweave/overweave/internal/kernel/repair"
+	"github.com/overweave/overweave/internal/kernel/tchook"
+	"github.com/overweave/overweave/internal/packet/netmac"
 )
 
 // A Keeper holds the records of one bridge's ports, and keeps their protection in the kernel. It is safe for

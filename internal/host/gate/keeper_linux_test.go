@@ -13,7 +13,7 @@ import (
 	"github.com/overweave/overweave/internal/host/gate/checks"
 	"github.com/overweave/overweave/internal/host/gate/nftchecks"
 	"github.com/overweave/overweave/internal/lab/labtest"
-	"github.com/overweave/overweave/internal/link/netmac"
+	"github.com/overweave/overweave/internal/packet/netmac"
 )
 
 var allNetworks, shop = netip.MustParsePrefix("10.32.0.0/12"), netip.MustParsePrefix("10.40.0.0/24")

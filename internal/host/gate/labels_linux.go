@@ -12,8 +12,8 @@ import (
 
 	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/internal/host/gate/tcchecks"
-	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/nftacl"
+	"github.com/overweave/overweave/internal/kernel/nft"
 )
 
 // A source's inet table, its bridge table and the seals communicate through the priority of a packet. Unlike the mark,

@@ -12,11 +12,11 @@ import (
 
 	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/internal/host/bridgenf"
-	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/nftacl"
 	"github.com/overweave/overweave/internal/host/ruleset"
-	"github.com/overweave/overweave/internal/host/tchook"
-	"github.com/overweave/overweave/internal/link/netmac"
+	"github.com/overweave/overweave/internal/kernel/nft"
+	"github.com/overweave/overweave/internal/kernel/tchook"
+	"github.com/overweave/overweave/internal/packet/netmac"
 )
 
 // TestLists shares one rig among several checks, because writing the tables is the expensive part.

@@ -9,7 +9,7 @@ import (
 	"net/netip"
 
 	"github.com/overweave/overweave/internal/engine/acl"
-	"github.com/overweave/overweave/internal/host/repair"
+	"github.com/overweave/overweave/internal/kernel/repair"
 )
 
 // A Keeper protects the ports of one bridge. It works only on Linux.

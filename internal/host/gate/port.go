@@ -9,7 +9,7 @@ import (
 	"sync"
 
 	"github.com/overweave/overweave/internal/host/gate/checks"
-	"github.com/overweave/overweave/internal/link/netmac"
+	"github.com/overweave/overweave/internal/packet/netmac"
 )
 
 // Config configures a [Keeper]. The fields that hostnet.Config has too have the same meaning.

@@ -19,9 +19,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/internal/engine/acl"
-	"github.com/overweave/overweave/internal/host/device"
-	"github.com/overweave/overweave/internal/host/nft"
-	"github.com/overweave/overweave/internal/host/repair"
+	"github.com/overweave/overweave/internal/kernel/device"
+	"github.com/overweave/overweave/internal/kernel/nft"
+	"github.com/overweave/overweave/internal/kernel/repair"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )

@@ -14,14 +14,14 @@ import (
 	"github.com/google/nftables"
 
 	"github.com/overweave/overweave/internal/host/bridgenf"
-	"github.com/overweave/overweave/internal/host/conntrack"
-	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/gate/nftchecks"
-	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/nftacl"
-	"github.com/overweave/overweave/internal/host/prereq"
 	"github.com/overweave/overweave/internal/host/ruleset"
-	"github.com/overweave/overweave/internal/host/tchook"
+	"github.com/overweave/overweave/internal/kernel/conntrack"
+	"github.com/overweave/overweave/internal/kernel/device"
+	"github.com/overweave/overweave/internal/kernel/nft"
+	"github.com/overweave/overweave/internal/kernel/prereq"
+	"github.com/overweave/overweave/internal/kernel/tchook"
 )
 
 // A Source is one origin of lists. It has two tables with the same name: the inet table judges connections, and the

@@ -9,8 +9,8 @@ import (
 	"github.com/overweave/overweave/internal/host/gate/checks"
 	"github.com/overweave/overweave/internal/host/gate/nftchecks"
 	"github.com/overweave/overweave/internal/host/gate/routing"
-	"github.com/overweave/overweave/internal/host/nft"
-	"github.com/overweave/overweave/internal/host/prereq"
+	"github.com/overweave/overweave/internal/kernel/nft"
+	"github.com/overweave/overweave/internal/kernel/prereq"
 )
 
 // This file keeps the bridge table for the isolation of named networks.

@@ -7,10 +7,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/internal/link/ether"
-	"github.com/overweave/overweave/internal/link/igmp"
-	"github.com/overweave/overweave/internal/link/neighbour"
-	"github.com/overweave/overweave/internal/link/netmac"
+	"github.com/overweave/overweave/internal/packet/ether"
+	"github.com/overweave/overweave/internal/packet/igmp"
+	"github.com/overweave/overweave/internal/packet/neighbour"
+	"github.com/overweave/overweave/internal/packet/netmac"
 )
 
 // reportDelay is the time in which a guest must report its groups. IGMP has no shorter time.

@@ -13,13 +13,13 @@ import (
 	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/gate/checks"
 	"github.com/overweave/overweave/internal/host/gate/nftchecks"
-	"github.com/overweave/overweave/internal/host/nft"
-	"github.com/overweave/overweave/internal/host/prereq"
-	"github.com/overweave/overweave/internal/host/repair"
-	"github.com/overweave/overweave/internal/link/netmac"
+	"github.com/overweave/overweave/internal/kernel/device"
+	"github.com/overweave/overweave/internal/kernel/nft"
+	"github.com/overweave/overweave/internal/kernel/prereq"
+	"github.com/overweave/overweave/internal/kernel/repair"
+	"github.com/overweave/overweave/internal/packet/netmac"
 )
 
 // Gateways keeps the shared gateways of one bridge in the kernel. It is safe for concurrent use.

@@ -14,13 +14,13 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/device"
-	"github.com/overweave/overweave/internal/host/nft"
-	"github.com/overweave/overweave/internal/host/repair"
+	"github.com/overweave/overweave/internal/kernel/device"
+	"github.com/overweave/overweave/internal/kernel/nft"
+	"github.com/overweave/overweave/internal/kernel/repair"
 	"github.com/overweave/overweave/internal/lab/labtest"
-	"github.com/overweave/overweave/internal/link/ether"
-	"github.com/overweave/overweave/internal/link/neighbour"
-	"github.com/overweave/overweave/internal/link/netmac"
+	"github.com/overweave/overweave/internal/packet/ether"
+	"github.com/overweave/overweave/internal/packet/neighbour"
+	"github.com/overweave/overweave/internal/packet/netmac"
 )
 
 func TestMain(m *testing.M) { labtest.MainIsolated(m) }

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"net/netip"
 
-	"github.com/overweave/overweave/internal/host/repair"
+	"github.com/overweave/overweave/internal/kernel/repair"
 )
 
 // Gateways works only on Linux.

@@ -12,9 +12,9 @@ import (
 
 	"github.com/overweave/overweave/internal/host/gate/checks"
 	"github.com/overweave/overweave/internal/host/gate/nftchecks"
-	"github.com/overweave/overweave/internal/host/nft"
-	"github.com/overweave/overweave/internal/link/checksum"
-	"github.com/overweave/overweave/internal/link/netmac"
+	"github.com/overweave/overweave/internal/kernel/nft"
+	"github.com/overweave/overweave/internal/packet/checksum"
+	"github.com/overweave/overweave/internal/packet/netmac"
 )
 
 // This file describes the table that gives a gateway the same MAC address on every host. No device

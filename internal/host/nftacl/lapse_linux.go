@@ -9,8 +9,8 @@ import (
 
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/internal/engine/acl"
-	"github.com/overweave/overweave/internal/host/conntrack"
-	"github.com/overweave/overweave/internal/host/nft"
+	"github.com/overweave/overweave/internal/kernel/conntrack"
+	"github.com/overweave/overweave/internal/kernel/nft"
 )
 
 // This file ends denied connections, such as those opened while another program had removed the rules.

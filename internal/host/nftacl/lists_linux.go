@@ -10,7 +10,7 @@ import (
 	"github.com/google/nftables/expr"
 
 	"github.com/overweave/overweave/internal/engine/acl"
-	"github.com/overweave/overweave/internal/host/nft"
+	"github.com/overweave/overweave/internal/kernel/nft"
 )
 
 // Lists keeps the chains of package acl in shared sets, so that a new list adds only elements to the table. A chain

@@ -14,7 +14,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/internal/engine/acl"
-	"github.com/overweave/overweave/internal/host/nft"
+	"github.com/overweave/overweave/internal/kernel/nft"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )

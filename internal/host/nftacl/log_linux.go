@@ -13,8 +13,8 @@ import (
 
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/internal/engine/acl"
-	"github.com/overweave/overweave/internal/host/nlmsg"
-	"github.com/overweave/overweave/internal/host/prereq"
+	"github.com/overweave/overweave/internal/kernel/nlmsg"
+	"github.com/overweave/overweave/internal/kernel/prereq"
 )
 
 // Log receives the denied packets of a table from the kernel.

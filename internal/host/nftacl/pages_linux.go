@@ -13,7 +13,7 @@ import (
 	"github.com/google/nftables/expr"
 
 	"github.com/overweave/overweave/internal/engine/acl"
-	"github.com/overweave/overweave/internal/host/nft"
+	"github.com/overweave/overweave/internal/kernel/nft"
 )
 
 // Ranges of addresses and ports need interval sets. The kernel copies such a set in each transaction that changes it, and

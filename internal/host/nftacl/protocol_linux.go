@@ -5,7 +5,7 @@ import (
 
 	"github.com/google/nftables/expr"
 
-	"github.com/overweave/overweave/internal/host/nft"
+	"github.com/overweave/overweave/internal/kernel/nft"
 )
 
 // protocols are the fields that may hold the transport protocol, by IP version.

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/link/ippacket"
+	"github.com/overweave/overweave/internal/packet/ippacket"
 )
 
 // refuserMAC is the source address of refusals. The log does not have the original frame, and no receiver checks it.

@@ -10,7 +10,7 @@ import (
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/nlwatch"
+	"github.com/overweave/overweave/internal/kernel/nlwatch"
 )
 
 // recheckInterval is how often full ports are counted again.

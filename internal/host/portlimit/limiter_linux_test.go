@@ -13,8 +13,8 @@ import (
 	links "github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/nlmsg"
-	"github.com/overweave/overweave/internal/host/nlwatch"
+	"github.com/overweave/overweave/internal/kernel/nlmsg"
+	"github.com/overweave/overweave/internal/kernel/nlwatch"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/internal/host/conntrack"
+	"github.com/overweave/overweave/internal/kernel/conntrack"
 )
 
 // This file counts the entries of the conntrack table, and decides which of them to delete.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/google/nftables"
 
-	"github.com/overweave/overweave/internal/host/conntrack"
+	"github.com/overweave/overweave/internal/kernel/conntrack"
 )
 
 const (

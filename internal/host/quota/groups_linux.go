@@ -9,8 +9,8 @@ import (
 	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/device"
-	"github.com/overweave/overweave/internal/host/nft"
+	"github.com/overweave/overweave/internal/kernel/device"
+	"github.com/overweave/overweave/internal/kernel/nft"
 )
 
 // maxGroups is the capacity of the bridge's table. The kernel's default of 4,096 is too small for a full bridge,

@@ -4,7 +4,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/overweave/overweave/internal/host/conntrack"
+	"github.com/overweave/overweave/internal/kernel/conntrack"
 )
 
 // A load estimates the demand for conntrack entries from the kernel's counters, which cost much less than a

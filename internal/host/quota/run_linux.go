@@ -9,8 +9,8 @@ import (
 
 	"github.com/google/nftables"
 
-	"github.com/overweave/overweave/internal/engine/backoff"
-	"github.com/overweave/overweave/internal/host/nft"
+	"github.com/overweave/overweave/internal/base/backoff"
+	"github.com/overweave/overweave/internal/kernel/nft"
 )
 
 const (

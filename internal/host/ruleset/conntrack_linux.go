@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/conntrack"
+	"github.com/overweave/overweave/internal/kernel/conntrack"
 )
 
 // ResumeTracking prepares conntrack for TCP connections within the subnets of which it has missed

@@ -9,7 +9,7 @@ import (
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/nlmsg"
+	"github.com/overweave/overweave/internal/kernel/nlmsg"
 )
 
 // An Inspector finds the rules that drop packets. It reads only the chains that the packets can reach, and

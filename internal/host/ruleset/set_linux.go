@@ -6,7 +6,7 @@ import (
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/nlmsg"
+	"github.com/overweave/overweave/internal/kernel/nlmsg"
 )
 
 // maxElements keeps block lists from being read after each change. Lists of ports, states and devices

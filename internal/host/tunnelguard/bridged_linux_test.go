@@ -15,9 +15,9 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/ethtool"
-	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/tunnelguard"
+	"github.com/overweave/overweave/internal/kernel/ethtool"
+	"github.com/overweave/overweave/internal/kernel/nft"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )

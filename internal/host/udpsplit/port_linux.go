@@ -11,10 +11,10 @@ import (
 	"github.com/mdlayher/netlink/nlenc"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/device"
-	"github.com/overweave/overweave/internal/host/ethtool"
-	"github.com/overweave/overweave/internal/host/nlmsg"
-	"github.com/overweave/overweave/internal/host/nlwatch"
+	"github.com/overweave/overweave/internal/kernel/device"
+	"github.com/overweave/overweave/internal/kernel/ethtool"
+	"github.com/overweave/overweave/internal/kernel/nlmsg"
+	"github.com/overweave/overweave/internal/kernel/nlwatch"
 )
 
 // linuxBridge is the name of a bridge.

@@ -7,11 +7,11 @@ import (
 	"net"
 	"os"
 
-	"github.com/overweave/overweave/internal/engine/fdstore"
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/base/fdstore"
 	"github.com/overweave/overweave/internal/host/firewall"
-	"github.com/overweave/overweave/internal/host/prereq"
 	"github.com/overweave/overweave/internal/host/udpsplit"
+	"github.com/overweave/overweave/internal/kernel/device"
+	"github.com/overweave/overweave/internal/kernel/prereq"
 	"github.com/overweave/overweave/odp"
 )
 

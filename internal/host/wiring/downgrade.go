@@ -7,7 +7,7 @@ import (
 	"os"
 
 	"github.com/overweave/overweave/fastdp"
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/odp"
 )
 

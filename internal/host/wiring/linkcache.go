@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/kernel/device"
 )
 
 // maxCacheAge bounds the life of a complete listing. The kernel sends no notification for a few changes, such

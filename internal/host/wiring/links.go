@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/kernel/device"
 )
 
 // deviceNames are the names of the devices that connect a bridge to the switch: a TAP device, or a veth pair whose outer end

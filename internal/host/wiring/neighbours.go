@@ -4,7 +4,7 @@ import (
 	"log/slog"
 	"net/netip"
 
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/kernel/device"
 )
 
 // RaiseNeighbourLimits raises the limits of the kernel's neighbour (ARP or ND) table to suit the size of

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/kernel/device"
 )
 
 var (

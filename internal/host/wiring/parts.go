@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/dnshold"
 	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/internal/host/guest"
 	"github.com/overweave/overweave/internal/host/quota"
-	"github.com/overweave/overweave/internal/host/tchook"
+	"github.com/overweave/overweave/internal/kernel/device"
+	"github.com/overweave/overweave/internal/kernel/tchook"
 )
 
 // Part is a device or a set of rules that a daemon creates on the host, except the interfaces of containers.

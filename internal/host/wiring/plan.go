@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/firewall"
-	"github.com/overweave/overweave/internal/host/prereq"
+	"github.com/overweave/overweave/internal/kernel/device"
+	"github.com/overweave/overweave/internal/kernel/prereq"
 )
 
 // Plan returns the mode and the MTU that [Bridge.Open] would use, or the reason why it would refuse

@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/host/portlimit"
-	"github.com/overweave/overweave/internal/host/repair"
+	"github.com/overweave/overweave/internal/kernel/repair"
 )
 
 // defaultMaxPortMACs is enough for a container that bridges a large LAN, and a quarter of what other

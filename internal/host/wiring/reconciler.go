@@ -9,8 +9,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/overweave/overweave/internal/host/device"
-	"github.com/overweave/overweave/internal/host/repair"
+	"github.com/overweave/overweave/internal/kernel/device"
+	"github.com/overweave/overweave/internal/kernel/repair"
 )
 
 // startTries is the number of attempts for a task at the start, if a device is missing.

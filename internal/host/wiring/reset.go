@@ -3,8 +3,8 @@ package wiring
 import (
 	"errors"
 
-	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/firewall"
+	"github.com/overweave/overweave/internal/kernel/device"
 )
 
 // Reset removes the parts of stopped daemons for a bridge, and the firewall rules of Weave Net for the default bridge. w are the

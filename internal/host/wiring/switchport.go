@@ -7,9 +7,9 @@ import (
 	"os"
 	"runtime"
 
-	"github.com/overweave/overweave/internal/engine/fdstore"
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/base/fdstore"
 	"github.com/overweave/overweave/internal/host/udpsplit"
+	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/sleeve/port"
 )

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/fastdp"
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/kernel/device"
 )
 
 // The state file has no mode of its own for ModeVXLAN. It stores ModeBridge, and lists the anchor among

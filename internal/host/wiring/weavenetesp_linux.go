@@ -10,7 +10,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/prereq"
+	"github.com/overweave/overweave/internal/kernel/prereq"
 	"github.com/overweave/overweave/odp"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/mesh/peer"
 )
 

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/rig/nattest"
 	"github.com/overweave/overweave/mesh"
 )

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )

@@ -8,7 +8,7 @@ import (
 
 	"github.com/overweave/overweave/crypto"
 	"github.com/overweave/overweave/crypto/pake"
-	"github.com/overweave/overweave/internal/engine/ratelimit"
+	"github.com/overweave/overweave/internal/base/ratelimit"
 	"github.com/overweave/overweave/mesh/internal/reason"
 )
 

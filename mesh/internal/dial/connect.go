@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/srvname"
+	"github.com/overweave/overweave/internal/base/srvname"
 	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/internal/topology"
 )

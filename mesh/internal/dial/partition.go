@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/sockerr"
+	"github.com/overweave/overweave/internal/base/sockerr"
 	"github.com/overweave/overweave/mesh/internal/reason"
 )
 

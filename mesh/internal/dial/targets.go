@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/srvname"
+	"github.com/overweave/overweave/internal/base/srvname"
 	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/peer"

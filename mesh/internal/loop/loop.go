@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/base/chans"
 )
 
 // A Loop runs functions one at a time. State that is touched only by these functions needs no lock.

@@ -9,7 +9,7 @@ import (
 	"os"
 	"syscall"
 
-	"github.com/overweave/overweave/internal/engine/sockerr"
+	"github.com/overweave/overweave/internal/base/sockerr"
 )
 
 // Reasons that package mesh exports and documents.

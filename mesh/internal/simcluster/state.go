@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/dns"
-	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/internal/wire"

@@ -2,7 +2,7 @@ package wire
 
 import (
 	"github.com/overweave/overweave/crypto"
-	"github.com/overweave/overweave/internal/gcmchain"
+	"github.com/overweave/overweave/internal/base/gcmchain"
 )
 
 // A sealer encrypts the messages of one direction, and an opener decrypts them.

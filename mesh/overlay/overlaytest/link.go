@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"sync"
 
-	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 

@@ -3,7 +3,7 @@ package fq
 import (
 	"time"
 
-	"github.com/overweave/overweave/internal/link/ippacket"
+	"github.com/overweave/overweave/internal/packet/ippacket"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/sleeve/internal/packet"
 )

@@ -6,8 +6,8 @@ import (
 	"log/slog"
 	"net/netip"
 
-	"github.com/overweave/overweave/internal/engine/lifecycle"
-	"github.com/overweave/overweave/internal/engine/usedkeys"
+	"github.com/overweave/overweave/internal/base/lifecycle"
+	"github.com/overweave/overweave/internal/base/usedkeys"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/sleeve/internal/udp"

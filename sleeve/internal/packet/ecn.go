@@ -3,8 +3,8 @@ package packet
 import (
 	"encoding/binary"
 
-	"github.com/overweave/overweave/internal/link/checksum"
-	"github.com/overweave/overweave/internal/link/ippacket"
+	"github.com/overweave/overweave/internal/packet/checksum"
+	"github.com/overweave/overweave/internal/packet/ippacket"
 )
 
 // The values of the ECN field, which is the lowest two bits of the traffic class (RFC 3168).

@@ -4,8 +4,8 @@ import (
 	"encoding/binary"
 	"math/bits"
 
-	"github.com/overweave/overweave/internal/link/ether"
-	"github.com/overweave/overweave/internal/link/ippacket"
+	"github.com/overweave/overweave/internal/packet/ether"
+	"github.com/overweave/overweave/internal/packet/ippacket"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 

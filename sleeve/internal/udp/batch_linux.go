@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/link/mmsg"
+	"github.com/overweave/overweave/internal/base/mmsg"
 	"github.com/overweave/overweave/sleeve/internal/poll"
 )
 

@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/cowmap"
+	"github.com/overweave/overweave/internal/base/cowmap"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"syscall"
 
-	"github.com/overweave/overweave/internal/engine/sockerr"
+	"github.com/overweave/overweave/internal/base/sockerr"
 )
 
 // Sizes of a socket's buffers, in bytes in each direction. Without privileges, the kernel may grant less.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/crypto"
-	"github.com/overweave/overweave/internal/engine/cowmap"
+	"github.com/overweave/overweave/internal/base/cowmap"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/sleeve/internal/link"

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/ratelimit"
-	"github.com/overweave/overweave/internal/link/ippacket"
+	"github.com/overweave/overweave/internal/base/ratelimit"
+	"github.com/overweave/overweave/internal/packet/ippacket"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/sleeve/internal/link"
 	"github.com/overweave/overweave/sleeve/internal/udp"

@@ -3,7 +3,7 @@ package v1
 import (
 	"sync"
 
-	"github.com/overweave/overweave/internal/engine/cowmap"
+	"github.com/overweave/overweave/internal/base/cowmap"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/sleeve/internal/link"

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/internal/link/ether"
+	"github.com/overweave/overweave/internal/packet/ether"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/sleeve/internal/fq"
 	"github.com/overweave/overweave/sleeve/internal/link"

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/ratelimit"
+	"github.com/overweave/overweave/internal/base/ratelimit"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/aeshw"
+	"github.com/overweave/overweave/internal/base/aeshw"
 	"github.com/overweave/overweave/internal/link/liveness"
 	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/overlay"

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/internal/link/ippacket"
+	"github.com/overweave/overweave/internal/packet/ippacket"
 )
 
 // Loops reports whether a frame contains a datagram to or from one of this overlay's links. That

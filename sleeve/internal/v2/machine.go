@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/backoff"
-	"github.com/overweave/overweave/internal/engine/ratelimit"
+	"github.com/overweave/overweave/internal/base/backoff"
+	"github.com/overweave/overweave/internal/base/ratelimit"
 	"github.com/overweave/overweave/internal/link/liveness"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/sleeve/internal/link"

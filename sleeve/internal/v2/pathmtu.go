@@ -3,7 +3,7 @@ package v2
 import (
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/link/pathmtu"
 	"github.com/overweave/overweave/mesh/overlay"
 )

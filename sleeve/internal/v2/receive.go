@@ -5,8 +5,8 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/cowmap"
-	"github.com/overweave/overweave/internal/link/ippacket"
+	"github.com/overweave/overweave/internal/base/cowmap"
+	"github.com/overweave/overweave/internal/packet/ippacket"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/sleeve/internal/link"
 	"github.com/overweave/overweave/sleeve/internal/packet"

@@ -1,7 +1,7 @@
 package v2
 
 import (
-	"github.com/overweave/overweave/internal/link/ippacket"
+	"github.com/overweave/overweave/internal/packet/ippacket"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/sleeve/internal/link"
 )

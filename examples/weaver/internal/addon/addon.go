@@ -18,8 +18,8 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/policy/kube"
-	"github.com/overweave/overweave/internal/engine/backoff"
-	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/base/backoff"
+	"github.com/overweave/overweave/internal/base/chans"
 )
 
 // Config configures an [Addon].

@@ -11,7 +11,7 @@ import (
 	core "k8s.io/api/core/v1"
 
 	"github.com/overweave/overweave/examples/weaver/policy/kube"
-	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/ipam"
 )
 

@@ -12,7 +12,7 @@ import (
 	core "k8s.io/api/core/v1"
 	"k8s.io/client-go/tools/cache"
 
-	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/format/hosttarget"
 )
 

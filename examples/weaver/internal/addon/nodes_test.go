@@ -24,7 +24,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
 
-	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 

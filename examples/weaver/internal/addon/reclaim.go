@@ -9,8 +9,8 @@ import (
 
 	failures "k8s.io/apimachinery/pkg/api/errors"
 
-	"github.com/overweave/overweave/internal/engine/backoff"
-	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/base/backoff"
+	"github.com/overweave/overweave/internal/base/chans"
 )
 
 const (

@@ -17,7 +17,7 @@ import (
 	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/base/backoff"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 
 	core "k8s.io/api/core/v1"
 
-	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/mesh"
 )
 

@@ -17,8 +17,8 @@ import (
 	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/examples/weaver/internal/listeners"
 	"github.com/overweave/overweave/internal/compose/overlayip"
-	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/dnshold"
+	"github.com/overweave/overweave/internal/kernel/device"
 )
 
 // checkFiles checks that the daemon can write its files.

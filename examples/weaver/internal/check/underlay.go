@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/internal/compose/overlayip"
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/kernel/device"
 )
 
 // checkUnderlay warns of peers, gateways and DNS servers whose addresses lie inside a range.

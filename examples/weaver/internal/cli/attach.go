@@ -15,8 +15,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/netnsdns"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/examples/weaver/internal/weave"
-	"github.com/overweave/overweave/internal/host/device"
-	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/kernel/device"
+	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
 func newAttach() *cobra.Command {

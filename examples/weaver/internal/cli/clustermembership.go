@@ -16,7 +16,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/addon"
 	"github.com/overweave/overweave/examples/weaver/internal/clusterstate"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/security"
-	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/mesh"
 )
 

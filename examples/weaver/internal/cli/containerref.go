@@ -14,7 +14,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/docker"
 	"github.com/overweave/overweave/examples/weaver/internal/match"
 	"github.com/overweave/overweave/internal/format/input"
-	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
 // containerHelp describes the names that package match accepts, for the help of a command.

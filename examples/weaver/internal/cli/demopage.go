@@ -18,7 +18,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/demo"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
 	"github.com/overweave/overweave/examples/weaver/internal/ui"
-	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/lab"
 )
 

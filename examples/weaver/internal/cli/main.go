@@ -18,7 +18,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/podman"
 	"github.com/overweave/overweave/examples/weaver/internal/status"
 	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
-	"github.com/overweave/overweave/internal/host/memlock"
+	"github.com/overweave/overweave/internal/kernel/memlock"
 )
 
 // version is the version of this program. The Go toolchain derives it from the tag or the commit.

@@ -24,7 +24,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/protection"
 	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/format/hosttarget"
 	"github.com/overweave/overweave/mesh"
 )

@@ -15,7 +15,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/install"
 	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
-	"github.com/overweave/overweave/internal/engine/srvname"
+	"github.com/overweave/overweave/internal/base/srvname"
 	"github.com/overweave/overweave/internal/format/input"
 )
 

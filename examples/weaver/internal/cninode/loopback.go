@@ -10,7 +10,7 @@ import (
 	"github.com/containernetworking/cni/pkg/version"
 	"github.com/vishvananda/netlink"
 
-	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
 // LoopbackName is the plugin's type and the name of its executable.

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"strings"
 
-	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
 // Container describes a container as its runtime reports it.

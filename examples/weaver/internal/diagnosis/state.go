@@ -15,7 +15,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/status"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
-	"github.com/overweave/overweave/internal/engine/dnsalias"
+	"github.com/overweave/overweave/internal/base/dnsalias"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/miekg/dns"
 
+	"github.com/overweave/overweave/internal/base/dnsalias"
 	"github.com/overweave/overweave/internal/compose/overlayip"
-	"github.com/overweave/overweave/internal/engine/dnsalias"
 )
 
 // A Query is a DNS query that a relay has intercepted.

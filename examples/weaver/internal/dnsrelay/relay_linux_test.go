@@ -13,9 +13,9 @@ import (
 	"github.com/miekg/dns"
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/internal/engine/fdstore"
-	"github.com/overweave/overweave/internal/host/namespace"
-	"github.com/overweave/overweave/internal/host/nft"
+	"github.com/overweave/overweave/internal/base/fdstore"
+	"github.com/overweave/overweave/internal/kernel/namespace"
+	"github.com/overweave/overweave/internal/kernel/nft"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )

@@ -8,7 +8,7 @@ import (
 	"os"
 	"syscall"
 
-	"github.com/overweave/overweave/internal/engine/fdstore"
+	"github.com/overweave/overweave/internal/base/fdstore"
 )
 
 // listenTries is how often listen tries to find a port that is free for all its sockets.

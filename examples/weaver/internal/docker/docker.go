@@ -24,7 +24,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/docker/plugin"
 	"github.com/overweave/overweave/examples/weaver/internal/docker/proxy"
-	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/base/backoff"
 )
 
 // DefaultNetwork is the name of the Docker network that exists on each host with the plugin.

@@ -27,7 +27,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/docker/plugin"
-	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
 // engine answers the requests of a [client.Client].

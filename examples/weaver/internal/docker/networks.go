@@ -17,7 +17,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/overweave/overweave/examples/weaver/internal/docker/plugin"
-	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/base/backoff"
 )
 
 // ListNetworks asks Docker for the networks of our driver.

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/kernel/device"
 )
 
 // TestAdopt checks that a container of Weave Net becomes an attachment, also if the data file of Weave Net is lost. Attaching it

@@ -20,8 +20,8 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/internal/host/device"
-	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/kernel/device"
+	"github.com/overweave/overweave/internal/kernel/namespace"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/peer"

@@ -18,8 +18,8 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/status"
-	"github.com/overweave/overweave/internal/host/device"
 	hostfirewall "github.com/overweave/overweave/internal/host/firewall"
+	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )

@@ -18,7 +18,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
-	"github.com/overweave/overweave/internal/link/checksum"
+	"github.com/overweave/overweave/internal/packet/checksum"
 	"github.com/overweave/overweave/ipam/network"
 )
 

@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/internal/host/nft/nfttest"
-	"github.com/overweave/overweave/internal/host/tchook"
+	"github.com/overweave/overweave/internal/kernel/nft/nfttest"
+	"github.com/overweave/overweave/internal/kernel/tchook"
 )
 
 // A protection is something that decides whether a workload's packet may pass.

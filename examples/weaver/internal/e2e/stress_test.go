@@ -83,7 +83,7 @@ func (h *host) faults(restart func()) []func() {
 
 // TestStress attaches and detaches many containers concurrently, while the daemon is killed and its devices and rules are
 // removed. After the last fault, the network must work again, and at the end nothing may be left.
-// TestRecoveryTime in internal/host/repair limits the time of the repairs on the simulated clock.
+// TestRecoveryTime in internal/kernel/repair limits the time of the repairs on the simulated clock.
 func TestStress(t *testing.T) {
 	labtest.Heavy(t)
 	t.Parallel()

@@ -18,7 +18,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/internal/rig/weavetest"
 	"github.com/overweave/overweave/mesh"

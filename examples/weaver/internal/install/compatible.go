@@ -15,7 +15,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/probe"
-	"github.com/overweave/overweave/internal/engine/srvname"
+	"github.com/overweave/overweave/internal/base/srvname"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay/tcp"
 )

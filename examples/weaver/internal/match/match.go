@@ -13,9 +13,9 @@ import (
 
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/internal/base/dnsalias"
 	"github.com/overweave/overweave/internal/compose/overlayip"
-	"github.com/overweave/overweave/internal/engine/dnsalias"
-	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
 // minPrefix is the length of the shortest abbreviated ID. Nomad prints 8 characters, and Docker 12.

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/kernel/device"
 )
 
 // A manager is a program that configures every network device that matches its settings. With a

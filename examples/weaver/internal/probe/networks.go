@@ -13,8 +13,8 @@ import (
 	"github.com/overweave/overweave/fastdp/balancer"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/host/firewall"
-	"github.com/overweave/overweave/internal/host/prereq"
-	"github.com/overweave/overweave/internal/link/netmac"
+	"github.com/overweave/overweave/internal/kernel/prereq"
+	"github.com/overweave/overweave/internal/packet/netmac"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
 )

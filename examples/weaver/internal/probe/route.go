@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/examples/weaver/internal/stall"
-	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/firewall"
+	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/mesh"
 )
 

@@ -15,7 +15,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/capture"
 	"github.com/overweave/overweave/examples/weaver/internal/daemonrpc"
 	"github.com/overweave/overweave/examples/weaver/internal/match"
-	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/mesh/peer"
 )

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/internal/engine/dnsalias"
+	"github.com/overweave/overweave/internal/base/dnsalias"
 	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/ipam/network"
 )

@@ -10,8 +10,8 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/container"
 	"github.com/overweave/overweave/internal/format/input"
-	"github.com/overweave/overweave/internal/host/device"
-	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/kernel/device"
+	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
 func (c *Command) attach(ctx context.Context, args []string) error {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/match"
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/kernel/device"
 )
 
 // guests returns the interfaces of the virtual machines on the bridge and of the parked workloads, or of the one

@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/kernel/device"
 )
 
 var statusParts = []string{"targets", "connections", "peers", "dns", "ipam"}

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/examples/weaver/policy"
-	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/base/chans"
 )
 
 // Sync replaces all objects and policy problems with a complete listing from the API server. Call

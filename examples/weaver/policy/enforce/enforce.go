@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/policy"
-	"github.com/overweave/overweave/internal/engine/backoff"
-	"github.com/overweave/overweave/internal/engine/lifecycle"
+	"github.com/overweave/overweave/internal/base/backoff"
+	"github.com/overweave/overweave/internal/base/lifecycle"
 )
 
 // Filter enforces compiled rules. It is implemented by nft.Filter. Its methods are not called

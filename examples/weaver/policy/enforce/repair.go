@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/policy"
-	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/base/chans"
 )
 
 // Optional methods of a [Filter] and a [Guard].

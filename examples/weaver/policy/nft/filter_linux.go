@@ -7,11 +7,11 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/policyacl"
 	"github.com/overweave/overweave/examples/weaver/policy"
-	"github.com/overweave/overweave/internal/host/conntrack"
 	"github.com/overweave/overweave/internal/host/gate"
-	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/nftacl"
-	"github.com/overweave/overweave/internal/host/prereq"
+	"github.com/overweave/overweave/internal/kernel/conntrack"
+	"github.com/overweave/overweave/internal/kernel/nft"
+	"github.com/overweave/overweave/internal/kernel/prereq"
 )
 
 // Filter enforces the rules of a host. Only Watch and Disconnect may be called concurrently with other methods.

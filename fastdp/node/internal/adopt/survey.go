@@ -15,9 +15,9 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
-	"github.com/overweave/overweave/internal/host/device"
-	"github.com/overweave/overweave/internal/host/namespace"
-	"github.com/overweave/overweave/internal/link/netmac"
+	"github.com/overweave/overweave/internal/kernel/device"
+	"github.com/overweave/overweave/internal/kernel/namespace"
+	"github.com/overweave/overweave/internal/packet/netmac"
 	"github.com/overweave/overweave/ipam"
 )
 

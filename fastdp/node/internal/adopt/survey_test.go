@@ -11,9 +11,9 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/nodeext"
-	"github.com/overweave/overweave/internal/host/device"
-	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/host/wiring"
+	"github.com/overweave/overweave/internal/kernel/device"
+	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
 // surveyedKernel records the ports whose namespaces a survey searches for.

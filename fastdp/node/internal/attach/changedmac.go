@@ -6,8 +6,8 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/engine"
+	"github.com/overweave/overweave/internal/kernel/device"
 )
 
 // refusedMAC returns the current MAC address of a container, and the address that the spoof guard demands.

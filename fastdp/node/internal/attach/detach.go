@@ -6,7 +6,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/overlayip"
-	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
 // Detach removes a workload. With park, its record and its addresses stay for the grace period, as if the

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/base/backoff"
 )
 
 // A failed job is retried after firstRetry. The delay doubles with each failure, up to lastRetry.

@@ -3,7 +3,7 @@ package attach
 import (
 	"context"
 
-	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
 // A lockKey names an ID, a namespace, or a hypervisor's device. A request locks its ID last.

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
-	"github.com/overweave/overweave/internal/engine/index"
-	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/base/index"
+	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
 // row returns a copy of the row with an ID. Without such a row, its record is absent.

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
-	"github.com/overweave/overweave/internal/engine/syncmap"
-	"github.com/overweave/overweave/internal/host/repair"
+	"github.com/overweave/overweave/internal/base/syncmap"
+	"github.com/overweave/overweave/internal/kernel/repair"
 	"github.com/overweave/overweave/ipam/network"
 )
 

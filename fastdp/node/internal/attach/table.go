@@ -11,8 +11,8 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
-	"github.com/overweave/overweave/internal/engine/index"
-	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/base/index"
+	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
 // A Table holds the records, in memory and in the state file, and the locks that serialize their changes.

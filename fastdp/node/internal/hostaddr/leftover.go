@@ -8,7 +8,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
-	"github.com/overweave/overweave/internal/link/netmac"
+	"github.com/overweave/overweave/internal/packet/netmac"
 )
 
 // A Leftover is an interface of the host in a named network that has no record, because the state file was

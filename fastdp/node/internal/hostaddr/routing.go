@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
-	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/base/backoff"
 )
 
 // underlayInterval is the interval at which new peers and DNS servers are looked for.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/compose/overlayip"
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/mesh"
 )
 

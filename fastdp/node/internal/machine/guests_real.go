@@ -5,8 +5,8 @@ import (
 	"net/netip"
 
 	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/internal/host/conntrack"
 	"github.com/overweave/overweave/internal/host/guest"
+	"github.com/overweave/overweave/internal/kernel/conntrack"
 )
 
 func (h linuxHost) OpenGuests() Guests {

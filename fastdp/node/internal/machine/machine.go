@@ -22,12 +22,12 @@ import (
 	"github.com/overweave/overweave/internal/compose/simulated"
 	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/internal/engine/dnsscreen"
-	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/dhcp"
 	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/host/gate"
-	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/host/wiring"
+	"github.com/overweave/overweave/internal/kernel/device"
+	"github.com/overweave/overweave/internal/kernel/namespace"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 

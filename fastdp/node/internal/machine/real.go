@@ -12,15 +12,15 @@ import (
 
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/internal/nsrules"
-	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/dhcp"
 	"github.com/overweave/overweave/internal/host/engine"
 	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/host/gate"
-	"github.com/overweave/overweave/internal/host/namespace"
-	"github.com/overweave/overweave/internal/host/prereq"
-	"github.com/overweave/overweave/internal/host/tchook"
 	"github.com/overweave/overweave/internal/host/wiring"
+	"github.com/overweave/overweave/internal/kernel/device"
+	"github.com/overweave/overweave/internal/kernel/namespace"
+	"github.com/overweave/overweave/internal/kernel/prereq"
+	"github.com/overweave/overweave/internal/kernel/tchook"
 )
 
 // Real returns the machine on which the process runs.

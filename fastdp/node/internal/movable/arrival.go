@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
-	"github.com/overweave/overweave/internal/engine/backoff"
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/base/backoff"
+	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/mesh/peer"
 )
 

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/compose/nodeext"
-	"github.com/overweave/overweave/internal/engine/backoff"
 )
 
 // While a host is away for a long time, an operator may force its movable workloads to other hosts. A

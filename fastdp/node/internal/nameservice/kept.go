@@ -7,8 +7,8 @@ import (
 	"sync"
 
 	"github.com/overweave/overweave/dns/dnsserver"
+	"github.com/overweave/overweave/internal/base/fdstore"
 	"github.com/overweave/overweave/internal/compose/overlayip"
-	"github.com/overweave/overweave/internal/engine/fdstore"
 )
 
 const (

@@ -8,8 +8,8 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/compose/overlayip"
-	"github.com/overweave/overweave/internal/engine/backoff"
 )
 
 // A server on the wildcard address gets the address of Docker's bridge, but may ignore the queries there, as

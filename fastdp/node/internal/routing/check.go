@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/ipam/network"
 )
 

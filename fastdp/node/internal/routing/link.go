@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/kernel/device"
 )
 
 const (

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/allow"
+	"github.com/overweave/overweave/internal/base/ratelimit"
 	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/internal/engine/dnsscreen"
-	"github.com/overweave/overweave/internal/engine/ratelimit"
 )
 
 const (

@@ -18,9 +18,9 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
+	"github.com/overweave/overweave/internal/base/chans"
+	"github.com/overweave/overweave/internal/base/ratelimit"
 	"github.com/overweave/overweave/internal/engine/acl"
-	"github.com/overweave/overweave/internal/engine/chans"
-	"github.com/overweave/overweave/internal/engine/ratelimit"
 	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/mesh/gossip"
 )

@@ -7,7 +7,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/internal/nsrules"
 	"github.com/overweave/overweave/internal/compose/distance"
-	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
 // A choice divides the backends of the services in one subnet.

@@ -4,7 +4,7 @@ import (
 	"net"
 	"sync"
 
-	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/base/chans"
 )
 
 // queueLimit is the length of the queue of a real TAP device.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/simhost"
-	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/mesh/peer"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/internal/simhost"
-	"github.com/overweave/overweave/internal/link/checksum"
+	"github.com/overweave/overweave/internal/packet/checksum"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh/overlay"

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/store"
-	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/format/addressbook"
 	"github.com/overweave/overweave/internal/format/hosttarget"
 )

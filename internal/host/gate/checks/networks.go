@@ -3,7 +3,7 @@ package checks
 import (
 	"net/netip"
 
-	"github.com/overweave/overweave/internal/link/netmac"
+	"github.com/overweave/overweave/internal/packet/netmac"
 )
 
 // The MAC address of a member of a named network contains the member's IPv4 address; see package netmac.

@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/internal/host/gate/checks"
-	"github.com/overweave/overweave/internal/host/nft/nfttest"
-	"github.com/overweave/overweave/internal/host/tchook"
+	"github.com/overweave/overweave/internal/kernel/nft/nfttest"
+	"github.com/overweave/overweave/internal/kernel/tchook"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 

@@ -5,7 +5,7 @@ import (
 	"github.com/google/nftables/expr"
 
 	"github.com/overweave/overweave/internal/host/gate/checks"
-	"github.com/overweave/overweave/internal/host/nft"
+	"github.com/overweave/overweave/internal/kernel/nft"
 )
 
 // This file renders [checks.Allowed]. Sets of subnets by port would need Linux 5.6, so a port has a short chain for

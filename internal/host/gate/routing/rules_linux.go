@@ -13,7 +13,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/prereq"
+	"github.com/overweave/overweave/internal/kernel/prereq"
 )
 
 // Each of the host's interfaces on the overlay has one rule for each IP version. The rule selects a table that

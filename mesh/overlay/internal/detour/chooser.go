@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/link/liveness"
 	"github.com/overweave/overweave/mesh/overlay/internal/table"
 	"github.com/overweave/overweave/mesh/peer"

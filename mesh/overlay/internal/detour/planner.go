@@ -20,7 +20,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/internal/link/liveness"
 	"github.com/overweave/overweave/internal/link/paths"
 	"github.com/overweave/overweave/mesh/overlay/internal/table"

@@ -4,8 +4,8 @@ import (
 	"encoding/binary"
 	"net/netip"
 
-	"github.com/overweave/overweave/internal/link/checksum"
-	"github.com/overweave/overweave/internal/link/ether"
+	"github.com/overweave/overweave/internal/packet/checksum"
+	"github.com/overweave/overweave/internal/packet/ether"
 )
 
 // Types of membership messages: IGMP (RFC 1112, 2236, 3376) and MLD (RFC 2710, 3810).

@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/overweave/overweave/internal/link/igmp"
+	"github.com/overweave/overweave/internal/packet/igmp"
 	"github.com/overweave/overweave/mesh/peer"
 )
 

@@ -5,9 +5,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/backoff"
-	"github.com/overweave/overweave/internal/engine/chans"
-	"github.com/overweave/overweave/internal/link/ether"
+	"github.com/overweave/overweave/internal/base/backoff"
+	"github.com/overweave/overweave/internal/base/chans"
+	"github.com/overweave/overweave/internal/packet/ether"
 	"github.com/overweave/overweave/mesh/peer"
 )
 

@@ -3,8 +3,8 @@ package segment
 import (
 	"encoding/binary"
 
-	"github.com/overweave/overweave/internal/link/checksum"
-	"github.com/overweave/overweave/internal/link/ether"
+	"github.com/overweave/overweave/internal/packet/checksum"
+	"github.com/overweave/overweave/internal/packet/ether"
 )
 
 // putChecksum writes the checksum of a sum. Zero, which means no checksum in UDP, is written as all ones.

@@ -4,8 +4,8 @@ package segment
 import (
 	"encoding/binary"
 
-	"github.com/overweave/overweave/internal/link/checksum"
-	"github.com/overweave/overweave/internal/link/ether"
+	"github.com/overweave/overweave/internal/packet/checksum"
+	"github.com/overweave/overweave/internal/packet/ether"
 )
 
 // The values of overlay.Protocol.

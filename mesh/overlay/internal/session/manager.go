@@ -13,10 +13,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/cowmap"
-	"github.com/overweave/overweave/internal/engine/ratelimit"
-	"github.com/overweave/overweave/internal/link/ether"
+	"github.com/overweave/overweave/internal/base/cowmap"
+	"github.com/overweave/overweave/internal/base/ratelimit"
 	"github.com/overweave/overweave/internal/link/paths"
+	"github.com/overweave/overweave/internal/packet/ether"
 	"github.com/overweave/overweave/mesh/overlay/internal/bundle"
 	"github.com/overweave/overweave/mesh/overlay/internal/handshake"
 	"github.com/overweave/overweave/mesh/overlay/internal/table"

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/memlock"
+	"github.com/overweave/overweave/internal/kernel/memlock"
 )
 
 // maxFragmented is the number of fragmented packets whose ports are remembered. An entry is needed only

@@ -20,8 +20,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/fdkeeper"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
 	"github.com/overweave/overweave/examples/weaver/internal/listeners"
-	"github.com/overweave/overweave/internal/engine/backoff"
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/base/backoff"
+	"github.com/overweave/overweave/internal/kernel/device"
 )
 
 // Docker repeats each call to a plugin that does not answer for 15 seconds. To stop one container it makes three calls, so it

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/format/atomicfile"
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/kernel/device"
 )
 
 const (

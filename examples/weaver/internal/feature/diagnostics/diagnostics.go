@@ -24,8 +24,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/ui"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
-	"github.com/overweave/overweave/internal/engine/group"
-	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/base/group"
+	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
 // Config configures the feature. Everything is also available on the control socket.

@@ -17,7 +17,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/docker/plugin"
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/internal/compose/nodeext"
-	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
 // A finding says why the labels of a container are not in force.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	engine "github.com/overweave/overweave/examples/weaver/internal/docker"
-	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
 // client is a container as the client of its DNS server. It reads names as Docker's own server does.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/accesslabel"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
-	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/base/chans"
 )
 
 // Docker tells a driver neither the name nor the labels of a container, and it answers no requests while it restarts

@@ -13,10 +13,10 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/confine"
 	"github.com/overweave/overweave/examples/weaver/internal/dnsrelay"
 	engine "github.com/overweave/overweave/examples/weaver/internal/docker"
+	"github.com/overweave/overweave/internal/base/backoff"
+	"github.com/overweave/overweave/internal/base/fdstore"
 	"github.com/overweave/overweave/internal/compose/overlayip"
-	"github.com/overweave/overweave/internal/engine/backoff"
-	"github.com/overweave/overweave/internal/engine/fdstore"
-	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
 const (

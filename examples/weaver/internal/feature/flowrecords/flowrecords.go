@@ -17,7 +17,7 @@ import (
 	"github.com/overweave/overweave/fastdp/flowlog/ipfix"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/engine/group"
+	"github.com/overweave/overweave/internal/base/group"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/rpc"
 )

@@ -16,9 +16,9 @@ import (
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/examples/weaver/policy/kube"
 	"github.com/overweave/overweave/fastdp/node"
-	"github.com/overweave/overweave/internal/engine/group"
+	"github.com/overweave/overweave/internal/base/group"
 	"github.com/overweave/overweave/internal/format/input"
-	"github.com/overweave/overweave/internal/host/tchook"
+	"github.com/overweave/overweave/internal/kernel/tchook"
 	"github.com/overweave/overweave/ipam"
 )
 

@@ -7,7 +7,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/confine"
 	"github.com/overweave/overweave/examples/weaver/internal/dnsrelay"
 	"github.com/overweave/overweave/fastdp/node"
-	"github.com/overweave/overweave/internal/engine/fdstore"
+	"github.com/overweave/overweave/internal/base/fdstore"
 )
 
 // Daemon is the part of core.Daemon that this feature uses.

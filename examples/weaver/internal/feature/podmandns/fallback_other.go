@@ -6,7 +6,7 @@ import (
 	"errors"
 
 	"github.com/overweave/overweave/fastdp/node"
-	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
 func setFallback(namespace.Ref, []node.Workload) error { return errors.ErrUnsupported }

@@ -12,8 +12,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/internal/base/group"
 	"github.com/overweave/overweave/internal/compose"
-	"github.com/overweave/overweave/internal/engine/group"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/meshtest"
 	"github.com/overweave/overweave/mesh/peer"

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/internal/base/backoff"
+	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/internal/compose"
-	"github.com/overweave/overweave/internal/engine/backoff"
-	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/peer"
 )

@@ -19,7 +19,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/engine/group"
+	"github.com/overweave/overweave/internal/base/group"
 	"github.com/overweave/overweave/internal/format/passwordfile"
 	"github.com/overweave/overweave/mesh/keyring"
 	"github.com/overweave/overweave/mesh/peer"

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/fastdp/node"
-	"github.com/overweave/overweave/internal/engine/fdstore"
+	"github.com/overweave/overweave/internal/base/fdstore"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/examples/weaver/internal/weaveapi"
-	"github.com/overweave/overweave/internal/engine/group"
+	"github.com/overweave/overweave/internal/base/group"
 	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/mesh"
 )
