@@ -131,13 +131,13 @@ var bans = []ban{
 		`mesh/internal/topology mesh/internal/identity mesh/internal/detector mesh/internal/plumtree mesh/gossip/internal/replica
 		ipam/internal/... !ipam/internal/vectortest fastdp/internal/translate fastdp/internal/flowtable fastdp/internal/v1 fastdp/internal/v2
 		fastdp/internal/echo fastdp/internal/retain
-		sleeve/internal/fq sleeve/internal/packet internal/packet/ippacket internal/engine/acl`,
+		sleeve/internal/fq sleeve/internal/packet internal/packet/ippacket fastdp/allow/acl`,
 		"std/os std/syscall golang.org/x/sys/... internal/host/...", "protocol logic does no I/O, so that it can be simulated",
 	},
 
 	{daemonExcept(assemblers), "examples/weaver/internal/feature/...", "features plug into the core through hooks"},
 	{daemonExcept(kernelUsers), "internal/host/...", "it is not in kernelUsers; use the SDK's public API"},
-	{daemonExcept(nodeextUsers), "internal/compose/nodeext", "it is not in nodeextUsers; use the SDK's public API"},
+	{daemonExcept(nodeextUsers), "fastdp/node/nodeext", "it is not in nodeextUsers; use the SDK's public API"},
 }
 
 // matches reports whether a list of patterns matches a package.
@@ -260,7 +260,7 @@ func TestRulesAreCurrent(t *testing.T) {
 			t.Errorf("%s matches no package", pattern)
 		}
 	}
-	for users, private := range map[string]string{kernelUsers: "internal/host/...", nodeextUsers: "internal/compose/nodeext"} {
+	for users, private := range map[string]string{kernelUsers: "internal/host/...", nodeextUsers: "fastdp/node/nodeext"} {
 		for user := range strings.FieldsSeq(users) {
 			if !slices.ContainsFunc(g["examples/weaver/"+user], func(pkg string) bool { return matches(private, pkg) }) {
 				t.Errorf("%s no longer imports %s; remove it from the list", user, private)
@@ -284,7 +284,7 @@ func TestRulesRefuse(t *testing.T) {
 		{"ipam/internal/ring", "std/os", "no I/O"},
 		{"examples/weaver/internal/core", "examples/weaver/internal/feature/docker", "through hooks"},
 		{"examples/weaver/internal/core", "internal/kernel/device", "not in kernelUsers"},
-		{"examples/weaver/internal/cni", "internal/compose/nodeext", "not in nodeextUsers"},
+		{"examples/weaver/internal/cni", "fastdp/node/nodeext", "not in nodeextUsers"},
 	} {
 		g := maps.Clone(real)
 		g[c.pkg] = append(slices.Clone(g[c.pkg]), c.imported)

@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/base/chans"
-	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/presence"
 )
 
 // An absence describes a peer that has left the mesh.

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/base/near"
-	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/presence"
 )
 
 // Lookup returns the addresses of name, without duplicates. They are sorted by address, unless

@@ -4,9 +4,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/presence"
 )
 
 // receiver is the [gossip.Receiver] of a Table. It is a separate type to keep its methods out of

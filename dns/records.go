@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/presence"
 )
 
 // records stores the entries of a table. All entries are indexed by key and by origin, and live

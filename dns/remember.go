@@ -9,9 +9,9 @@ import (
 
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/format/cursor"
-	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/presence"
 )
 
 // This file replaces the entries that a table remembers from its previous run.

@@ -3,8 +3,8 @@ package dns
 import (
 	"slices"
 
-	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/presence"
 )
 
 // This file tells the new names of a starting workload, which a leaf may get some seconds late, from the

@@ -9,13 +9,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/overweave/overweave/internal/base/dnsstale"
 	"github.com/overweave/overweave/internal/base/lifecycle"
-	"github.com/overweave/overweave/internal/engine/dnsstale"
 	"github.com/overweave/overweave/internal/link/optional"
-	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/internal/solo"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/presence"
 )
 
 const (

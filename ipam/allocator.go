@@ -12,11 +12,11 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/base/lifecycle"
-	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/ipam/internal/wire"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/presence"
 )
 
 // Allocator allocates addresses on behalf of one peer. It is safe for concurrent use.

@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/link/optional"
-	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/presence"
 )
 
 // Channel is the gossip channel used by IPv4 allocators, including Weave Net 2.8's.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/overweave/overweave/internal/engine/dnsscreen"
+	"github.com/overweave/overweave/dns/screen"
 )
 
 const (
@@ -44,13 +44,13 @@ type exchange struct {
 	tenant  tenant           // whose share of the limits the query uses
 	servers []netip.AddrPort // the upstreams, in the order in which they are asked
 	key     cacheKey
-	hasKey  bool              // false if the query bypasses the cache
-	claimed bool              // the response may fill the cache's entry for key
-	cached  []byte            // the response from the cache, or nil
-	name    string            // the queried name in the form of dnsscreen.Query.Name; set by permit
-	verdict dnsscreen.Verdict // set by permit
-	early   bool              // the query has to wait for the zone first, and may not need the upstreams
-	probe   bool              // the query tests an upstream's health, and has no client
+	hasKey  bool           // false if the query bypasses the cache
+	claimed bool           // the response may fill the cache's entry for key
+	cached  []byte         // the response from the cache, or nil
+	name    string         // the queried name in the form of screen.Query.Name; set by permit
+	verdict screen.Verdict // set by permit
+	early   bool           // the query has to wait for the zone first, and may not need the upstreams
+	probe   bool           // the query tests an upstream's health, and has no client
 
 	stranger bool // see access.isStranger; set only with early
 }

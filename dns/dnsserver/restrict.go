@@ -6,7 +6,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/overweave/overweave/internal/engine/dnsscreen"
+	"github.com/overweave/overweave/dns/screen"
 )
 
 // admitFunc is the second result of Config.Restrict.
@@ -14,8 +14,8 @@ type admitFunc = func(addrs []netip.Addr, ttl time.Duration) error
 
 // screenerOf returns what judges the queries for outside names, or nil. The zone of a node does so itself, because
 // its access rules need more than Config.Restrict tells them.
-func screenerOf(c Config) dnsscreen.Screener {
-	if screener, is := c.Zone.(dnsscreen.Screener); is {
+func screenerOf(c Config) screen.Screener {
+	if screener, is := c.Zone.(screen.Screener); is {
 		return screener
 	}
 	if c.Restrict != nil {
@@ -24,15 +24,15 @@ func screenerOf(c Config) dnsscreen.Screener {
 	return nil
 }
 
-// restrictFunc turns Config.Restrict into a dnsscreen.Screener.
+// restrictFunc turns Config.Restrict into a screen.Screener.
 type restrictFunc func(client netip.Addr, name string) (forward bool, admit admitFunc)
 
-func (restrict restrictFunc) Screen(q dnsscreen.Query) dnsscreen.Verdict {
+func (restrict restrictFunc) Screen(q screen.Query) screen.Verdict {
 	forward, admit := restrict(q.Client, q.Name)
 	if !forward || admit == nil {
-		return dnsscreen.Verdict{Denied: !forward}
+		return screen.Verdict{Denied: !forward}
 	}
-	return dnsscreen.Verdict{Restricted: true, Learn: func(records []dnsscreen.Record) error {
+	return screen.Verdict{Restricted: true, Learn: func(records []screen.Record) error {
 		var addrs []netip.Addr
 		var ttl time.Duration
 		for _, r := range records {
@@ -54,7 +54,7 @@ func (s *Server) permit(e *exchange) (forward bool) {
 	}
 	text := e.query.Question[0].Name
 	e.name = plain(text)
-	e.verdict = s.screener.Screen(dnsscreen.Query{Client: e.client, Name: e.name, Text: text, TCP: e.network == "tcp"})
+	e.verdict = s.screener.Screen(screen.Query{Client: e.client, Name: e.name, Text: text, TCP: e.network == "tcp"})
 	return !e.verdict.Denied
 }
 
@@ -64,7 +64,7 @@ func (s *Server) deny(e *exchange) []byte {
 	s.counts.denied.Add(1)
 	s.counts.restricted.Add(1)
 	reply := newReply(e.query, dns.RcodeNameError)
-	reply.Ns = []dns.RR{dnsscreen.DenialSOA(e.query.Question[0].Name)}
+	reply.Ns = []dns.RR{screen.DenialSOA(e.query.Question[0].Name)}
 	finish(e.query, reply, dns.MinMsgSize)
 	b, _ := reply.Pack() // an unpacked name can be packed
 	return b

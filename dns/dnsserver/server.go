@@ -17,7 +17,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/overweave/overweave/internal/engine/dnsscreen"
+	"github.com/overweave/overweave/dns/screen"
 )
 
 const (
@@ -151,7 +151,7 @@ type Server struct {
 	cache     *cache // nil if disabled
 	log       *slog.Logger
 	access    access
-	screener  dnsscreen.Screener                          // may be nil
+	screener  screen.Screener                             // may be nil
 	tenant    func(netip.Addr) (network, workload string) // may be nil
 	waiting   *quota                                      // limits the queries that wait for upstreams
 	early     *quota                                      // limits the queries that wait for the zone

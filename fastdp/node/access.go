@@ -14,7 +14,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/rules"
 	"github.com/overweave/overweave/fastdp/node/internal/settings"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
-	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 )
 
 // Decide returns the verdict of the access rules of this host's workloads on a new connection. Each

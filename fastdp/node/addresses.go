@@ -13,8 +13,8 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/movable"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
-	"github.com/overweave/overweave/internal/compose/nodeext"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
 )

@@ -9,8 +9,8 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/internal/hostaddr"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/base/backoff"
-	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/ipam"
 )
 

@@ -26,11 +26,11 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/settings"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/targets"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/base/fdstore"
 	"github.com/overweave/overweave/internal/base/group"
 	"github.com/overweave/overweave/internal/compose"
-	"github.com/overweave/overweave/internal/compose/nodeext"
-	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/host/quota"
 	"github.com/overweave/overweave/mesh"
 )

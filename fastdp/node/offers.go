@@ -6,9 +6,9 @@ import (
 
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/compose/nodeext"
-	"github.com/overweave/overweave/internal/compose/overlayip"
 )
 
 // This file explains what the host offers to the named networks in which it is not exposed. Package firewall enforces that.

@@ -8,10 +8,10 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/conflicts"
 	"github.com/overweave/overweave/fastdp/node/internal/services"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/diagnose"
-	"github.com/overweave/overweave/internal/compose/nodeext"
-	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/host/firewall"
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/hostaddr"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
-	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 )
 
 // Reset removes the kernel state of a stopped node from this host: the interfaces of its workloads,

@@ -10,8 +10,8 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/internal/movable"
 	"github.com/overweave/overweave/fastdp/node/internal/routing"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/compose/overlayip"
 )
 
 // Unrestrict makes the host a router, if exit is zero: any machine that sends packets via the host then reaches the

@@ -6,10 +6,10 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/fastdp/node/internal/extras"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/diagnose"
-	"github.com/overweave/overweave/internal/compose/nodeext"
-	"github.com/overweave/overweave/internal/compose/overlayip"
 )
 
 // undeclaredAddresses returns a problem for each container that has taken an address of the range.

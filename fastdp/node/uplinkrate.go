@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/internal/format/bitrate"
 	"github.com/overweave/overweave/sleeve"
 )

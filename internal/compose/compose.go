@@ -17,7 +17,6 @@ import (
 	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/internal/compose/distance"
 	"github.com/overweave/overweave/internal/link/optional"
-	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
@@ -25,6 +24,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/tcp"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/presence"
 	"github.com/overweave/overweave/sleeve"
 	"github.com/overweave/overweave/sleeve/portmap"
 )

@@ -5,10 +5,10 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/base/backoff"
-	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/internal/link/retained"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/presence"
 )
 
 // buildPresence connects the tracker to its evidence: the switch's tables of paths and the mesh's members. The

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/base/chans"
-	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/presence"
 	"github.com/overweave/overweave/mesh/rpc"
 )
 

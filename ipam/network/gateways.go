@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/base/chans"
-	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/presence"
 )
 
 const (

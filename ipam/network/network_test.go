@@ -16,12 +16,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/dns"
-	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/gossip/gossiptest"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/presence"
 )
 
 var prefix = netip.MustParsePrefix

@@ -8,9 +8,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/presence"
 )
 
 // evidenceFor has evidence that leads to each state.

@@ -13,11 +13,11 @@ import (
 
 	"github.com/overweave/overweave/internal/base/lifecycle"
 	"github.com/overweave/overweave/internal/link/optional"
-	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/internal/inspect"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/presence"
 	"github.com/overweave/overweave/mesh/rpc"
 )
 

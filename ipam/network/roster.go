@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/base/chans"
-	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/internal/inspect"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/presence"
 )
 
 const (

@@ -8,10 +8,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/internal/link/optional"
-	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/gossip/gossiptest"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/presence"
 )
 
 func TestWhichWritesCanWait(t *testing.T) {

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/presence"
 )
 
 // Backend is an address that accepts the connections of a service.

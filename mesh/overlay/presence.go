@@ -2,9 +2,9 @@ package overlay
 
 import (
 	"github.com/overweave/overweave/internal/link/paths"
-	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/internal/link/retained"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/presence"
 )
 
 type (

@@ -14,11 +14,11 @@ import (
 	"github.com/overweave/overweave/internal/base/lifecycle"
 	"github.com/overweave/overweave/internal/link/floodsplit"
 	"github.com/overweave/overweave/internal/link/optional"
-	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/mesh/overlay/internal/fdb"
 	"github.com/overweave/overweave/mesh/overlay/internal/multicast"
 	"github.com/overweave/overweave/mesh/overlay/internal/neighbour"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/presence"
 )
 
 const expireInterval = time.Minute

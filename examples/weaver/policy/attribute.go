@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 
-	"github.com/overweave/overweave/internal/engine/acl"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 )
 
 // attribute is a property of the pods at the other end of a connection on which a rule depends: that a peer of the rule matches

@@ -4,7 +4,7 @@ import (
 	"math"
 	"net/netip"
 
-	"github.com/overweave/overweave/internal/engine/acl"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 )
 
 // Block allows traffic to or from an inclusive range of addresses.

@@ -7,7 +7,7 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/overweave/overweave/internal/engine/acl"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 )
 
 // Compiler compiles a [State] into the rules for this host's endpoints. It works incrementally:

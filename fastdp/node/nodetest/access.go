@@ -11,11 +11,11 @@ import (
 
 	"github.com/miekg/dns"
 
+	"github.com/overweave/overweave/dns/screen"
 	"github.com/overweave/overweave/fastdp/allow"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
-	"github.com/overweave/overweave/internal/engine/acl"
-	"github.com/overweave/overweave/internal/engine/dnsscreen"
 	"github.com/overweave/overweave/internal/host/gate"
 )
 
@@ -102,16 +102,16 @@ func (n *Network) outsideName(name string) (record outsideName, known bool) {
 }
 
 // resolveOutside answers a client's query for a full outside name.
-func resolveOutside(screener dnsscreen.Screener, client netip.Addr, name string, record outsideName) []netip.Addr {
+func resolveOutside(screener screen.Screener, client netip.Addr, name string, record outsideName) []netip.Addr {
 	var wire [256]byte
 	if _, err := dns.PackDomainName(name, wire[:], 0, nil, false); err != nil {
 		return nil // no client could send this query
 	}
 	text, _, _ := dns.UnpackDomainName(wire[:], 0) // it escapes the name as a real server does
-	verdict := screener.Screen(dnsscreen.Query{Client: client, Name: name, Text: text})
-	var records []dnsscreen.Record
+	verdict := screener.Screen(screen.Query{Client: client, Name: name, Text: text})
+	var records []screen.Record
 	for _, addr := range record.addrs {
-		records = append(records, dnsscreen.Record{Name: name, Addr: addr, TTL: record.ttl})
+		records = append(records, screen.Record{Name: name, Addr: addr, TTL: record.ttl})
 	}
 	if verdict.Denied || verdict.Learn != nil && verdict.Learn(records) != nil {
 		return nil

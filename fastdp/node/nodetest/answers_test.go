@@ -14,10 +14,10 @@ import (
 	"github.com/miekg/dns"
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/dns/screen"
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/nodetest"
-	"github.com/overweave/overweave/internal/engine/dnsscreen"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
@@ -81,12 +81,12 @@ func (s *sandbox) reaches(to netip.Addr, port uint16) bool {
 	return !s.hosts.Decide(s.connection(to, port)).Denied
 }
 
-func (s *sandbox) screen(name string) dnsscreen.Verdict {
-	return s.hosts.Host("a").Screener().Screen(dnsscreen.Query{Client: s.Addresses[0].Addr(), Name: name, Text: name})
+func (s *sandbox) screen(name string) screen.Verdict {
+	return s.hosts.Host("a").Screener().Screen(screen.Query{Client: s.Addresses[0].Addr(), Name: name, Text: name})
 }
 
 // receive returns an upstream's response as the sandbox gets it.
-func (s *sandbox) receive(v dnsscreen.Verdict, response *dns.Msg) *dns.Msg {
+func (s *sandbox) receive(v screen.Verdict, response *dns.Msg) *dns.Msg {
 	raw, err := response.Pack()
 	require.NoError(s, err)
 	raw, err = v.Apply(raw, response.Question[0].Name, dns.MaxMsgSize)

@@ -13,7 +13,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/backup"
 	"github.com/overweave/overweave/fastdp/node/nodetest"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 )
 
 // TestApplyRefusesLimitsFirst covers the limits that a file exceeds whatever the cluster has.

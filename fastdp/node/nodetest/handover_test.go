@@ -16,8 +16,8 @@ import (
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/fastdp/node/nodetest"
-	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/host/gate"
 )
 

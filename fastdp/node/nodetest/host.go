@@ -14,11 +14,11 @@ import (
 	"sync"
 
 	"github.com/overweave/overweave/dns/dnsserver"
+	"github.com/overweave/overweave/dns/screen"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/internal/base/dnsalias"
-	"github.com/overweave/overweave/internal/engine/dnsscreen"
 )
 
 // A Host is a simulated Linux machine that runs one node at a time. It is safe for concurrent use.
@@ -32,7 +32,7 @@ type Host struct {
 	node     *node.Node                             // of the latest Join
 	runsOn   *machine.Machine                       // likewise
 	zoneOf   func(client netip.Addr) dnsserver.Zone // nil without DNS
-	screener dnsscreen.Screener
+	screener screen.Screener
 }
 
 func newHost(n *Network, name string, number int) *Host {
@@ -70,10 +70,10 @@ func (h *Host) Join(ctx context.Context, c node.Config) (*node.Node, error) {
 		*settings = *s
 	}
 	var zoneOf func(netip.Addr) dnsserver.Zone
-	var screener dnsscreen.Screener
+	var screener screen.Screener
 	m := h.machine()
 	m.Kernel = nodeKernel{h.kernel, settings}
-	m.ServeDNS = func(f func(netip.Addr) dnsserver.Zone, s dnsscreen.Screener) { zoneOf, screener = f, s }
+	m.ServeDNS = func(f func(netip.Addr) dnsserver.Zone, s screen.Screener) { zoneOf, screener = f, s }
 	machine.Use(&c, m)
 	n, err := node.Join(ctx, c)
 	if err == nil {

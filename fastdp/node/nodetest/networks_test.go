@@ -12,9 +12,9 @@ import (
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/fastdp/node/nodetest"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/ipam/network"
 )
 

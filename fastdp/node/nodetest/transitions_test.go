@@ -23,9 +23,9 @@ import (
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/backup"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/fastdp/node/nodetest"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/ipam/network"
 )

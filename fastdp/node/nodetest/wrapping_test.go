@@ -5,16 +5,16 @@ import (
 	"net/netip"
 
 	"github.com/overweave/overweave/dns/dnsserver"
+	"github.com/overweave/overweave/dns/screen"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
-	"github.com/overweave/overweave/internal/engine/dnsscreen"
 )
 
 // JoinWrapped is like Join, but the node uses the kernel that wrap returns. The caller closes the node.
 func (h *Host) JoinWrapped(ctx context.Context, c node.Config, wrap func(machine.Kernel) machine.Kernel) (*node.Node, error) {
 	m := h.machine()
 	m.Kernel = wrap(m.Kernel)
-	m.ServeDNS = func(func(netip.Addr) dnsserver.Zone, dnsscreen.Screener) {}
+	m.ServeDNS = func(func(netip.Addr) dnsserver.Zone, screen.Screener) {}
 
 	c.Dir = h.dir(c)
 	machine.Use(&c, m)

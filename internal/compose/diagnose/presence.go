@@ -1,6 +1,6 @@
 package diagnose
 
-import "github.com/overweave/overweave/internal/link/presence"
+import "github.com/overweave/overweave/mesh/presence"
 
 // The words for a peer's presence in reports, in metrics and on the map.
 const (

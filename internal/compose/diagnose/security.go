@@ -6,8 +6,8 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/mesh"
 )
 

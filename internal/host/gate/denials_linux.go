@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/overweave/overweave/internal/engine/acl"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/host/nftacl"
 )
 

@@ -5,7 +5,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/engine/acl"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/host/nftacl"
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/internal/kernel/nft"

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/engine/acl"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/host/bridgenf"
 	"github.com/overweave/overweave/internal/host/nftacl"
 	"github.com/overweave/overweave/internal/host/ruleset"

@@ -8,7 +8,7 @@ import (
 	"net"
 	"net/netip"
 
-	"github.com/overweave/overweave/internal/engine/acl"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/kernel/repair"
 )
 

@@ -6,7 +6,7 @@ import (
 	"github.com/google/nftables"
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/internal/engine/acl"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/kernel/nft"
 	"github.com/overweave/overweave/internal/kernel/tchook"
 )

@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/internal/engine/acl"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 )
 
 // A Kind names a source of lists. A Keeper has at most one source of each kind.

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/internal/engine/acl"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/kernel/nlmsg"
 	"github.com/overweave/overweave/internal/kernel/prereq"
 )

@@ -16,7 +16,7 @@ import (
 
 	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/examples/weaver/internal/listeners"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/host/dnshold"
 	"github.com/overweave/overweave/internal/kernel/device"
 )

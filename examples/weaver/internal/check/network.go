@@ -18,8 +18,8 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/probe"
 	"github.com/overweave/overweave/examples/weaver/internal/stall"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/base/srvname"
-	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/format/hosttarget"
 	"github.com/overweave/overweave/mesh"
 )

@@ -14,7 +14,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/match"
 	"github.com/overweave/overweave/examples/weaver/internal/status"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/ipam/network"
 )
 

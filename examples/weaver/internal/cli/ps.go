@@ -20,7 +20,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/examples/weaver/internal/match"
 	"github.com/overweave/overweave/examples/weaver/internal/weave"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/kernel/device"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/feature/weavenet"
 	"github.com/overweave/overweave/examples/weaver/internal/protection"
-	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/mesh"
 )
 

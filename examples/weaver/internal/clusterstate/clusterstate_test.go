@@ -11,7 +11,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/addon"
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
-	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/internal/solo"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"

@@ -16,7 +16,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/format/atomicfile"
 	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/internal/format/textfile"

@@ -2,7 +2,7 @@ package confine
 
 import (
 	"github.com/overweave/overweave/fastdp/node"
-	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 )
 
 // Daemon is the part of core.Daemon that this package uses.

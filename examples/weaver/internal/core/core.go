@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/internal/base/group"
-	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/mesh"
 )
 

@@ -12,8 +12,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/listeners"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node"
-	"github.com/overweave/overweave/internal/compose/nodeext"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 )
 
 // Plan describes what a daemon would use on this host.

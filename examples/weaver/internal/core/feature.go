@@ -15,8 +15,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/internal/base/fdstore"
-	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/mesh/peer"
 )
 

@@ -3,7 +3,7 @@ package core
 import (
 	"os"
 
-	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 )
 
 // FileNames are the names of the node's files below --db-prefix. Features may add their own files.

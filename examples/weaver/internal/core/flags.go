@@ -16,7 +16,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/protection"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/fastdp/hostnet"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"

@@ -8,7 +8,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 )
 
 // minMTU6 is the smallest MTU of a link that carries IPv6.

@@ -10,8 +10,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/fastdp/shortcut"
-	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
 )

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 )
 
 const keyAnonymous = "anonymous"

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/ipam"
 )
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node"
-	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 )
 
 // Reset removes the devices and rules of stopped daemons from this host; see [node.Reset]. It uses only Bridge, Port,

@@ -10,8 +10,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/base/fdstore"
-	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/kernel/conntrack"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 )

@@ -10,8 +10,8 @@ import (
 
 	"github.com/miekg/dns"
 
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/base/dnsalias"
-	"github.com/overweave/overweave/internal/compose/overlayip"
 )
 
 // A Query is a DNS query that a relay has intercepted.

@@ -9,7 +9,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/kernel/conntrack"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 	"github.com/overweave/overweave/internal/kernel/nft"

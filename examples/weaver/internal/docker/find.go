@@ -14,7 +14,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/accesslabel"
 	"github.com/overweave/overweave/examples/weaver/internal/container"
-	"github.com/overweave/overweave/internal/engine/acl"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 )
 
 // Engine finds the containers of a Docker engine.

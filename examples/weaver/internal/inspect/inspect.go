@@ -12,7 +12,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/match"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/ipam/network"
 )

@@ -13,8 +13,8 @@ import (
 
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/base/dnsalias"
-	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 

@@ -19,8 +19,8 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/backupfile"
 	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/fastdp/node/nodetest"
-	"github.com/overweave/overweave/internal/compose/nodeext"
 )
 
 var update = flag.Bool("update", false, "write the descriptions that are missing in testdata")

@@ -20,7 +20,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/weave"
-	"github.com/overweave/overweave/internal/engine/acl"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 )
 
 // detachTimeout limits how long an unresponsive daemon delays a container that is stopping.

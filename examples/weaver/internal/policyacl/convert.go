@@ -5,7 +5,7 @@ package policyacl
 import (
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/internal/engine/acl"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 )
 
 // Update returns an update in the engine's terms.

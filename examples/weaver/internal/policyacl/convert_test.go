@@ -9,7 +9,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/internal/engine/acl"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 )
 
 var first, last = netip.MustParseAddr("10.32.0.1"), netip.MustParseAddr("10.32.0.9")

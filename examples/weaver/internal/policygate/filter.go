@@ -9,7 +9,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/policyacl"
 	"github.com/overweave/overweave/examples/weaver/policy"
-	"github.com/overweave/overweave/internal/engine/acl"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/host/gate"
 )
 

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/mesh/peer"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/fastdp/balancer"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/kernel/prereq"
 	"github.com/overweave/overweave/internal/packet/netmac"

@@ -19,7 +19,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/daemonrpc"
 	"github.com/overweave/overweave/examples/weaver/internal/stall"
 	"github.com/overweave/overweave/fastdp/hostnet"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/rpc"

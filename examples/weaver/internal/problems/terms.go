@@ -1,6 +1,6 @@
 package problems
 
-import "github.com/overweave/overweave/internal/compose/nodeext"
+import "github.com/overweave/overweave/fastdp/node/nodeext"
 
 // Terms makes the node's errors and remedies name the daemon's flags and commands.
 var Terms = nodeext.Terms{

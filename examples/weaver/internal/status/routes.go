@@ -8,8 +8,8 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/ipam/network"
 )
 

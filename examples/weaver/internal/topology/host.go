@@ -15,7 +15,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/paths"
 	"github.com/overweave/overweave/examples/weaver/internal/status"
 	"github.com/overweave/overweave/examples/weaver/internal/traffic"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"

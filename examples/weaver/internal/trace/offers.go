@@ -3,7 +3,7 @@ package trace
 import (
 	"strings"
 
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 )
 
 // explainOffers adds a point, and returns true, if the packet is for a port that this host does not offer to the

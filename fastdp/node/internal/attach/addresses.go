@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
-	"github.com/overweave/overweave/internal/compose/nodeext"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/host/dhcp"
 	"github.com/overweave/overweave/internal/packet/netmac"
 	"github.com/overweave/overweave/ipam"

@@ -7,11 +7,11 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/internal/base/backoff"
-	"github.com/overweave/overweave/internal/compose/nodeext"
-	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 	"github.com/overweave/overweave/ipam/network"
 )

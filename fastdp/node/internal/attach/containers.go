@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
-	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 )
 
 // Users implements [nodeext.Containers], as do the other exported methods in this file.

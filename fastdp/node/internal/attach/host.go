@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/ipam/network"
 )

@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/diagnose"
-	"github.com/overweave/overweave/internal/compose/nodeext"
 )
 
 // Problems returns the problems of the given workloads, and of the guests that have left.

@@ -20,7 +20,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/services"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
-	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/internal/host/wiring"
 	"github.com/overweave/overweave/internal/kernel/device"

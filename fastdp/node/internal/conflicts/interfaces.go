@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/mesh/overlay"
 )

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/backup"
-	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
 )

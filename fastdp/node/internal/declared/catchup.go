@@ -9,8 +9,8 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/backup"
 	"github.com/overweave/overweave/fastdp/node/internal/movable"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/internal/base/backoff"
-	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )

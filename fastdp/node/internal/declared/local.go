@@ -12,7 +12,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/routing"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/host/dhcp"
 	"github.com/overweave/overweave/internal/packet/netmac"
 )

@@ -11,7 +11,7 @@ import (
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/fastdp/node/backup"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 )
 
 // applyNames adds the missing names of a part in one batch, which is on the disk when it returns.

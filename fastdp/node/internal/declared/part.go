@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/fastdp/node/backup"
-	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/mesh/peer"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/node/backup"
-	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 )
 
 // fitIPv6 returns the backup for this cluster's IPv6 range. A range that is derived from the ring

@@ -13,7 +13,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/backup"
 	"github.com/overweave/overweave/fastdp/node/internal/hostaddr"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/base/backoff"
-	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/ipam"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/fastdp/node/backup"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 )
 
 // Declared returns the addresses that clients have added, for a backup.

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/mesh"
 )

@@ -12,12 +12,12 @@ import (
 	"sync"
 	"time"
 
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/settings"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/base/chans"
-	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/mesh"
 )
 

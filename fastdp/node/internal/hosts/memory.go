@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
-	"github.com/overweave/overweave/internal/engine/acl"
 )
 
 const (

@@ -14,14 +14,14 @@ import (
 	"sync/atomic"
 
 	"github.com/overweave/overweave/dns/dnsserver"
+	"github.com/overweave/overweave/dns/screen"
 	"github.com/overweave/overweave/fastdp"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/internal/nsrules"
 	"github.com/overweave/overweave/fastdp/ipsec"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/simulated"
-	"github.com/overweave/overweave/internal/engine/acl"
-	"github.com/overweave/overweave/internal/engine/dnsscreen"
 	"github.com/overweave/overweave/internal/host/dhcp"
 	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/host/gate"
@@ -108,7 +108,7 @@ type Machine struct {
 	NoNFTables error
 	// ServeDNS, if not nil, replaces the DNS server and its sockets. It receives the zone of each client, and the
 	// judge of the queries for outside names.
-	ServeDNS func(zoneOf func(client netip.Addr) dnsserver.Zone, screener dnsscreen.Screener)
+	ServeDNS func(zoneOf func(client netip.Addr) dnsserver.Zone, screener screen.Screener)
 	// Crashing is set while a simulated machine kills its node, which then does not announce its stop.
 	Crashing atomic.Bool
 	// BeforeStep, if not nil, is called before each step of a change to a workload that may be undone. An error

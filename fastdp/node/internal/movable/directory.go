@@ -16,8 +16,8 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/base/chans"
-	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/format/boltfile"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh/gossip"

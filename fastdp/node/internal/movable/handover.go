@@ -12,7 +12,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/rules"
 	"github.com/overweave/overweave/fastdp/node/internal/rules/answers"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/mesh/peer"
 )
 

@@ -9,8 +9,8 @@ import (
 	"sync"
 
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
-	"github.com/overweave/overweave/internal/compose/nodeext"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/rpc"
 )

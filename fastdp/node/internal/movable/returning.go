@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/base/backoff"
-	"github.com/overweave/overweave/internal/compose/nodeext"
 )
 
 // While a host is away for a long time, an operator may force its movable workloads to other hosts. A

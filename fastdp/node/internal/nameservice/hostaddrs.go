@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 )
 
 const (

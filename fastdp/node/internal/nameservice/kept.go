@@ -7,8 +7,8 @@ import (
 	"sync"
 
 	"github.com/overweave/overweave/dns/dnsserver"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/base/fdstore"
-	"github.com/overweave/overweave/internal/compose/overlayip"
 )
 
 const (

@@ -15,10 +15,10 @@ import (
 	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/base/chans"
-	"github.com/overweave/overweave/internal/compose/nodeext"
-	"github.com/overweave/overweave/internal/compose/overlayip"
 )
 
 // bindRetry is the time until an address that could not be bound is tried again. Each attempt reads all devices.

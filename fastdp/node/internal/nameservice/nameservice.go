@@ -14,17 +14,17 @@ import (
 
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/dns/dnsserver"
+	"github.com/overweave/overweave/dns/screen"
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
 	"github.com/overweave/overweave/fastdp/node/internal/hostaddr"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/rules"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/base/fdstore"
 	"github.com/overweave/overweave/internal/compose"
-	"github.com/overweave/overweave/internal/compose/nodeext"
-	"github.com/overweave/overweave/internal/compose/overlayip"
-	"github.com/overweave/overweave/internal/engine/dnsscreen"
 	"github.com/overweave/overweave/internal/host/dnshold"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
@@ -114,11 +114,11 @@ type screeningZone struct {
 	service *Service
 }
 
-// Screen implements dnsscreen.Screener. It applies the access rules of the client.
-func (z screeningZone) Screen(q dnsscreen.Query) dnsscreen.Verdict {
+// Screen implements screen.Screener. It applies the access rules of the client.
+func (z screeningZone) Screen(q screen.Query) screen.Verdict {
 	att, known := z.service.attachments.OfAddress(q.Client)
 	if !known || att.IsHost() {
-		return dnsscreen.Verdict{}
+		return screen.Verdict{}
 	}
 	return z.service.rules.Screen(att, q)
 }

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/dns/dnsserver"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/host/dnshold"
 )
 

@@ -11,8 +11,8 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/rules"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/base/chans"
-	"github.com/overweave/overweave/internal/compose/overlayip"
 )
 
 // Add registers a DNS record on behalf of a client, and stores it so that it survives a restart.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/ipam/network"
 )
 

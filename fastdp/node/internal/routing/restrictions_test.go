@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/fastdp/node/internal/store"
-	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 )
 
 func TestStoredMarks(t *testing.T) {

@@ -6,25 +6,25 @@ import (
 	"slices"
 	"time"
 
+	"github.com/overweave/overweave/dns/screen"
 	"github.com/overweave/overweave/fastdp/allow"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/fastdp/node/internal/rules/answers"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
-	"github.com/overweave/overweave/internal/engine/acl"
-	"github.com/overweave/overweave/internal/engine/dnsscreen"
 )
 
-// Screen implements dnsscreen.Screener for the queries of an attachment.
-func (m *Manager) Screen(att workload.Record, q dnsscreen.Query) dnsscreen.Verdict {
+// Screen implements screen.Screener for the queries of an attachment.
+func (m *Manager) Screen(att workload.Record, q screen.Query) screen.Verdict {
 	h := m.histories.of(att.Port)
 	spare := att.AllowTo != nil && !m.isListed(att, h, q.Name) // the public internet is open without answers
 	if spare && !slices.ContainsFunc(att.AllowTo.Rules, allow.Rule.IsInternet) {
 		m.denyName(att.Port, q)
-		return dnsscreen.Verdict{Denied: true}
+		return screen.Verdict{Denied: true}
 	}
 	port := att.Port
-	return dnsscreen.Verdict{
+	return screen.Verdict{
 		Restricted: att.AllowTo != nil || h.isRestricted(), // a first list takes effect before it is in the record
-		Learn:      func(records []dnsscreen.Record) error { return m.learn(port, h, records, spare) },
+		Learn:      func(records []screen.Record) error { return m.learn(port, h, records, spare) },
 	}
 }
 
@@ -42,14 +42,14 @@ func (m *Manager) isListed(att workload.Record, h *history, query string) bool {
 
 // learn adds the records of a response to the history of a port. If the workload has an allow-to list, learn returns
 // when the kernel allows the addresses. That list may be newer than the query. See answers.Record for spare.
-func (m *Manager) learn(port string, h *history, records []dnsscreen.Record, spare bool) error {
+func (m *Manager) learn(port string, h *history, records []screen.Record, spare bool) error {
 	records = records[:min(len(records), answers.MaxWithAliases)]
 	if m.learnUnrestricted(h, records) {
 		return nil
 	}
 
-	var protected []dnsscreen.Record
-	records = slices.DeleteFunc(records, func(r dnsscreen.Record) bool {
+	var protected []screen.Record
+	records = slices.DeleteFunc(records, func(r screen.Record) bool {
 		if !r.Addr.IsValid() || !m.isProtected(r.Addr) {
 			return false
 		}
@@ -87,7 +87,7 @@ func (m *Manager) learn(port string, h *history, records []dnsscreen.Record, spa
 }
 
 // learnUnrestricted is like learn, but does nothing and returns false if the workload has an allow-to list.
-func (m *Manager) learnUnrestricted(h *history, records []dnsscreen.Record) bool {
+func (m *Manager) learnUnrestricted(h *history, records []screen.Record) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if !h.restricted {
@@ -98,7 +98,7 @@ func (m *Manager) learnUnrestricted(h *history, records []dnsscreen.Record) bool
 
 // remember adds records to a history whose lock the caller holds. It calls changed for each record that has become
 // valid or has been evicted.
-func (m *Manager) remember(h *history, records []dnsscreen.Record, spare bool, changed func(answers.Key)) {
+func (m *Manager) remember(h *history, records []screen.Record, spare bool, changed func(answers.Key)) {
 	h.parked = false
 
 	now := time.Now()
@@ -117,8 +117,8 @@ func (m *Manager) remember(h *history, records []dnsscreen.Record, spare bool, c
 	}
 }
 
-func (m *Manager) expiryOf(r dnsscreen.Record, now time.Time) time.Time {
-	return now.Add(max(min(r.TTL, dnsscreen.MaxTTL), m.cfg.MinAnswerLifetime))
+func (m *Manager) expiryOf(r screen.Record, now time.Time) time.Time {
+	return now.Add(max(min(r.TTL, screen.MaxTTL), m.cfg.MinAnswerLifetime))
 }
 
 // adoptHistory connects a workload, which may be nil, to the history of its port. The caller holds mu.

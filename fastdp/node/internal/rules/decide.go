@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/internal/engine/acl"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/host/gate"
 )
 

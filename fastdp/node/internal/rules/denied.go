@@ -11,10 +11,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/overweave/overweave/dns/screen"
 	"github.com/overweave/overweave/fastdp/allow"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/base/ratelimit"
-	"github.com/overweave/overweave/internal/engine/acl"
-	"github.com/overweave/overweave/internal/engine/dnsscreen"
 )
 
 const (
@@ -34,7 +34,7 @@ type deniedNames struct {
 }
 
 type deniedQuery struct {
-	dnsscreen.Query
+	screen.Query
 	port string
 }
 
@@ -46,7 +46,7 @@ func newDeniedNames() *deniedNames {
 }
 
 // denyName reports a query that the allow-to list of the workload at a port has denied. It does not block.
-func (m *Manager) denyName(port string, q dnsscreen.Query) {
+func (m *Manager) denyName(port string, q screen.Query) {
 	d := m.deniedNames
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 
 	"github.com/overweave/overweave/fastdp/allow"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/base/chans"
-	"github.com/overweave/overweave/internal/engine/acl"
 )
 
 // internet holds the current meaning of the peer [allow.Internet]. All lists share that peer as

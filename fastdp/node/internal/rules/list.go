@@ -9,9 +9,9 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/fastdp/allow"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
-	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/ipam/network"
 )
 

@@ -13,14 +13,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/dns/screen"
 	"github.com/overweave/overweave/fastdp/allow"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/rules/answers"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
-	"github.com/overweave/overweave/internal/compose/nodeext"
-	"github.com/overweave/overweave/internal/engine/acl"
-	"github.com/overweave/overweave/internal/engine/dnsscreen"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/internal/host/gate"
 )
 
@@ -140,11 +140,11 @@ func (r *rig) allowTo(text string) {
 
 // resolve gives the workload addresses for api.example.
 func (r *rig) resolve(ttl time.Duration, addrs ...netip.Addr) error {
-	var records []dnsscreen.Record
+	var records []screen.Record
 	for _, addr := range addrs {
-		records = append(records, dnsscreen.Record{Name: "api.example.", Addr: addr, TTL: ttl})
+		records = append(records, screen.Record{Name: "api.example.", Addr: addr, TTL: ttl})
 	}
-	return r.Screen(r.job, dnsscreen.Query{Name: "api.example."}).Learn(records)
+	return r.Screen(r.job, screen.Query{Name: "api.example."}).Learn(records)
 }
 
 // opened returns the addresses that answers have opened in the kernel.
@@ -166,10 +166,10 @@ func TestAnswerIsOpenFromResponseUntilExpiry(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		r.allowTo("api.example")
 
-		require.NoError(t, r.resolve(10*dnsscreen.MaxTTL, outside))
+		require.NoError(t, r.resolve(10*screen.MaxTTL, outside))
 		require.Equal(t, []netip.Addr{outside}, r.opened())
 
-		time.Sleep(dnsscreen.MaxTTL + time.Minute)
+		time.Sleep(screen.MaxTTL + time.Minute)
 		require.Empty(t, r.opened())
 
 		r.fake.failure = syscall.ENOMEM
@@ -227,7 +227,7 @@ func TestNoAnswerOpensProtectedAddress(t *testing.T) {
 		require.NoError(t, r.resolve(time.Hour, inside, outside))
 		r.allowTo("api.example")
 		require.Equal(t, []netip.Addr{outside}, r.opened())
-		require.True(t, r.Screen(unrestricted, dnsscreen.Query{Name: "api.example."}).Restricted, "the record lags behind")
+		require.True(t, r.Screen(unrestricted, screen.Query{Name: "api.example."}).Restricted, "the record lags behind")
 	})
 }
 

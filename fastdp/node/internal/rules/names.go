@@ -8,9 +8,9 @@ import (
 	"sync"
 
 	"github.com/overweave/overweave/dns"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/base/chans"
-	"github.com/overweave/overweave/internal/engine/acl"
-	"github.com/overweave/overweave/internal/engine/dnsstale"
+	"github.com/overweave/overweave/internal/base/dnsstale"
 	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/mesh/peer"
 )

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/base/chans"
-	"github.com/overweave/overweave/internal/engine/acl"
 )
 
 // metadataServices6 are the IPv6 addresses at which Amazon EC2 and Google Compute Engine give a host its credentials. Their

@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/allow"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/internal/compose/diagnose"
-	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/internal/kernel/device"
 )

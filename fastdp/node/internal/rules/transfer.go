@@ -4,13 +4,13 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/overweave/overweave/dns/screen"
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/node/internal/rules/answers"
-	"github.com/overweave/overweave/internal/engine/dnsscreen"
 	"github.com/overweave/overweave/internal/host/gate"
 )
 
-// An Answer is a [dnsscreen.Record] that a workload may have cached. Hosts exchange it as JSON when the workload moves.
+// An Answer is a [screen.Record] that a workload may have cached. Hosts exchange it as JSON when the workload moves.
 type Answer struct {
 	Name    string        `json:"name"`
 	Addr    netip.Addr    `json:"addr,omitzero"`
@@ -43,10 +43,10 @@ func (a Answers) Valid() (list []Answer) {
 
 // AdoptAnswers treats answers as if this host's resolver had given them to the workload at a port.
 func (m *Manager) AdoptAnswers(port string, list []Answer) error {
-	var records []dnsscreen.Record
+	var records []screen.Record
 	for _, a := range list {
 		if a.Name != "" && a.Addr.IsValid() == (a.Target == "") {
-			records = append(records, dnsscreen.Record(a))
+			records = append(records, screen.Record(a))
 		}
 	}
 	if len(records) == 0 {

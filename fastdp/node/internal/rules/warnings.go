@@ -4,9 +4,9 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/diagnose"
-	"github.com/overweave/overweave/internal/engine/acl"
 )
 
 // logWarnings logs the warnings about the lists that a workload has just got. Either state may be nil.

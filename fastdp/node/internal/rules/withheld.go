@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/internal/engine/acl"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 )
 
 // maxWithheld limits the withheld addresses that a history remembers. Whoever controls an allowed

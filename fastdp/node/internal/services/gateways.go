@@ -9,8 +9,8 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
-	"github.com/overweave/overweave/internal/compose/nodeext"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 )
 
 // HostAddrs provides the host's own addresses in the default network.

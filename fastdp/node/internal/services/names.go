@@ -11,8 +11,8 @@ import (
 
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh/peer"
 )

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
 )

@@ -10,7 +10,7 @@ import (
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/node/internal/movable"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
-	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 )
 
 // listVersions are the versions of a guest's inbound and outbound lists. A missing list has version 0.

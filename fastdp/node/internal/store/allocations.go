@@ -5,7 +5,7 @@ import (
 	"io/fs"
 	"os"
 
-	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/ipam"
 )
 

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/internal/format/atomicfile"
 	"github.com/overweave/overweave/internal/format/boltfile"
 	"github.com/overweave/overweave/ipam"

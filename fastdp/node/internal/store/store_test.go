@@ -8,7 +8,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
-	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 )
 
 // TestAttachmentOfOldFile loads an attachment stored by a version without several interfaces and routes.

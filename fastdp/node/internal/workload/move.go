@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 )
 
 // A Source is a kept workload as the cluster's record or a backup describes it.

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 )
 
 // Package node documents these errors.

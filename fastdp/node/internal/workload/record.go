@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/internal/compose/nodeext"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 

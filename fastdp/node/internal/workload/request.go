@@ -3,7 +3,7 @@ package workload
 import (
 	"net/netip"
 
-	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 )
 
 // A Request is a node.Request with valid and canonical values. A zero field of Identity or Device

@@ -2,8 +2,8 @@ package table
 
 import (
 	"github.com/overweave/overweave/internal/link/paths"
-	"github.com/overweave/overweave/internal/link/presence"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/presence"
 )
 
 // Detached reports whether the direct path of the session works, and no path over connections does.

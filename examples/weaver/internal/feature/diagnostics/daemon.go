@@ -9,8 +9,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/fastdp/shortcut"
-	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 

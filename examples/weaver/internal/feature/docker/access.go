@@ -19,9 +19,9 @@ import (
 	engine "github.com/overweave/overweave/examples/weaver/internal/docker"
 	"github.com/overweave/overweave/examples/weaver/internal/docker/plugin"
 	"github.com/overweave/overweave/fastdp/allow"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/base/backoff"
-	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/confine"
 	"github.com/overweave/overweave/examples/weaver/internal/docker/plugin"
 	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 

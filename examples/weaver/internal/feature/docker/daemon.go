@@ -12,8 +12,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/dnsrelay"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node"
-	"github.com/overweave/overweave/internal/compose/nodeext"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/ipam"
 	named "github.com/overweave/overweave/ipam/network"
 )

@@ -21,9 +21,9 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/base/group"
-	"github.com/overweave/overweave/internal/compose/overlayip"
 )
 
 // engineTime limits how long grace periods wait for Docker. After a restart, Docker answers requests

@@ -20,7 +20,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/docker/wait"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/weavenet"
 	"github.com/overweave/overweave/fastdp/node"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/ipam"
 )

@@ -13,9 +13,9 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/confine"
 	"github.com/overweave/overweave/examples/weaver/internal/dnsrelay"
 	engine "github.com/overweave/overweave/examples/weaver/internal/docker"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/base/fdstore"
-	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 

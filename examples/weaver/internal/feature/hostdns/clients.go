@@ -6,8 +6,8 @@ import (
 	"regexp"
 
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/format/textfile"
 )
 

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 )
 
 // A link holds the settings that systemd-resolved should have for one interface.

@@ -7,7 +7,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/ipam"
 )
 

@@ -15,7 +15,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/dnsrelay"
 	"github.com/overweave/overweave/fastdp/node"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 	"github.com/overweave/overweave/internal/kernel/nft"
 )

@@ -10,7 +10,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/overweave/overweave/examples/weaver/internal/dnsrelay"
-	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 )
 
 // rules select the servers that get the queries of a container.

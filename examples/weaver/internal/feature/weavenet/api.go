@@ -14,7 +14,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
 	"github.com/overweave/overweave/examples/weaver/internal/weaveapi"
-	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 )
 
 // withAPI adds Weave Net's API to the control socket, unless other hosts can reach addr. The two

@@ -11,7 +11,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/fastdp/hostnet"
-	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/internal/format/atomicfile"
 	"github.com/overweave/overweave/mesh"
 )

@@ -20,7 +20,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/probe"
 	"github.com/overweave/overweave/examples/weaver/internal/protection"
 	"github.com/overweave/overweave/fastdp/hostnet"
-	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/internal/kernel/prereq"
 	"github.com/overweave/overweave/mesh"

@@ -1,4 +1,4 @@
-package dnsscreen
+package screen
 
 import (
 	"errors"

@@ -1,6 +1,6 @@
-// Package dnsscreen connects the DNS server to the access rules. A [Screener] decides which outside names a
+// Package screen connects the DNS server to the access rules. A [Screener] decides which outside names a
 // client may resolve, and learns what the client's cache may hold afterwards. The package does no I/O.
-package dnsscreen
+package screen
 
 import (
 	"net/netip"
