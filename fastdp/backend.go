@@ -12,7 +12,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/v2"
 	"github.com/overweave/overweave/internal/base/fdstore"
 	"github.com/overweave/overweave/internal/kernel/prereq"
-	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/odp"
 )
 
@@ -23,7 +23,7 @@ type backend interface {
 	Problem() string
 	Translator() *translate.Translator
 	Keeper() *keeper.Keeper
-	Changed(overlay.Change)
+	Changed(vswitch.Change)
 
 	AddPort(ctx context.Context, device string) error
 	RemovePort(ctx context.Context, device string) error

@@ -11,6 +11,7 @@ import (
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/odp"
 	"github.com/overweave/overweave/odp/odptest"
 )
@@ -24,12 +25,12 @@ func benchNode(b *testing.B) (*odptest.Kernel, *node) {
 		config: func(c *fastdp.Config) { c.ODP, c.Sweep, c.Readers = odp.Config{Dial: k.Dial}, time.Hour, 1 },
 	})
 	require.NoError(b, n.dp.AddPort(b.Context(), "web"))
-	w.peers[other] = &node{name: other, id: 2, fwd: overlay.NewForwarder(other)}
+	w.peers[other] = &node{name: other, id: 2, fwd: vswitch.NewForwarder(other)}
 	w.edges[[2]peer.Name{self, other}] = true
 	w.route()
 	bundle, err := n.sw.Prepare(overlay.Params{
 		Self: self, Remote: other, Local: n.addr, RemoteAddr: netip.MustParseAddrPort("10.0.0.2:6783"), Outbound: true, ConnUID: 7,
-		Features: map[string]string{overlay.FeatureKey: "fastdp"},
+		Features: map[string]string{vswitch.FeatureKey: "fastdp"},
 	}, func(byte, []byte) error { return nil }, func(overlay.Event) {})
 	require.NoError(b, err)
 	bundle.Confirm()

@@ -15,6 +15,7 @@ import (
 	"github.com/overweave/overweave/internal/base/fdstore"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/odp"
 )
 
@@ -41,9 +42,9 @@ const (
 type Config struct {
 	// Self is the name of this peer. Required.
 	Self peer.Name
-	// Forwarder decides where frames go. It must be shared with the [overlay.Switch] that uses the
+	// Forwarder decides where frames go. It must be shared with the [vswitch.Switch] that uses the
 	// datapath's overlays. Required.
-	Forwarder *overlay.Forwarder
+	Forwarder *vswitch.Forwarder
 	// Name is a network device name. Its meaning depends on the back end:
 	//
 	//   - With Open vSwitch (Bridge is empty), it is the name of the kernel datapath and of the
@@ -67,7 +68,7 @@ type Config struct {
 	// Attached devices must not have a larger MTU. Heartbeats of this size verify that the path
 	// carries it.
 	MTU int
-	// UserPort names the device, such as a TAP, that connects the datapath to the [overlay.Switch].
+	// UserPort names the device, such as a TAP, that connects the datapath to the [vswitch.Switch].
 	// It carries local frames for peers that only other overlays reach, and is attached as soon as
 	// it exists. If it is empty, the datapath passes such frames to user space as upcalls.
 	UserPort string
@@ -89,7 +90,7 @@ type Config struct {
 	MaxFlows int
 	// Hold is how long flows to an unreachable peer are kept, so that a restart at either end does
 	// not interrupt traffic. The default is one minute, and a negative value disables it. Revoked
-	// and forgotten peers get no hold time; see [overlay.Forwarder.SetEvicted].
+	// and forgotten peers get no hold time; see [vswitch.Forwarder.SetEvicted].
 	Hold time.Duration
 	// HostExists, if not nil, reports whether an underlay address belongs to a host that is known to
 	// exist, for example from the list of nodes of a cluster. The hold time of such a host does not

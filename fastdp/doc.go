@@ -49,7 +49,7 @@
 // To use this package without a node, pass the overlays of a [Datapath] to a switch:
 //
 //	d, err := fastdp.New(fastdp.Config{Self: name, Forwarder: forwarder, UserPort: "tap0"})
-//	sw, err := overlay.NewSwitch(overlay.SwitchConfig{
+//	sw, err := vswitch.NewSwitch(vswitch.SwitchConfig{
 //		Self: name, Forwarder: forwarder, Port: tap0, Overlays: append(d.Overlays(), udp.Overlays()...), // udp is a sleeve.Overlay
 //	})
 //	go d.Run(ctx)

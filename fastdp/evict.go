@@ -5,6 +5,7 @@ import (
 
 	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // evictProtections removes the held keys of evicted peers. It may block on the kernel.
@@ -19,7 +20,7 @@ func (d *Datapath) evictProtections() {
 // watchEvictions handles the peers that are evicted after their links have closed, until ctx is done.
 func (d *Datapath) watchEvictions(ctx context.Context) {
 	changed := make(chan struct{}, 1)
-	defer d.cfg.Forwarder.Watch(func(c overlay.Change) {
+	defer d.cfg.Forwarder.Watch(func(c vswitch.Change) {
 		if c.Station == (overlay.MAC{}) {
 			chans.Wake(changed)
 		}

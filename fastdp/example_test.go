@@ -5,8 +5,8 @@ import (
 	"fmt"
 
 	"github.com/overweave/overweave/fastdp"
-	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/odp"
 	"github.com/overweave/overweave/odp/odptest"
 )
@@ -15,7 +15,7 @@ import (
 func Example() {
 	self := peer.MustParse("0a:00:00:00:00:01")
 	d, err := fastdp.New(fastdp.Config{
-		Self: self, Forwarder: overlay.NewForwarder(self), ODP: odp.Config{Dial: odptest.New().Dial},
+		Self: self, Forwarder: vswitch.NewForwarder(self), ODP: odp.Config{Dial: odptest.New().Dial},
 	})
 	if err != nil {
 		fmt.Println(err)
@@ -43,7 +43,7 @@ func ExampleProbeBridge() {
 		fmt.Println("forwarding in user space:", err)
 		return
 	}
-	d, err := fastdp.New(fastdp.Config{Self: self, Forwarder: overlay.NewForwarder(self), Bridge: "br0", UserPort: "tap0"})
+	d, err := fastdp.New(fastdp.Config{Self: self, Forwarder: vswitch.NewForwarder(self), Bridge: "br0", UserPort: "tap0"})
 	if err != nil {
 		fmt.Println(err)
 		return

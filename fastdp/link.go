@@ -19,6 +19,7 @@ import (
 	"github.com/overweave/overweave/internal/link/runner"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 const (
@@ -276,7 +277,7 @@ func (l *vxlanLink) Close() {
 		l.d.driver.ReleaseTunnel(l.tunnel.UDP)
 		l.d.removeLink(l)
 		l.d.keeper.LinkChanged()
-		l.d.driver.Changed(overlay.Change{})
+		l.d.driver.Changed(vswitch.Change{})
 		l.unprotect()
 		l.endTrial()
 	})

@@ -7,6 +7,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/link"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 const (
@@ -139,7 +140,7 @@ func (l *vxlanLink) tickProtection(now time.Time) {
 // protect sets up the protection of the tunnel. The link is used once the protection is reported to be ready.
 func (l *vxlanLink) protect(again bool) {
 	if !again {
-		l.d.driver.Changed(overlay.Change{}) // frames from the tunnel are accepted from now on
+		l.d.driver.Changed(vswitch.Change{}) // frames from the tunnel are accepted from now on
 	}
 	p := l.d.cfg.Protector
 	if p == nil {
@@ -248,7 +249,7 @@ func (l *vxlanLink) carryOut(e link.Effect) {
 			l.d.keeper.LinkChanged()
 		}
 		if first && l.UnicastOnly() {
-			l.d.driver.Changed(overlay.Change{}) // the bridge offloads only to established tunnels
+			l.d.driver.Changed(vswitch.Change{}) // the bridge offloads only to established tunnels
 		}
 	case link.ReportLoss:
 		if l.params.ReportLoss != nil {

@@ -19,6 +19,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 func TestMain(m *testing.M) {
@@ -45,9 +46,9 @@ type node struct {
 	name peer.Name
 	id   peer.ShortID
 	addr netip.AddrPort
-	fwd  *overlay.Forwarder
+	fwd  *vswitch.Forwarder
 	dp   *fastdp.Datapath
-	sw   *overlay.Switch
+	sw   *vswitch.Switch
 	stop func()
 }
 
@@ -69,7 +70,7 @@ type nodeSpec struct {
 // join starts a peer. It ends with the test, or by its stop.
 func (w *world) join(t testing.TB, s nodeSpec) *node {
 	t.Helper()
-	n := &node{name: s.name, id: s.id, addr: s.addr, fwd: overlay.NewForwarder(s.name)}
+	n := &node{name: s.name, id: s.id, addr: s.addr, fwd: vswitch.NewForwarder(s.name)}
 	cfg := fastdp.Config{Self: s.name, Forwarder: n.fwd}
 	s.config(&cfg)
 	var err error
@@ -79,7 +80,7 @@ func (w *world) join(t testing.TB, s nodeSpec) *node {
 	if s.second {
 		overlays = n.dp.Overlays()
 	}
-	n.sw, err = overlay.NewSwitch(overlay.SwitchConfig{Self: s.name, Overlays: append(overlays, s.others...), Forwarder: n.fwd, Port: s.port})
+	n.sw, err = vswitch.NewSwitch(vswitch.SwitchConfig{Self: s.name, Overlays: append(overlays, s.others...), Forwarder: n.fwd, Port: s.port})
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
@@ -119,7 +120,7 @@ func (w *world) leave(n *node) {
 type connection struct {
 	w      *world
 	a, b   *node
-	ends   [2]*overlay.Bundle
+	ends   [2]*vswitch.Bundle
 	events chan overlay.Event
 	key    *[32]byte
 
@@ -171,7 +172,7 @@ func (w *world) connectWith(t testing.TB, a, b *node, spec connectSpec) *connect
 		}
 		p := overlay.Params{
 			Self: self.name, Remote: other.name, Local: local, RemoteAddr: remote, Outbound: i == 0, ConnUID: uid, Key: key,
-			Features: map[string]string{overlay.FeatureKey: other.sw.Offer()},
+			Features: map[string]string{vswitch.FeatureKey: other.sw.Offer()},
 		}
 		send := func(tag byte, payload []byte) error {
 			select {

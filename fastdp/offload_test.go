@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"github.com/overweave/overweave/fastdp/internal/driver"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"net/netip"
 	"os"
 	"sync"
@@ -125,7 +126,7 @@ func (s *upSocket) Receive(bufs [][]byte, lengths []int) (int, error) {
 }
 
 // tested runs a test with a link of fastdp2 to B whose probes are answered.
-func tested(t *testing.T, devices *fakeDevices, test func(r *bench, b *overlay.Bundle)) {
+func tested(t *testing.T, devices *fakeDevices, test func(r *bench, b *vswitch.Bundle)) {
 	withDevices(t, devices, func(*Config) {}, func(r *bench) {
 		test(r, r.Connect(testbed.NameB, testbed.AddrB, "fastdp2 fastdp sleeve"))
 	})
@@ -175,7 +176,7 @@ func (r *bench) answerProbes(stop, done chan struct{}) {
 	}
 }
 
-func offloadsOf(b *overlay.Bundle) string { return b.Status().Offloads[offloadName] }
+func offloadsOf(b *vswitch.Bundle) string { return b.Status().Offloads[offloadName] }
 
 func (r *bench) tunnelOffloads() string {
 	for _, p := range r.Status().Ports {
@@ -188,7 +189,7 @@ func (r *bench) tunnelOffloads() string {
 
 func TestOffloadsWork(t *testing.T) {
 	devices := &fakeDevices{works: true}
-	tested(t, devices, func(r *bench, b *overlay.Bundle) {
+	tested(t, devices, func(r *bench, b *vswitch.Bundle) {
 		time.Sleep(5*time.Minute + 10*time.Second)
 		require.Equal(t, "in use", offloadsOf(b))
 		require.Equal(t, "in use", r.tunnelOffloads())
@@ -204,7 +205,7 @@ func TestOffloadsWork(t *testing.T) {
 
 func TestOffloadsFail(t *testing.T) {
 	devices := &fakeDevices{}
-	tested(t, devices, func(r *bench, b *overlay.Bundle) {
+	tested(t, devices, func(r *bench, b *vswitch.Bundle) {
 		require.Equal(t, "in use"+"; not tested yet", offloadsOf(b))
 		time.Sleep(3 * time.Second)
 		require.Equal(t, "off: "+wrongChecksums, offloadsOf(b))
@@ -231,7 +232,7 @@ func TestOffloadsFail(t *testing.T) {
 // TestOffloadsFailAlways checks that a link is not used if turning offloads off does not help, or is not possible.
 func TestOffloadsFailAlways(t *testing.T) {
 	devices := &fakeDevices{fail: syscall.EPERM}
-	tested(t, devices, func(r *bench, b *overlay.Bundle) {
+	tested(t, devices, func(r *bench, b *vswitch.Bundle) {
 		time.Sleep(10 * time.Second)
 		first := b.Statuses()[0]
 		require.Equal(t, "in use; "+wrongChecksums+", and offloads cannot be turned off: operation not permitted", first.Offloads[offloadName])
@@ -239,14 +240,14 @@ func TestOffloadsFailAlways(t *testing.T) {
 		require.Equal(t, "sleeve", b.Status().Overlay)
 	})
 	devices = &fakeDevices{fail: errors.New("once")}
-	tested(t, devices, func(r *bench, b *overlay.Bundle) {
+	tested(t, devices, func(r *bench, b *vswitch.Bundle) {
 		r.offloads.Note("vxlan-6784", netdev.Off{Reason: netdev.ErrFoundOff})
 		time.Sleep(10 * time.Second)
 		require.Equal(t, "off: "+netdev.ErrFoundOff.Error()+"; "+wrongChecksums, b.Statuses()[0].Offloads[offloadName])
 		require.EqualValues(t, 1, r.Status().Counts["offload_tests_failed"])
 	})
 	devices = &fakeDevices{works: true, lies: map[uint64]bool{uint64(testbed.NameB): true}}
-	tested(t, devices, func(r *bench, b *overlay.Bundle) {
+	tested(t, devices, func(r *bench, b *vswitch.Bundle) {
 		require.Eventually(t, func() bool { return devices.isOff() }, time.Minute, 10*time.Millisecond)
 		time.Sleep(10 * time.Second)
 		require.False(t, devices.isOff(), "it did not help")
@@ -267,7 +268,7 @@ func TestOffloadsFailAlways(t *testing.T) {
 func TestOffloadsOneBadPeer(t *testing.T) {
 	labtest.Heavy(t)
 	devices := &fakeDevices{works: true, lies: map[uint64]bool{uint64(testbed.NameC): true}}
-	tested(t, devices, func(r *bench, b *overlay.Bundle) {
+	tested(t, devices, func(r *bench, b *vswitch.Bundle) {
 		time.Sleep(time.Second)
 		c := r.Connect(testbed.NameC, netip.MustParseAddr("10.0.0.3"), "fastdp2 fastdp sleeve")
 		for range 300 {
@@ -283,7 +284,7 @@ func TestOffloadsOneBadPeer(t *testing.T) {
 // TestOffloadsTrialEnds closes a link whose failure turned offloads off before it is known whether that helped.
 func TestOffloadsTrialEnds(t *testing.T) {
 	devices := &fakeDevices{works: true, lies: map[uint64]bool{uint64(testbed.NameB): true}}
-	tested(t, devices, func(r *bench, b *overlay.Bundle) {
+	tested(t, devices, func(r *bench, b *vswitch.Bundle) {
 		require.Eventually(t, func() bool { return devices.isOff() }, time.Minute, 10*time.Millisecond)
 		b.Close()
 		require.False(t, devices.isOff())
@@ -301,7 +302,7 @@ func (d *fakeDevices) isOff() bool {
 // removed.
 func TestOffloadsUntested(t *testing.T) {
 	devices := &fakeDevices{works: true}
-	tested(t, devices, func(r *bench, b *overlay.Bundle) {
+	tested(t, devices, func(r *bench, b *vswitch.Bundle) {
 		r.stop()
 		err := r.Conn.CreateFlow(r.T.Context(), r.Index(), odp.Flow{UFID: driver.HostFlow, Match: driver.HostMatch(), Actions: translate.Encode(nil)})
 		require.NoError(t, err)
@@ -326,7 +327,7 @@ func TestOffloadsTestedAfterNewKey(t *testing.T) {
 	withDevices(t, devices, func(c *Config) { c.Protector = new(fakeProtector) }, func(r *bench) {
 		b, err := r.Switch.Prepare(overlay.Params{
 			Self: testbed.Self, Remote: testbed.NameB, Local: testbed.AddrPort(testbed.SelfAddr), RemoteAddr: testbed.AddrPort(testbed.AddrB), Outbound: true,
-			ConnUID: uint64(testbed.NameB), Key: new([32]byte), Features: map[string]string{overlay.FeatureKey: "fastdp2 sleeve"},
+			ConnUID: uint64(testbed.NameB), Key: new([32]byte), Features: map[string]string{vswitch.FeatureKey: "fastdp2 sleeve"},
 		}, func(byte, []byte) error { return nil }, func(overlay.Event) {})
 		require.NoError(t, err)
 		b.Confirm()

@@ -8,6 +8,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 const (
@@ -29,7 +30,7 @@ var (
 	ErrSuperseded = errors.New("fastdp2 is used instead")
 )
 
-// Overlays returns the datapath's overlays in order of preference, for [overlay.SwitchConfig]. They
+// Overlays returns the datapath's overlays in order of preference, for [vswitch.SwitchConfig]. They
 // share the tunnels, so a connection gets a link from only one of them.
 //
 // The first is "fastdp2", for Overweave peers. It detects failures within a second, measures the
@@ -49,15 +50,15 @@ type tunnels struct {
 }
 
 var (
-	_ overlay.DatapathOverlay = (*tunnels)(nil)
+	_ vswitch.DatapathOverlay = (*tunnels)(nil)
 	_ overlay.GuardedOverlay  = (*tunnels)(nil)
 )
 
 // Name implements [overlay.Overlay].
 func (o *tunnels) Name() string { return o.name }
 
-// Forwarder implements [overlay.DatapathOverlay].
-func (o *tunnels) Forwarder() *overlay.Forwarder { return o.d.cfg.Forwarder }
+// Forwarder implements [vswitch.DatapathOverlay].
+func (o *tunnels) Forwarder() *vswitch.Forwarder { return o.d.cfg.Forwarder }
 
 // Unguarded reports that the VXLAN device of a bridge is open. Open vSwitch needs no such warning, because
 // it accepts only the frames of a link, and encrypted connections get no link without a Protector.

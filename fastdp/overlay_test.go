@@ -8,11 +8,12 @@ import (
 
 	"github.com/overweave/overweave/fastdp/internal/testbed"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // TestRefusedLinks checks that Prepare refuses connections between whose addresses no tunnel is possible.
 func TestRefusedLinks(t *testing.T) {
-	d, err := New(Config{Self: testbed.Self, Forwarder: overlay.NewForwarder(testbed.Self)})
+	d, err := New(Config{Self: testbed.Self, Forwarder: vswitch.NewForwarder(testbed.Self)})
 	require.NoError(t, err)
 	good := overlay.Params{
 		Self: testbed.Self, Remote: testbed.NameB, Local: testbed.AddrPort(testbed.SelfAddr), RemoteAddr: testbed.AddrPort(testbed.AddrB), Outbound: true,

@@ -70,7 +70,7 @@ type EvictingProtector interface {
 	Protector
 	// Evict immediately removes the state that is held for closed tunnels to remote. It must not
 	// affect open tunnels. The datapath calls it, possibly many times, for the address of each peer
-	// that was removed on purpose; see [overlay.Forwarder.SetEvicted].
+	// that was removed on purpose; see [vswitch.Forwarder.SetEvicted].
 	Evict(remote netip.Addr)
 }
 

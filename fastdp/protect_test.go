@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/link"
 	"github.com/overweave/overweave/fastdp/internal/testbed"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // fakeProtector is a Protector that protects nothing. It can fail.
@@ -86,7 +87,7 @@ func (p *fakeProtector) set(fail error) (report func(error)) {
 func TestProtectionFails(t *testing.T) {
 	for _, offer := range []string{Name, nameV2} {
 		p := &fakeProtector{fail: errors.New("no policy")}
-		protected(t, p, offer, func(t *testing.T, r *bench, b *overlay.Bundle, heard func()) {
+		protected(t, p, offer, func(t *testing.T, r *bench, b *vswitch.Bundle, heard func()) {
 			first := func() overlay.LinkStatus { return b.Statuses()[0] }
 			require.Equal(t, "no policy", first().Reason)
 			require.Equal(t, time.Second, time.Until(first().Next).Round(100*time.Millisecond))
@@ -131,7 +132,7 @@ func TestProtectionFails(t *testing.T) {
 func TestProbesBypassProtection(t *testing.T) {
 	p := new(fakeProtector)
 	p.bypassed.Store(true)
-	protected(t, p, nameV2, func(t *testing.T, _ *bench, b *overlay.Bundle, heard func()) {
+	protected(t, p, nameV2, func(t *testing.T, _ *bench, b *vswitch.Bundle, heard func()) {
 		for range 2 {
 			heard()
 			require.Equal(t, "sleeve", b.Status().Overlay)
@@ -167,7 +168,7 @@ func TestHeldDownStatus(t *testing.T) {
 }
 
 // protected runs a test with a link of one overlay to B that has a key. heard lets the link receive heartbeats or answers.
-func protected(t *testing.T, p *fakeProtector, offer string, test func(t *testing.T, r *bench, b *overlay.Bundle, heard func())) {
+func protected(t *testing.T, p *fakeProtector, offer string, test func(t *testing.T, r *bench, b *vswitch.Bundle, heard func())) {
 	bubble(t, func(t *testing.T, r *bench) {
 		r.stop()
 		r.start(func(c *Config) { c.Protector = p })
@@ -175,7 +176,7 @@ func protected(t *testing.T, p *fakeProtector, offer string, test func(t *testin
 		r.Forwarder.SetRoutes(r.Routes)
 		b, err := r.Switch.Prepare(overlay.Params{
 			Self: testbed.Self, Remote: testbed.NameB, Local: testbed.AddrPort(testbed.SelfAddr), RemoteAddr: testbed.AddrPort(testbed.AddrB), Outbound: true,
-			ConnUID: uint64(testbed.NameB), Key: new([32]byte), Features: map[string]string{overlay.FeatureKey: offer + " sleeve"},
+			ConnUID: uint64(testbed.NameB), Key: new([32]byte), Features: map[string]string{vswitch.FeatureKey: offer + " sleeve"},
 		}, func(byte, []byte) error { return nil }, func(overlay.Event) {})
 		require.NoError(t, err)
 		b.Confirm()
@@ -203,7 +204,7 @@ func TestAckIsRepeated(t *testing.T) {
 		tries := 0
 		b, err := r.Switch.Prepare(overlay.Params{
 			Self: testbed.Self, Remote: testbed.NameB, Local: testbed.AddrPort(testbed.SelfAddr), RemoteAddr: testbed.AddrPort(testbed.AddrB), Outbound: true,
-			ConnUID: uint64(testbed.NameB), Features: map[string]string{overlay.FeatureKey: "fastdp sleeve"},
+			ConnUID: uint64(testbed.NameB), Features: map[string]string{vswitch.FeatureKey: "fastdp sleeve"},
 		}, func(_ byte, payload []byte) error {
 			if payload[1] == 0 && payload[0] == 0 {
 				if tries++; tries == 1 {

@@ -16,6 +16,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/odp"
 	"github.com/overweave/overweave/odp/odptest"
 )
@@ -24,7 +25,7 @@ import (
 type oldPeer struct {
 	*bench
 	v        testbed.Vectors
-	bundle   *overlay.Bundle
+	bundle   *vswitch.Bundle
 	controls []string // messages that we sent to it
 	reported sync.Map // the kinds of events so far
 	seen     int      // packets looked at
@@ -53,7 +54,7 @@ func withOldPeer(t *testing.T, ours, theirs peer.ShortID, ends translate.Outer, 
 		})
 		o.bundle, err = o.Switch.Prepare(overlay.Params{
 			Self: testbed.Self, Remote: oldName, Local: testbed.AddrPort(ends.Dst), RemoteAddr: netip.AddrPortFrom(ends.Src, 40000),
-			ConnUID: oldUID, Features: map[string]string{overlay.FeatureKey: "fastdp sleeve"},
+			ConnUID: oldUID, Features: map[string]string{vswitch.FeatureKey: "fastdp sleeve"},
 		}, func(tag byte, payload []byte) error {
 			o.controls = append(o.controls, hex.EncodeToString(append([]byte{tag}, payload...)))
 			return nil

@@ -9,7 +9,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/internal/testbed"
 	"github.com/overweave/overweave/fastdp/internal/translate"
-	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // bench is a datapath over a kernel in memory, with real links.
@@ -33,7 +33,7 @@ func bubble(t *testing.T, test func(t *testing.T, r *bench)) {
 
 // start starts a datapath, which takes over what is in the kernel.
 func (r *bench) start(change func(*Config)) {
-	r.Forwarder = overlay.NewForwarder(testbed.Self)
+	r.Forwarder = vswitch.NewForwarder(testbed.Self)
 	c := Config{Self: testbed.Self, Forwarder: r.Forwarder, Readers: 2, Sweep: time.Hour, ODP: r.ODP()}
 	if change != nil {
 		change(&c)

@@ -16,8 +16,8 @@ import (
 	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/internal/transport"
 	"github.com/overweave/overweave/mesh/internal/wire"
-	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 const (
@@ -160,7 +160,7 @@ type Config struct {
 	NoDeltas bool
 	// Switch is the data plane, which carries Ethernet frames. If it is nil, connections count as
 	// established immediately, and Weave Net peers close their connections to this peer after a minute.
-	Switch *overlay.Switch
+	Switch *vswitch.Switch
 	// Network opens connections. If it is nil, the router uses TCP.
 	Network Network
 	// Log receives messages for the operator. If it is nil, they are discarded.

@@ -5,8 +5,8 @@ import (
 
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/mesh/internal/dial"
-	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // Two hosts on one LAN that knew each other only through a relay become neighbours when that relay fails. They
@@ -65,7 +65,7 @@ func (r *routing) dialDirectPaths(now time.Time) {
 }
 
 // startDirectDial makes one attempt. Its end gives the next peer a turn.
-func (r *routing) startDirectDial(s overlay.SessionStatus, d *directDial) {
+func (r *routing) startDirectDial(s vswitch.SessionStatus, d *directDial) {
 	target := dial.Replacement(s.Link.Remote)
 	target.Direct = true // the peer may have been removed from the topology by the time it answers
 	target.CutOff = r.planner.CutOff()

@@ -9,7 +9,7 @@ import (
 	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/internal/stream"
 	"github.com/overweave/overweave/mesh/internal/wire"
-	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // A dispatcher routes received messages to their consumers. It runs on the connections' goroutines.
@@ -29,7 +29,7 @@ type dispatcher struct {
 // returned.
 func (d *dispatcher) dispatch(n *neighbour, tag byte, body []byte) error {
 	switch tag {
-	case 1, 2, 3, overlay.ControlTag: // tags 1 to 3 are the control messages of Weave Net's sleeve
+	case 1, 2, 3, vswitch.ControlTag: // tags 1 to 3 are the control messages of Weave Net's sleeve
 		if n.bundle != nil {
 			n.bundle.Control(tag, body)
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 func TestEvictedPeers(t *testing.T) {
@@ -21,7 +22,7 @@ func TestEvictedPeers(t *testing.T) {
 			c := inMemory(tcp, i, targets...)
 			c.Name, c.Password, c.NoDiscovery = as, []byte("secret"), true
 			var err error
-			c.Switch, err = overlay.NewSwitch(overlay.SwitchConfig{Self: as, Overlays: []overlay.Overlay{frames.Overlay(as, "test")}})
+			c.Switch, err = vswitch.NewSwitch(vswitch.SwitchConfig{Self: as, Overlays: []overlay.Overlay{frames.Overlay(as, "test")}})
 			require.NoError(t, err)
 			defer time.Sleep(time.Minute)
 			return start(t, c)

@@ -19,6 +19,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // TestPasswordIsLogged: both ends log once that the passwords differ, and keep the reason after Run has returned.
@@ -94,7 +95,7 @@ func TestSwitchDoesNotFit(t *testing.T) {
 		var out log
 		var rs []*running
 		for i := 1; i <= 2; i++ {
-			sw, err := overlay.NewSwitch(overlay.SwitchConfig{
+			sw, err := vswitch.NewSwitch(vswitch.SwitchConfig{
 				Self: name(i), Log: out.logger(), Overlays: []overlay.Overlay{portedOverlay{medium.Overlay(name(i), "memory")}},
 			})
 			require.NoError(t, err)

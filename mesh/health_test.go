@@ -19,6 +19,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // The path has recovered, but the dialling end's TCP connection has not. The other end sees nothing wrong
@@ -31,7 +32,7 @@ func TestStalledConnectionIsReplaced(t *testing.T) {
 			c := inMemory(tcp, i+1, targets...)
 			c.NoDiscovery = true // otherwise the second peer may redial first and become the dialling end
 			var err error
-			c.Switch, err = overlay.NewSwitch(overlay.SwitchConfig{Self: c.Name, Overlays: []overlay.Overlay{frames.Overlay(c.Name, "test")}})
+			c.Switch, err = vswitch.NewSwitch(vswitch.SwitchConfig{Self: c.Name, Overlays: []overlay.Overlay{frames.Overlay(c.Name, "test")}})
 			require.NoError(t, err)
 			rs = append(rs, start(t, c, func(r *Router) {
 				r.connector.transport.Unanswered = func(net.Conn) bool { return i == 0 }
@@ -99,7 +100,7 @@ func TestConnectionIsReplacedWhenOtherEndBacksOff(t *testing.T) {
 			c := inMemory(tcp, i+1, targets...)
 			networks[i].Network, c.Network, c.NoDiscovery = c.Network, &networks[i], true
 			var err error
-			c.Switch, err = overlay.NewSwitch(overlay.SwitchConfig{Self: c.Name, Overlays: []overlay.Overlay{frames.Overlay(c.Name, "test")}})
+			c.Switch, err = vswitch.NewSwitch(vswitch.SwitchConfig{Self: c.Name, Overlays: []overlay.Overlay{frames.Overlay(c.Name, "test")}})
 			require.NoError(t, err)
 			rs = append(rs, start(t, c))
 			time.Sleep(10 * time.Second)

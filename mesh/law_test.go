@@ -19,6 +19,7 @@ import (
 	"github.com/overweave/overweave/mesh/meshtest"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // bad is a receiver that fails in the way it is told.
@@ -255,7 +256,7 @@ func TestDataPlane(t *testing.T) {
 		for i := 1; i <= 2; i++ {
 			f := &fakeOverlay{}
 			fakes = append(fakes, f)
-			sw, err := overlay.NewSwitch(overlay.SwitchConfig{Self: name(i), Overlays: []overlay.Overlay{f}})
+			sw, err := vswitch.NewSwitch(vswitch.SwitchConfig{Self: name(i), Overlays: []overlay.Overlay{f}})
 			require.NoError(t, err)
 			c := inMemory(n, i, 1)
 			c.Switch, c.Password = sw, []byte("secret")

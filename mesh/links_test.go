@@ -21,12 +21,13 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // TestConfirmedLinkStays: of two simultaneous connections to one peer, one replaces the other. Frames use the links of the
 // remaining one, whenever the other closes its own.
 func TestConfirmedLinkStays(t *testing.T) {
-	sw, err := overlay.NewSwitch(overlay.SwitchConfig{
+	sw, err := vswitch.NewSwitch(vswitch.SwitchConfig{
 		Self: name(1), Overlays: []overlay.Overlay{overlaytest.NewNetwork().Overlay(name(1), "fake")},
 	})
 	require.NoError(t, err)
@@ -35,7 +36,7 @@ func TestConfirmedLinkStays(t *testing.T) {
 	var links []*neighbour
 	for _, uid := range []uint64{9, 5} { // the smaller one stays
 		links = append(links, idleNeighbour(t, r, uid, wire.Features{
-			Name: name(2), UID: 7, Overlays: "fake", Raw: map[string]string{overlay.FeatureKey: "fake"},
+			Name: name(2), UID: 7, Overlays: "fake", Raw: map[string]string{vswitch.FeatureKey: "fake"},
 		}))
 	}
 	for _, l := range links {
@@ -67,7 +68,7 @@ func TestStateAfterView(t *testing.T) {
 func TestPeerWithoutDataPlane(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := meshtest.NewNetwork(time.Millisecond)
-		sw, err := overlay.NewSwitch(overlay.SwitchConfig{
+		sw, err := vswitch.NewSwitch(vswitch.SwitchConfig{
 			Self: name(1), Overlays: []overlay.Overlay{overlaytest.NewNetwork().Overlay(name(1), "sleeve")},
 		})
 		require.NoError(t, err)
@@ -86,7 +87,7 @@ func TestPeerWithoutDataPlane(t *testing.T) {
 
 // TestRoutesWithoutChange: an update that changes no route leaves the data plane alone, and its broadcast routes in the status.
 func TestRoutesWithoutChange(t *testing.T) {
-	sw, err := overlay.NewSwitch(overlay.SwitchConfig{Self: name(1), Overlays: []overlay.Overlay{&fakeOverlay{}}})
+	sw, err := vswitch.NewSwitch(vswitch.SwitchConfig{Self: name(1), Overlays: []overlay.Overlay{&fakeOverlay{}}})
 	require.NoError(t, err)
 	r, err := New(Config{Name: name(1), Plaintext: true, Switch: sw})
 	require.NoError(t, err)

@@ -15,8 +15,8 @@ import (
 	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/internal/transport"
-	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // A neighbour is the router's state for one connection.
@@ -37,7 +37,7 @@ type neighbour struct {
 	cutOff       bool            // the end that dialled had lost most of the mesh
 	fastFailover bool            // both ends have a data plane and the extensions, which include stop notices
 	tree         *plumtree.Link  // carries topology updates
-	bundle       *overlay.Bundle // carries frames; nil if either end has no data plane
+	bundle       *vswitch.Bundle // carries frames; nil if either end has no data plane
 
 	watched    bool         // the neighbour sends us heartbeats; belongs to the reader
 	busyAt     atomic.Int64 // when markBusy last told the failure detector, as the time since Started

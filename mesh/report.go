@@ -9,6 +9,7 @@ import (
 	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/internal/wire"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // Status returns a snapshot of the router. It may also be called before and after [Router.Run].
@@ -144,7 +145,7 @@ func (c *core) describePath(st *ConnStatus, h linkHealth, v *view) {
 	case healthy: // scripts and alerts must not mistake a better relay for a failure
 	case best.Kind == "session":
 		sessions := c.cfg.Switch.Sessions()
-		if i := slices.IndexFunc(sessions, func(s overlay.SessionStatus) bool { return s.Peer == st.Name }); i >= 0 {
+		if i := slices.IndexFunc(sessions, func(s vswitch.SessionStatus) bool { return s.Peer == st.Name }); i >= 0 {
 			st.State, st.Link = "established", sessions[i].Link
 		}
 	case h.failure == nil:

@@ -12,8 +12,8 @@ import (
 	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/internal/wire"
-	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 const (
@@ -29,8 +29,8 @@ const (
 // trips, and one second at most.
 //
 // The other peers route around this peer, hold their frames for it, and reconnect as soon as it listens
-// again; see [overlay.Forwarder.Expect]. PrepareRestart then closes the switch's port without losing a
-// frame; see [overlay.Switch.Drain]. If this peer does not return, the others treat it like any peer that
+// again; see [vswitch.Forwarder.Expect]. PrepareRestart then closes the switch's port without losing a
+// frame; see [vswitch.Switch.Drain]. If this peer does not return, the others treat it like any peer that
 // has stopped. Weave Net peers do not receive the announcement.
 //
 // The result holds the addresses of the neighbours and the FDB, but no keys. It is nil if the router is not
@@ -58,7 +58,7 @@ func (r *Router) PrepareRestart(ctx context.Context) (state []byte) {
 }
 
 // Restarting reports whether the current instance of a peer has announced its stop, or has closed its connection
-// to this peer, within the last [overlay.RestartTimeout]. Unlike a peer that has fallen silent, such a peer
+// to this peer, within the last [vswitch.RestartTimeout]. Unlike a peer that has fallen silent, such a peer
 // has a working host, and may be about to return. If a new connection has replaced the old connection, the
 // result is true until frames pass again.
 func (r *Router) Restarting(name peer.Name) (restarting bool) {
@@ -97,7 +97,7 @@ func newRestarts(c *core, publish func()) *restarts {
 func (r *restarts) announce() chan struct{} {
 	confirmed, now := make(chan struct{}), time.Now()
 	notice := &stopNotice{
-		Stop: wire.Stop{Name: r.cfg.Name, UID: r.cfg.UID}, expires: now.Add(overlay.RestartTimeout),
+		Stop: wire.Stop{Name: r.cfg.Name, UID: r.cfg.UID}, expires: now.Add(vswitch.RestartTimeout),
 		deadline: now.Add(stopTimeout), confirm: func() { close(confirmed) },
 	}
 	if earlier := r.notices[notice.Stop]; earlier != nil {
@@ -120,7 +120,7 @@ func (r *restarts) receive(from *neighbour, stop wire.Stop) {
 		return
 	}
 	now := time.Now()
-	notice := &stopNotice{Stop: stop, expires: now.Add(overlay.RestartTimeout), deadline: now.Add(relayedStopTimeout), confirm: confirm}
+	notice := &stopNotice{Stop: stop, expires: now.Add(vswitch.RestartTimeout), deadline: now.Add(relayedStopTimeout), confirm: confirm}
 	r.notices[stop] = notice
 	if n := r.neighbours[stop.Name]; n != nil {
 		r.cfg.Log.Info("peer is stopping", "peer", stop.Name)
@@ -204,7 +204,7 @@ func (r *restarts) advance(now time.Time) {
 
 // connectionEnded is called when a neighbour has been removed.
 func (r *restarts) connectionEnded(n *neighbour, cause error, now time.Time) {
-	maps.DeleteFunc(r.closed, func(_ wire.Stop, at time.Time) bool { return now.Sub(at) >= overlay.RestartTimeout })
+	maps.DeleteFunc(r.closed, func(_ wire.Stop, at time.Time) bool { return now.Sub(at) >= vswitch.RestartTimeout })
 
 	// If both ends have dialled, either of them may be the first to close the losing connection.
 	if reason.ClosedByRemote(cause) || errors.Is(cause, reason.ErrDuplicate) {
@@ -225,7 +225,7 @@ func (r *restarts) hasEnded(name peer.Name, now time.Time) bool {
 		}
 	}
 	for instance, at := range r.closed {
-		if isCurrent(instance) && now.Sub(at) < overlay.RestartTimeout {
+		if isCurrent(instance) && now.Sub(at) < vswitch.RestartTimeout {
 			n := r.neighbours[name]
 			if n == nil || n.Session.Remote.UID != instance.UID {
 				return true

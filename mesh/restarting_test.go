@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/mesh/meshtest"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // A standby gateway takes over from a member that neither responds nor is restarting. An instance that has
@@ -48,7 +49,7 @@ func withLinks(t *testing.T, tcp *meshtest.Network, frames *overlaytest.Network,
 	c, links := inMemory(tcp, i, targets...), frames.Overlay(name(i), "test")
 
 	var err error
-	c.Switch, err = overlay.NewSwitch(overlay.SwitchConfig{Self: name(i), Overlays: []overlay.Overlay{links}})
+	c.Switch, err = vswitch.NewSwitch(vswitch.SwitchConfig{Self: name(i), Overlays: []overlay.Overlay{links}})
 	require.NoError(t, err)
 	return start(t, c), links
 }

@@ -9,8 +9,8 @@ import (
 
 	"github.com/overweave/overweave/mesh/internal/dial"
 	"github.com/overweave/overweave/mesh/internal/topology"
-	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 const (
@@ -29,7 +29,7 @@ type resumeState struct {
 	Stopped    time.Time          `json:"stopped"`
 	Targets    []string           `json:"targets"`
 	Neighbours []dial.Former      `json:"neighbours"`
-	MACs       []overlay.MACEntry `json:"macs"`
+	MACs       []vswitch.MACEntry `json:"macs"`
 }
 
 // resumeState returns the state without the FDB. It must be called on the loop.
@@ -49,8 +49,8 @@ func (r *Router) resumeState() resumeState {
 }
 
 // encode returns the state together with the most recently used FDB entries.
-func (s resumeState) encode(macs []overlay.MACEntry) []byte {
-	slices.SortFunc(macs, func(a, b overlay.MACEntry) int { return b.LastSeen.Compare(a.LastSeen) })
+func (s resumeState) encode(macs []vswitch.MACEntry) []byte {
+	slices.SortFunc(macs, func(a, b vswitch.MACEntry) int { return b.LastSeen.Compare(a.LastSeen) })
 	s.MACs = macs[:min(len(macs), maxResumedMACs)]
 	data, _ := json.Marshal(s) // all fields can be encoded
 	return data
@@ -67,7 +67,7 @@ func parseResumeState(data []byte) (s resumeState, err error) {
 		return s, errors.New("version out of range")
 	}
 	invalidNeighbour := func(f dial.Former) bool { return !f.Name.IsValid() || !f.Addr.IsValid() }
-	invalidMAC := func(e overlay.MACEntry) bool { return !e.Peer.IsValid() }
+	invalidMAC := func(e vswitch.MACEntry) bool { return !e.Peer.IsValid() }
 	if slices.ContainsFunc(s.Neighbours, invalidNeighbour) || slices.ContainsFunc(s.MACs, invalidMAC) {
 		return s, errors.New("invalid peer name or address")
 	}
@@ -75,7 +75,7 @@ func parseResumeState(data []byte) (s resumeState, err error) {
 }
 
 // Resume continues from the state that [Router.PrepareRestart] returned in the previous run. Call it before
-// [Router.Run] and [overlay.Switch.Run]. The router then reconnects to its former neighbours at once, and the
+// [Router.Run] and [vswitch.Switch.Run]. The router then reconnects to its former neighbours at once, and the
 // switch holds the frames from its port until their paths work.
 //
 // Resume ignores state that is older than a minute or belongs to another peer. It also ignores the state if
@@ -103,13 +103,13 @@ func sameMesh(before, now []string) bool {
 func (r *Router) resume(s resumeState) {
 	// The other peers may still have the previous entry, and would ignore the new entry until its version is higher.
 	r.topo.SetOwn(func(own *topology.Entry) { own.Version = max(own.Version, s.Version+versionMargin) })
-	now, peersGiveUp := time.Now(), s.Stopped.Add(overlay.RestartTimeout)
+	now, peersGiveUp := time.Now(), s.Stopped.Add(vswitch.RestartTimeout)
 	var expected []peer.Name
 	for _, former := range s.Neighbours {
 		until := peersGiveUp
 		former.Dials = former.Dials && now.Before(peersGiveUp)
 		if !former.Dials {
-			until = now.Add(overlay.RestartTimeout)
+			until = now.Add(vswitch.RestartTimeout)
 		}
 		r.planner.Resume(former, until)
 		expected = append(expected, former.Name)

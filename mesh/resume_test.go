@@ -10,6 +10,7 @@ import (
 
 	"github.com/overweave/overweave/mesh/internal/dial"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 func sampleResumeState() resumeState {
@@ -44,7 +45,7 @@ func TestResumeIgnoresForeignState(t *testing.T) {
 }
 
 func FuzzParseResumeState(f *testing.F) {
-	f.Add(sampleResumeState().encode([]overlay.MACEntry{{MAC: overlay.MAC{2}, Peer: 2}}))
+	f.Add(sampleResumeState().encode([]vswitch.MACEntry{{MAC: overlay.MAC{2}, Peer: 2}}))
 	f.Add([]byte(`{"neighbours":[{}],"macs":[{}]}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		s, err := parseResumeState(data)

@@ -20,6 +20,7 @@ import (
 	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // withSparseMesh starts peers that all have the first two peers as targets, unless configure says
@@ -270,8 +271,8 @@ func (sessionOverlay) PrepareSession(overlay.SessionParams) (overlay.SessionLink
 
 // TestSparseNeedsDirectPaths: a peer that cannot open direct paths asks for connections instead.
 func TestSparseNeedsDirectPaths(t *testing.T) {
-	switchWith := func(o overlay.Overlay) *overlay.Switch {
-		sw, err := overlay.NewSwitch(overlay.SwitchConfig{Self: name(1), Overlays: []overlay.Overlay{o}})
+	switchWith := func(o overlay.Overlay) *vswitch.Switch {
+		sw, err := vswitch.NewSwitch(vswitch.SwitchConfig{Self: name(1), Overlays: []overlay.Overlay{o}})
 		require.NoError(t, err)
 		return sw
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/overweave/overweave/mesh/internal/stream"
 	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/internal/wire"
-	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // Listen accepts the streams that peers open to the named service with [Router.Dial]. The name must
@@ -209,7 +209,7 @@ func (c *core) startSessions(ctx context.Context, wg *sync.WaitGroup) {
 		c.cfg.Log.Warn("direct paths and end-to-end encryption are off", "err", err)
 		return
 	}
-	cfg := overlay.SessionConfig{
+	cfg := vswitch.SessionConfig{
 		AllowDirect: !c.cfg.NoDiscovery,
 		Encrypted:   func() bool { return len(c.keys.policy.Load().Passwords) > 0 },
 		Responsive:  func(p peer.Name) bool { return c.streamPeer(p).Support == stream.Supported },

@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/mesh/meshtest"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 func host6(i int) netip.Addr {
@@ -271,7 +272,7 @@ func TestTrustedSubnets(t *testing.T) {
 			var fakes []*fakeOverlay
 			for i := range 2 {
 				f := &fakeOverlay{}
-				sw, err := overlay.NewSwitch(overlay.SwitchConfig{Self: name(i + 1), Overlays: []overlay.Overlay{f}})
+				sw, err := vswitch.NewSwitch(vswitch.SwitchConfig{Self: name(i + 1), Overlays: []overlay.Overlay{f}})
 				require.NoError(t, err)
 				c := inMemory(n, i+1, 1)
 				c.Switch, c.Password, c.TrustedSubnets = sw, []byte("secret"), tt.subnets[i]

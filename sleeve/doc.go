@@ -53,7 +53,7 @@
 //
 //	socket, err := sleeve.Listen(netip.AddrPortFrom(netip.Addr{}, 6783)) // the port of mesh.Config.Listen
 //	o, err := sleeve.New(sleeve.Config{Self: name, Socket: socket, Log: log})
-//	sw, err := overlay.NewSwitch(overlay.SwitchConfig{Self: name, Overlays: o.Overlays(), Port: port})
+//	sw, err := vswitch.NewSwitch(vswitch.SwitchConfig{Self: name, Overlays: o.Overlays(), Port: port})
 //	go o.Run(ctx)
 //
 // With a mesh, the UDP port number must equal the TCP port number on which the mesh listens, because a

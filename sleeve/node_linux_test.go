@@ -23,6 +23,7 @@ import (
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/sleeve"
 	v2 "github.com/overweave/overweave/sleeve/internal/v2"
 	"github.com/overweave/overweave/sleeve/port"
@@ -30,7 +31,7 @@ import (
 
 // node is a host with a peer: a socket on the underlay, a switch, and a TAP device with the address 10.60.0.N.
 type node struct {
-	*overlay.Switch
+	*vswitch.Switch
 	host  *lab.Host
 	name  peer.Name
 	under netip.AddrPort
@@ -66,7 +67,7 @@ func newNode(t *testing.T, h *lab.Host, name, last peer.Name, under string, whic
 	if which == v2.Name {
 		o = o.(*sleeve.Overlay).Overlays()[0]
 	}
-	n.Switch, err = overlay.NewSwitch(overlay.SwitchConfig{Self: name, Overlays: []overlay.Overlay{o}, Port: n.tap})
+	n.Switch, err = vswitch.NewSwitch(vswitch.SwitchConfig{Self: name, Overlays: []overlay.Overlay{o}, Port: n.tap})
 	require.NoError(t, err)
 	n.Forwarder().SetRoutes(line{name, last})
 	ctx, cancel := context.WithCancel(context.Background())
@@ -80,10 +81,10 @@ func newNode(t *testing.T, h *lab.Host, name, last peer.Name, under string, whic
 }
 
 // joinNodes connects two neighbours, of which the first dials, and returns their bundles.
-func joinNodes(t *testing.T, a, b *node, which string, key *[32]byte) [2]*overlay.Bundle {
+func joinNodes(t *testing.T, a, b *node, which string, key *[32]byte) [2]*vswitch.Bundle {
 	t.Helper()
 	established := make(chan overlay.EventKind, 16)
-	var bundles [2]*overlay.Bundle
+	var bundles [2]*vswitch.Bundle
 	type message struct {
 		tag     byte
 		payload []byte
@@ -97,7 +98,7 @@ func joinNodes(t *testing.T, a, b *node, which string, key *[32]byte) [2]*overla
 		{Self: b.name, Remote: a.name, Local: b.under, RemoteAddr: netip.AddrPortFrom(a.under.Addr(), 1)},
 	} {
 		inbox[i] = make(chan message, 1024)
-		p.ConnUID, p.Key, p.Features = uint64(a.name), key, map[string]string{overlay.FeatureKey: which}
+		p.ConnUID, p.Key, p.Features = uint64(a.name), key, map[string]string{vswitch.FeatureKey: which}
 		var err error
 		bundles[i], err = []*node{a, b}[i].Prepare(p, func(tag byte, payload []byte) error {
 			inbox[1-i] <- message{tag, bytes.Clone(payload)}
@@ -206,7 +207,7 @@ func (s *stream) requireFlows(t *testing.T, bytes int64) {
 }
 
 // requireNothingWrong fails if links have dropped frames for another reason than their length or timing.
-func requireNothingWrong(t *testing.T, bundles ...*overlay.Bundle) {
+func requireNothingWrong(t *testing.T, bundles ...*vswitch.Bundle) {
 	t.Helper()
 	for _, b := range bundles {
 		for reason, n := range b.Status().Drops {

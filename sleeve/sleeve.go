@@ -150,7 +150,7 @@ func internalSocket(c Conn) link.Socket {
 }
 
 // Overlays returns the overlays that share the socket, in order of preference, for
-// [overlay.SwitchConfig]. The first is "sleeve2", which only Overweave peers support, and the
+// [vswitch.SwitchConfig]. The first is "sleeve2", which only Overweave peers support, and the
 // second is o itself. [Overlay.Run] serves both.
 func (o *Overlay) Overlays() []overlay.Overlay { return []overlay.Overlay{o.v2, o} }
 

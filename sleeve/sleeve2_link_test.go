@@ -12,6 +12,7 @@ import (
 
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/sleeve"
 	v2 "github.com/overweave/overweave/sleeve/internal/v2"
 	"github.com/overweave/overweave/sleeve/sleevetest"
@@ -233,7 +234,7 @@ func TestSleeve2Fallback(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := sleevetest.New(1)
 		sockets := [2]*lossy{}
-		var bundles [2]*overlay.Bundle
+		var bundles [2]*vswitch.Bundle
 		events := make(chan overlay.Event, 8)
 		names, addrs := [2]string{"a", "b"}, [2]netip.AddrPort{addrA, addrB}
 		for i, self := range []overlay.Params{{Self: nameA, Remote: nameB, Outbound: true}, {Self: nameB, Remote: nameA}} {
@@ -241,13 +242,13 @@ func TestSleeve2Fallback(t *testing.T) {
 			require.NoError(t, err)
 			sockets[i] = &lossy{Conn: conn}
 			o := start(t, self.Self, sockets[i])
-			sw, err := overlay.NewSwitch(overlay.SwitchConfig{
+			sw, err := vswitch.NewSwitch(vswitch.SwitchConfig{
 				Self: self.Self, Overlays: o.Overlays(), Port: overlaytest.NewPort(names[i]),
 			})
 			require.NoError(t, err)
 			p := self
 			p.RemoteAddr, p.ConnUID, p.Key = addrs[1-i], 5, testKey
-			p.Features = map[string]string{overlay.FeatureKey: sw.Offer()}
+			p.Features = map[string]string{vswitch.FeatureKey: sw.Offer()}
 			bundles[i], err = sw.Prepare(p, func(tag byte, payload []byte) error {
 				go bundles[1-i].Control(tag, payload)
 				return nil

@@ -13,6 +13,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/sleeve/sleevetest"
 )
 
@@ -58,7 +59,7 @@ func (l line) Named(peer.ShortID) (peer.Name, bool)   { return 0, false }
 
 // station is a peer with a switch, and a port for one host.
 type station struct {
-	*overlay.Switch
+	*vswitch.Switch
 	port *overlaytest.Port
 	addr netip.AddrPort
 }
@@ -68,7 +69,7 @@ func newStation(t *testing.T, network *sleevetest.Network, self, last peer.Name)
 	s := &station{port: overlaytest.NewPort("memory"), addr: netip.MustParseAddrPort(fmt.Sprintf("10.0.0.%d:6783", self))}
 	conn, err := network.Listen(s.addr)
 	require.NoError(t, err)
-	s.Switch, err = overlay.NewSwitch(overlay.SwitchConfig{
+	s.Switch, err = vswitch.NewSwitch(vswitch.SwitchConfig{
 		Self: self, Overlays: []overlay.Overlay{start(t, self, conn)}, Port: s.port,
 	})
 	require.NoError(t, err)
@@ -87,9 +88,9 @@ func newStation(t *testing.T, network *sleevetest.Network, self, last peer.Name)
 func connect(t *testing.T, a, b *station, nameA, nameB peer.Name) {
 	t.Helper()
 	established := make(chan overlay.Event, 2)
-	var bundles [2]*overlay.Bundle
+	var bundles [2]*vswitch.Bundle
 	prepare := func(i int, s *station, p overlay.Params) {
-		p.ConnUID, p.Key, p.Features = uint64(nameA), &[32]byte{byte(nameA), byte(nameB)}, map[string]string{overlay.FeatureKey: "sleeve"}
+		p.ConnUID, p.Key, p.Features = uint64(nameA), &[32]byte{byte(nameA), byte(nameB)}, map[string]string{vswitch.FeatureKey: "sleeve"}
 		var err error
 		bundles[i], err = s.Prepare(p, func(tag byte, payload []byte) error {
 			go bundles[1-i].Control(tag, payload)

@@ -27,8 +27,8 @@ import (
 	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
-	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/sleeve"
 	"github.com/overweave/overweave/sleeve/port"
 )
@@ -89,7 +89,7 @@ func run(ctx context.Context, host string, peers []string) error {
 	if err != nil {
 		return err
 	}
-	sw, err := overlay.NewSwitch(overlay.SwitchConfig{Self: name, Overlays: udp.Overlays(), Port: tap, Log: log})
+	sw, err := vswitch.NewSwitch(vswitch.SwitchConfig{Self: name, Overlays: udp.Overlays(), Port: tap, Log: log})
 	if err != nil {
 		return err
 	}

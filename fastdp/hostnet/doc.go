@@ -1,12 +1,12 @@
 // Package hostnet connects network namespaces on a Linux host to an overlay network.
 //
-// A [Host] owns a bridge, the port through which an [overlay.Switch] exchanges frames with that
+// A [Host] owns a bridge, the port through which an [vswitch.Switch] exchanges frames with that
 // bridge, and one veth pair for each container. If the kernel has Open vSwitch or VXLAN, the Host
 // also prepares a datapath, so that package fastdp can forward frames without copying them to user space.
 //
 //	host, err := hostnet.Open(hostnet.Config{Self: name})
 //	defer host.Close()
-//	sw, err := overlay.NewSwitch(overlay.SwitchConfig{Self: name, Port: host.Port(), Overlays: overlays})
+//	sw, err := vswitch.NewSwitch(vswitch.SwitchConfig{Self: name, Port: host.Port(), Overlays: overlays})
 //	go host.Run(ctx)
 //
 //	port := hostnet.PortName(hostnet.DefaultBridge, "web")

@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/host/wiring"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // ErrInUse is wrapped by the error of [Open] if another Host uses the bridge, or if another program
@@ -44,14 +45,14 @@ func Open(c Config) (*Host, error) {
 	return (*Host)(h), err
 }
 
-// Port returns the port for [overlay.SwitchConfig]. If its device is deleted, reads block until Run
+// Port returns the port for [vswitch.SwitchConfig]. If its device is deleted, reads block until Run
 // has recreated the device.
 func (h *Host) Port() overlay.Port { return h.engine().Bridge().Port }
 
 // NewDatapath returns the kernel datapath for the Host's devices. In [ModeBridge] there is no
 // datapath, and the error wraps [errors.ErrUnsupported]; use only sleeve in that case. In the other
 // modes, call NewDatapath once before attaching containers, run the datapath, and list its overlays
-// first in [overlay.SwitchConfig].
+// first in [vswitch.SwitchConfig].
 //
 // c.Forwarder is required. NewDatapath overwrites the fields Self, Name, Bridge, Port, MTU,
 // UserPort and HostPort. If c.Protector is nil, it removes the tunnels and the IPsec state of an earlier encrypted
@@ -95,8 +96,8 @@ func (h *Host) ObserveDevices(changed func(name string)) {
 // Otherwise the firewall and network policies of this host would treat the new owner's packets as part of
 // the old owner's connections. [Host.Attach] does the same for the addresses of local containers.
 //
-// Pass ObserveClaim to [overlay.Forwarder.ObserveClaims]. It does not block; [Host.Run] does the work.
-func (h *Host) ObserveClaim(c overlay.Claim) {
+// Pass ObserveClaim to [vswitch.Forwarder.ObserveClaims]. It does not block; [Host.Run] does the work.
+func (h *Host) ObserveClaim(c vswitch.Claim) {
 	h.engine().ObserveClaim(c)
 }
 

@@ -23,7 +23,7 @@ import (
 	"github.com/overweave/overweave/internal/kernel/namespace"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
-	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 func TestConformance(t *testing.T) {
@@ -54,7 +54,7 @@ func TestConformanceWithDatapath(t *testing.T) {
 		ctx, cancel := context.WithCancel(context.Background())
 		done := make(chan error)
 		h, _ := start(t, hostnet.Config{Mode: hostnet.ModeFastdp}, func(h *hostnet.Host) {
-			d, err := h.NewDatapath(fastdp.Config{Forwarder: overlay.NewForwarder(0x020000000001)})
+			d, err := h.NewDatapath(fastdp.Config{Forwarder: vswitch.NewForwarder(0x020000000001)})
 			require.NoError(t, err)
 			go func() { done <- d.Run(ctx) }()
 			eventually(t, "the datapath runs", func() bool { return d.Status().Running })

@@ -9,6 +9,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // track creates a conntrack entry from a client to a service address, which is translated to server.
@@ -71,9 +72,9 @@ func TestReusedAddressHasNoConnections(t *testing.T) {
 
 	trackOldOwner()
 	track(t, 1, "10.32.0.9", "10.32.0.3", "10.32.0.3")
-	h.ObserveClaim(overlay.Claim{Addr: netip.MustParseAddr("10.32.0.3"), MAC: overlay.MAC{2}, Peer: 7}) // first seen
-	h.ObserveClaim(overlay.Claim{Addr: a.Addresses[0].Addr(), MAC: overlay.MAC{4}, Peer: 7, PreviousMAC: overlay.MAC{6}, PreviousPeer: 7})
-	h.ObserveClaim(overlay.Claim{Addr: a.Addresses[1].Addr(), MAC: overlay.MAC{4}, Peer: 7, PreviousMAC: overlay.MAC{4}, PreviousPeer: 8})
+	h.ObserveClaim(vswitch.Claim{Addr: netip.MustParseAddr("10.32.0.3"), MAC: overlay.MAC{2}, Peer: 7}) // first seen
+	h.ObserveClaim(vswitch.Claim{Addr: a.Addresses[0].Addr(), MAC: overlay.MAC{4}, Peer: 7, PreviousMAC: overlay.MAC{6}, PreviousPeer: 7})
+	h.ObserveClaim(vswitch.Claim{Addr: a.Addresses[1].Addr(), MAC: overlay.MAC{4}, Peer: 7, PreviousMAC: overlay.MAC{4}, PreviousPeer: 8})
 	eventually(t, "reuse on another host", func() bool { return len(tracked(t)) <= 2 })
 	require.ElementsMatch(t, []int{1, 4}, tracked(t))
 }

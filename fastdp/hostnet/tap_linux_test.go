@@ -17,7 +17,7 @@ import (
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
-	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // boot attaches a TAP device and starts a guest on it.
@@ -84,7 +84,7 @@ func startWithDatapath(t *testing.T, mode hostnet.Mode, state *[]byte) (*hostnet
 		if mode == hostnet.ModeBridge {
 			return
 		}
-		d, err := h.NewDatapath(fastdp.Config{Forwarder: overlay.NewForwarder(0x020000000001)})
+		d, err := h.NewDatapath(fastdp.Config{Forwarder: vswitch.NewForwarder(0x020000000001)})
 		require.NoError(t, err)
 		running.Go(func() error { return d.Run(ctx) })
 		eventually(t, "the datapath runs", func() bool { return d.Status().Running })

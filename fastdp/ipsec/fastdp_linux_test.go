@@ -18,6 +18,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // site is a machine with fastdp and a station:
@@ -26,9 +27,9 @@ import (
 type site struct {
 	*machine
 	ns  netns.NsHandle
-	fwd *overlay.Forwarder
+	fwd *vswitch.Forwarder
 	dp  *fastdp.Datapath
-	sw  *overlay.Switch
+	sw  *vswitch.Switch
 }
 
 func twoSites(t *testing.T, atA, atB netip.Addr) (a, b *site) {
@@ -48,13 +49,13 @@ func twoSites(t *testing.T, atA, atB netip.Addr) (a, b *site) {
 // startAll starts protection and datapath; stop ends them as a kill does.
 func (s *site) startAll() {
 	s.start()
-	s.fwd = overlay.NewForwarder(s.name)
+	s.fwd = vswitch.NewForwarder(s.name)
 	var err error
 	cfg := fastdp.Config{Self: s.name, Forwarder: s.fwd, Protector: s.p}
 	cfg.ODP.NetNS = int(s.ns)
 	s.dp, err = fastdp.New(cfg)
 	require.NoError(s.t, err)
-	s.sw, err = overlay.NewSwitch(overlay.SwitchConfig{Self: s.name, Overlays: s.dp.Overlays(), Forwarder: s.fwd})
+	s.sw, err = vswitch.NewSwitch(vswitch.SwitchConfig{Self: s.name, Overlays: s.dp.Overlays(), Forwarder: s.fwd})
 	require.NoError(s.t, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
@@ -103,7 +104,7 @@ func (s *site) addStation() {
 
 // control is a connection of the mesh between two sites.
 type control struct {
-	ends  [2]*overlay.Bundle
+	ends  [2]*vswitch.Bundle
 	done  chan struct{}
 	pumps sync.WaitGroup
 	close func()
@@ -121,7 +122,7 @@ func dial(t *testing.T, a, b *site, uid uint64, offer [2]string) *control {
 		other := sites[1-i]
 		p := overlay.Params{
 			Self: self.name, Remote: other.name, Local: netip.AddrPortFrom(self.addr, 6783), RemoteAddr: netip.AddrPortFrom(other.addr, 6783),
-			Outbound: i == 0, ConnUID: uid, Key: &[32]byte{byte(uid)}, Features: map[string]string{overlay.FeatureKey: offer[1-i]},
+			Outbound: i == 0, ConnUID: uid, Key: &[32]byte{byte(uid)}, Features: map[string]string{vswitch.FeatureKey: offer[1-i]},
 		}
 		send := func(tag byte, payload []byte) error {
 			select {

@@ -16,7 +16,7 @@ import (
 	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/internal/format/boltfile"
 	"github.com/overweave/overweave/ipam/network"
-	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 func (b *builder) buildEngines() (err error) {
@@ -73,7 +73,7 @@ func (b *builder) engineConfig(sockets *compose.Sockets, targets []string) compo
 		PreferNear:  s.PreferNear,
 		Offer:       s.Overlays,
 		Mesh:        s.Mesh,
-		Switch:      overlay.SwitchConfig{NoSnooping: s.Host.NoMulticastSnooping},
+		Switch:      vswitch.SwitchConfig{NoSnooping: s.Host.NoMulticastSnooping},
 		Log:         b.log,
 	}
 

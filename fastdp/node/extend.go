@@ -19,7 +19,7 @@ import (
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
-	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // Parts are the engines of a node. They offer the features for which [Node] has no method. The node runs and
@@ -27,7 +27,7 @@ import (
 type Parts struct {
 	Router      *mesh.Router
 	IdentityKey ed25519.PrivateKey // the key of Router, for package mesh/keyring
-	Switch      *overlay.Switch
+	Switch      *vswitch.Switch
 	Host        *hostnet.Host        // nil in package nodetest
 	Shortcut    *shortcut.Shortcut   // nil if it is not used
 	IPAM        *ipam.Allocator      // nil without IPv4
@@ -70,8 +70,8 @@ type Hooks struct {
 	// for example while its runtime is restarting.
 	Linger func(w Workload, unplugged time.Time) time.Duration
 	// Claim is called for the addresses that ARP and neighbour discovery announce; see
-	// [overlay.Forwarder.ObserveClaims]. It must not block.
-	Claim func(overlay.Claim)
+	// [vswitch.Forwarder.ObserveClaims]. It must not block.
+	Claim func(vswitch.Claim)
 	// Denied is called for the packets that a workload's access rules deny and that would have opened a connection,
 	// up to 500 a second in each direction. It is also called for up to 500 denied names a second; see
 	// [allow.Denial.Name]. Calls do not overlap. While it blocks, further reports are dropped.
@@ -131,7 +131,7 @@ func (n *Node) attachHooks() attach.Hooks {
 	}
 }
 
-func (n *Node) observeClaim(c overlay.Claim) {
+func (n *Node) observeClaim(c vswitch.Claim) {
 	for _, h := range n.hooks {
 		if h.Claim != nil {
 			h.Claim(c)

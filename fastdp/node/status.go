@@ -18,7 +18,7 @@ import (
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
-	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/sleeve"
 	"github.com/overweave/overweave/sleeve/portmap"
 )
@@ -52,7 +52,7 @@ type Status struct {
 
 	Workloads   WorkloadStatus
 	Mesh        mesh.Status
-	Switch      overlay.SwitchStatus
+	Switch      vswitch.SwitchStatus
 	Host        hostnet.Status
 	NAT         *sleeve.NATStatus `json:",omitempty"` // nil until a peer has reported this host's address
 	PortMapping *portmap.Status   `json:",omitempty"`

@@ -8,8 +8,8 @@ import (
 
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/shortcut"
-	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // This program needs root, and a bridge br0 with the containers and the switch's TAP device as ports.
@@ -20,7 +20,7 @@ func Example() {
 		log.Fatal(err)
 	}
 	self := peer.MustParse("0a:00:00:00:00:01")
-	d, err := fastdp.New(fastdp.Config{Self: self, Forwarder: overlay.NewForwarder(self), Bridge: "br0", UserPort: "tap0", Shortcut: s})
+	d, err := fastdp.New(fastdp.Config{Self: self, Forwarder: vswitch.NewForwarder(self), Bridge: "br0", UserPort: "tap0", Shortcut: s})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/odp"
 )
 
@@ -22,9 +23,9 @@ type node struct {
 	name peer.Name
 	addr netip.AddrPort
 	odp  odp.Config // reaches the host's datapath
-	fwd  *overlay.Forwarder
+	fwd  *vswitch.Forwarder
 	dp   *fastdp.Datapath
-	sw   *overlay.Switch
+	sw   *vswitch.Switch
 }
 
 // openNode starts fastdp on a host and waits until it runs. It runs until the pair is closed.
@@ -35,7 +36,7 @@ func (p *pair) openNode(ctx context.Context, host int, encrypt bool) (*node, err
 	}
 	p.add(ns.Close)
 	name, running := hostPeer(host), context.WithoutCancel(ctx)
-	n := &node{name: name, addr: netip.AddrPortFrom(p.underlay[host], mesh.DefaultPort), odp: odp.Config{NetNS: ns.Fd()}, fwd: overlay.NewForwarder(name)}
+	n := &node{name: name, addr: netip.AddrPortFrom(p.underlay[host], mesh.DefaultPort), odp: odp.Config{NetNS: ns.Fd()}, fwd: vswitch.NewForwarder(name)}
 	cfg := fastdp.Config{Self: name, Forwarder: n.fwd, Name: fastdpDevice, MTU: p.mtu, ODP: n.odp}
 	if encrypt {
 		if cfg.Protector, err = p.protector(running, ns); err != nil {
@@ -45,7 +46,7 @@ func (p *pair) openNode(ctx context.Context, host int, encrypt bool) (*node, err
 	if n.dp, err = fastdp.New(cfg); err != nil {
 		return nil, err
 	}
-	n.sw, err = overlay.NewSwitch(overlay.SwitchConfig{Self: name, Overlays: []overlay.Overlay{n.dp.Overlay()}, Forwarder: n.fwd})
+	n.sw, err = vswitch.NewSwitch(vswitch.SwitchConfig{Self: name, Overlays: []overlay.Overlay{n.dp.Overlay()}, Forwarder: n.fwd})
 	if err != nil {
 		return nil, err
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/odp"
 )
 
@@ -115,14 +116,14 @@ func scaleAddr(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 99, 0, byt
 func scalePeer(i int) peer.Name { return peer.MustParse(fmt.Sprintf("0a:00:00:00:01:%02x", i)) }
 
 // simulate makes a link to a peer that is not there, but says that it hears us.
-func (n *node) simulate(i int) (*overlay.Bundle, error) {
+func (n *node) simulate(i int) (*vswitch.Bundle, error) {
 	b, err := n.sw.Prepare(overlay.Params{
 		Self: n.name, Remote: scalePeer(i), Local: n.addr, RemoteAddr: netip.AddrPortFrom(scaleAddr(i), 40000),
-		ConnUID: uint64(i), Features: map[string]string{overlay.FeatureKey: n.sw.Offer()},
+		ConnUID: uint64(i), Features: map[string]string{vswitch.FeatureKey: n.sw.Offer()},
 	}, func(byte, []byte) error { return nil }, func(overlay.Event) {})
 	if err == nil {
 		b.Confirm()
-		b.Control(overlay.ControlTag, []byte{0, 0}) // HeartbeatAck
+		b.Control(vswitch.ControlTag, []byte{0, 0}) // HeartbeatAck
 	}
 	return b, err
 }

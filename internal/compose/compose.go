@@ -25,6 +25,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay/tcp"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/presence"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/sleeve"
 	"github.com/overweave/overweave/sleeve/portmap"
 )
@@ -42,7 +43,7 @@ type Config struct {
 	PreferNear  bool           // clients use the nearest backends, and names list their nearest addresses first
 	Offer       []string       // the names of the overlays to offer; empty means all
 
-	Switch   overlay.SwitchConfig // its Overlays are preferred to sleeve
+	Switch   vswitch.SwitchConfig // its Overlays are preferred to sleeve
 	Mesh     mesh.Config
 	IPAM     ipam.Config       // IPv4 addresses are allocated only if Universe is valid
 	IPAM6    *ipam.BlockConfig // nil without IPv6
@@ -55,7 +56,7 @@ type Config struct {
 type Engines struct {
 	Sleeve   *sleeve.Overlay
 	Mapper   *portmap.Mapper // nil without Config.PortMapping
-	Switch   *overlay.Switch
+	Switch   *vswitch.Switch
 	Router   *mesh.Router
 	Presence *presence.Tracker
 	IPAM     *ipam.Allocator      // nil without IPv4
@@ -118,10 +119,10 @@ func (e *Engines) buildSwitch(c Config) (err error) {
 	}
 	s.Self, s.Log = c.Self, c.Log
 	presence.Use(&s, e.Presence)
-	s.Announce = func(m overlay.Memberships) {
-		e.groups.Change(func(overlay.Memberships) overlay.Memberships { return m })
+	s.Announce = func(m vswitch.Memberships) {
+		e.groups.Change(func(vswitch.Memberships) vswitch.Memberships { return m })
 	}
-	e.Switch, err = overlay.NewSwitch(s)
+	e.Switch, err = vswitch.NewSwitch(s)
 	return err
 }
 
@@ -135,8 +136,8 @@ func (e *Engines) buildMesh(c Config) (err error) {
 		return err
 	}
 	e.groupsChanged = make(chan struct{}, 1)
-	changed := func(overlay.Memberships) { chans.Wake(e.groupsChanged) }
-	groups, err := gossip.NewState(e.Router, overlay.MulticastChannel, nil, overlay.ParseMemberships, changed)
+	changed := func(vswitch.Memberships) { chans.Wake(e.groupsChanged) }
+	groups, err := gossip.NewState(e.Router, vswitch.MulticastChannel, nil, vswitch.ParseMemberships, changed)
 	if err != nil {
 		return err
 	}

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/base/backoff"
-	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // pausePerAnnouncer paces the updates of the switch's multicast memberships. An update takes about half
@@ -28,6 +28,6 @@ func (e *Engines) followGroups(ctx context.Context) error {
 
 // membershipState is a *gossip.State. The interface keeps importers from compiling that generic type again.
 type membershipState interface {
-	Value() overlay.Memberships
-	Change(func(overlay.Memberships) overlay.Memberships)
+	Value() vswitch.Memberships
+	Change(func(vswitch.Memberships) vswitch.Memberships)
 }

@@ -6,9 +6,9 @@ import (
 
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/link/retained"
-	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/presence"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // buildPresence connects the tracker to its evidence: the switch's tables of paths and the mesh's members. The
@@ -81,8 +81,8 @@ func (e *Engines) isTooEarlyForReclaim(p presence.Presence) bool {
 // it new routes whenever a member comes or goes.
 func (e *Engines) trackPresence(ctx context.Context) error {
 	retained.Of(e.Switch.Forwarder()).OnChange(e.Presence.Notify)
-	stop := e.Switch.Forwarder().Watch(func(c overlay.Change) {
-		if c == (overlay.Change{}) { // any other change concerns only one MAC address
+	stop := e.Switch.Forwarder().Watch(func(c vswitch.Change) {
+		if c == (vswitch.Change{}) { // any other change concerns only one MAC address
 			e.Presence.Notify()
 		}
 	})

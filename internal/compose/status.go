@@ -1,6 +1,9 @@
 package compose
 
-import "github.com/overweave/overweave/mesh/overlay"
+import (
+	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
+)
 
 // A pacedOverlay has a queue in which frames wait for the uplink. Sleeve2 reports the queue that it shares with sleeve.
 type pacedOverlay interface {
@@ -8,7 +11,7 @@ type pacedOverlay interface {
 }
 
 // SwitchStatus returns the status of the switch. Its PortQueue includes the frames that have waited for the uplink.
-func (e *Engines) SwitchStatus() overlay.SwitchStatus {
+func (e *Engines) SwitchStatus() vswitch.SwitchStatus {
 	st := e.Switch.Status()
 	for _, o := range e.Sleeve.Overlays() {
 		if paced, ok := o.(pacedOverlay); ok {

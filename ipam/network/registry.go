@@ -90,7 +90,7 @@ type Config struct {
 	// a new backend. OnBackends may keep the map, but must not modify it, block or call the Registry.
 	OnBackends func(map[netip.Addr]peer.Name)
 	// Probe, if not nil, reports whether the direct path to a peer works, and requests frequent
-	// probes of that path, as overlay.Forwarder.KeepBusy does. A standby gateway calls it for the
+	// probes of that path, as vswitch.Forwarder.KeepBusy does. A standby gateway calls it for the
 	// active gateway 40 times a second, so that it can take over before Suspect reports the
 	// failure. It must not block.
 	Probe func(peer.Name) bool

@@ -1,21 +1,10 @@
 package overlay
 
 import (
-	"github.com/overweave/overweave/mesh/overlay/internal/table"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
 // This file declares the optional interfaces, which the switch finds by type assertion.
-
-// The path tables cannot import this package, so they assert interfaces of their own.
-var (
-	_ table.DatapathLink       = DatapathLink(nil)
-	_ table.UnicastLink        = UnicastLink(nil)
-	_ table.ProbedLink         = ProbedLink(nil)
-	_ table.FallbackLink       = FallbackLink(nil)
-	_ table.SessionLink[Frame] = SessionLink(nil)
-	_ table.MeasuredRoutes     = MeasuredRoutes(nil)
-)
 
 // PortedOverlay is an Overlay with a port that other peers derive from the TCP port of the mesh.
 type PortedOverlay interface {
@@ -32,14 +21,6 @@ type LoopingOverlay interface {
 	// Loops reports whether a frame contains one of the overlay's own packets. It is called for every
 	// frame, so it must be fast. It must not retain the frame.
 	Loops(frame []byte) bool
-}
-
-// DatapathOverlay is an Overlay that forwards frames in the kernel, as a [Forwarder] decides.
-type DatapathOverlay interface {
-	Overlay
-	// Forwarder returns the Forwarder whose decisions the kernel executes. [Switch.Problem] reports an
-	// error if the switch has a different Forwarder.
-	Forwarder() *Forwarder
 }
 
 // GuardedOverlay is an Overlay with a tunnel port that accepts unauthenticated frames unless the program

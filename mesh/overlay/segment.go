@@ -3,7 +3,7 @@ package overlay
 import (
 	"errors"
 
-	"github.com/overweave/overweave/mesh/overlay/internal/segment"
+	"github.com/overweave/overweave/internal/packet/segment"
 )
 
 // ErrSegments is returned for a frame whose headers or length contradict its [Segments].

@@ -21,8 +21,8 @@ import (
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/keyring"
-	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/sleeve/port/netstack"
 )
 
@@ -37,7 +37,7 @@ type Node struct {
 
 	engines *compose.Engines
 	port    *netstack.Port
-	sw      *overlay.Switch
+	sw      *vswitch.Switch
 	router  *mesh.Router
 	orders  *keyring.Manager
 	store   *ipam.BoltStore      // nil without Config.Dir
@@ -172,7 +172,7 @@ func (n *Node) compose(s *compose.Sockets, found bool) error {
 	config := compose.Config{
 		Self: n.peer, Sockets: s, Uplinks: new(defaultRoutes), PortMapping: c.PortMapping, Log: c.Log,
 		UplinkRate: c.UplinkRate, PreferNear: c.PreferNear,
-		Switch: overlay.SwitchConfig{Port: n.port},
+		Switch: vswitch.SwitchConfig{Port: n.port},
 		Mesh: mesh.Config{
 			Nickname: cmp.Or(c.Hostname, machineLabel()), Targets: c.Peers, IdentityKey: key, Leaf: c.Leaf,
 			Password: []byte(c.Password), Passwords: toBytes(c.MorePasswords), MinSecurity: c.MinSecurity,
@@ -285,7 +285,7 @@ func (n *Node) enter(ctx context.Context) (err error) {
 // waitLink waits until there is a data path to at least one other peer.
 func (n *Node) waitLink(ctx context.Context) error {
 	changed := make(chan struct{}, 1)
-	stop := n.sw.Forwarder().Watch(func(overlay.Change) { chans.Wake(changed) })
+	stop := n.sw.Forwarder().Watch(func(vswitch.Change) { chans.Wake(changed) })
 	defer stop()
 	for len(n.sw.Forwarder().Routes().Peers()) < 2 {
 		select {

@@ -6,7 +6,7 @@ import (
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
-	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/sleeve"
 	"github.com/overweave/overweave/sleeve/port/netstack"
 	"github.com/overweave/overweave/sleeve/portmap"
@@ -38,7 +38,7 @@ func (n *Node) Done() <-chan struct{} { return n.done }
 // Status is a snapshot of each component of a [Node].
 type Status struct {
 	Mesh       mesh.Status          // peers and connections
-	Switch     overlay.SwitchStatus // links and frame forwarding
+	Switch     vswitch.SwitchStatus // links and frame forwarding
 	Sleeve     sleeve.Status        // the UDP overlay
 	Stack      netstack.Status      // the TCP/IP stack
 	Addresses  ipam.Status          // IPv4 allocation; zero without IPv4

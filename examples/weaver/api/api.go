@@ -25,7 +25,7 @@ import (
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
-	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/sleeve"
 	"github.com/overweave/overweave/sleeve/portmap"
 )
@@ -232,7 +232,7 @@ type Report struct {
 	Version         string
 	Started         time.Time
 	Router          mesh.Status
-	Switch          overlay.SwitchStatus
+	Switch          vswitch.SwitchStatus
 	NAT             *sleeve.NATStatus `json:",omitempty"` // nil until a peer has reported this host's address
 	PortMapping     *portmap.Status   `json:",omitempty"` // nil without --port-mapping
 	Bridge          BridgeStatus

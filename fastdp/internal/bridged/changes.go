@@ -4,6 +4,7 @@ import (
 	"sync"
 
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // maxChanged bounds the addresses that wait for an update. With more addresses, the update covers everything.
@@ -16,10 +17,10 @@ type changes struct {
 	macs []overlay.MAC // may have duplicates
 }
 
-func (c *changes) add(change overlay.Change) {
+func (c *changes) add(change vswitch.Change) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.all = c.all || change == (overlay.Change{}) || len(c.macs) == maxChanged; !c.all {
+	if c.all = c.all || change == (vswitch.Change{}) || len(c.macs) == maxChanged; !c.all {
 		c.macs = append(c.macs, change.Station)
 	}
 }

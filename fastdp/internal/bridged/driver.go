@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/internal/base/fdstore"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 const (
@@ -49,7 +50,7 @@ type Shortcut interface {
 
 // Config configures a Driver. Everything is required unless it says otherwise.
 type Config struct {
-	Forwarder *overlay.Forwarder
+	Forwarder *vswitch.Forwarder
 	Bridge    string
 	UserPort  string // the switch's port of the bridge
 	Anchor    string // the kernel deletes the VXLAN devices together with this device; optional
@@ -112,7 +113,7 @@ func (d *Driver) Keeper() *keeper.Keeper { return d.keeper }
 func (d *Driver) Relays() bool { return false }
 
 // Changed schedules an update of the kernel.
-func (d *Driver) Changed(c overlay.Change) {
+func (d *Driver) Changed(c vswitch.Change) {
 	if c.Station.IsGroup() {
 		return // multicast is not offloaded
 	}
@@ -122,7 +123,7 @@ func (d *Driver) Changed(c overlay.Change) {
 
 func (d *Driver) devicesChanged() {
 	d.verify.Store(true)
-	d.Changed(overlay.Change{})
+	d.Changed(vswitch.Change{})
 }
 
 func (d *Driver) tableDamaged() { d.count.repairs.Add(1) }
@@ -209,7 +210,7 @@ func (d *Driver) maintain(ctx context.Context, k kernel, p *planner) {
 	defer sweep.Stop()
 	var again <-chan time.Time
 	var swept bool
-	d.changes.add(overlay.Change{})
+	d.changes.add(vswitch.Change{})
 	for ctx.Err() == nil {
 		began := time.Now()
 		if macs, all := d.changes.take(); all || swept || !d.updateLocal(k, p, macs) {
@@ -227,7 +228,7 @@ func (d *Driver) maintain(ctx context.Context, k kernel, p *planner) {
 		case <-ctx.Done():
 		case <-d.wake:
 		case <-again:
-			d.changes.add(overlay.Change{})
+			d.changes.add(vswitch.Change{})
 		case <-sweep.C:
 			swept = true
 		}
@@ -349,7 +350,7 @@ func (d *Driver) used(mac overlay.MAC) {
 
 	t.Use(1)
 	if !d.sending.Swap(true) && !d.translator.OnDemand() {
-		d.Changed(overlay.Change{}) // closes the watcher
+		d.Changed(vswitch.Change{}) // closes the watcher
 	}
 }
 

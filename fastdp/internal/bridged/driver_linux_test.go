@@ -18,6 +18,7 @@ import (
 	"github.com/overweave/overweave/internal/kernel/nlwatch"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // Other containers must not add to the kernel requests of a new container or of a sweep.
@@ -28,7 +29,7 @@ func TestRequestsAtTwoSizes(t *testing.T) {
 	ns, err := os.Open(host.Path())
 	require.NoError(t, err)
 	defer ns.Close()
-	f := overlay.NewForwarder(testbed.Self)
+	f := vswitch.NewForwarder(testbed.Self)
 	d := New(Config{Forwarder: f, Bridge: "br", UserPort: "none", Port: 6784, MTU: 1376, NetNS: int(ns.Fd()), Log: slog.New(slog.DiscardHandler)})
 	k, err := openUnwatched(d.cfg, ignore{})
 	require.NoError(t, err)
@@ -77,7 +78,7 @@ func TestRequestsAtTwoSizes(t *testing.T) {
 		}
 		before := len(d.snapshot.Load().Local)
 		require.Greater(t, before, size/2)
-		require.True(t, f.LearnLocal(time.Now().Add(-2*overlay.MACAge), mac))
+		require.True(t, f.LearnLocal(time.Now().Add(-2*vswitch.MACAge), mac))
 		r.attach = change(before + 1)
 		f.Expire(time.Now())
 		r.detach = change(before)

@@ -104,7 +104,7 @@ func (p *planner) learnLocal(r reading, now time.Time) {
 // quadratic time, which we measured as 4 ms for 500 ports and 15 ms for 1,000, so a large bridge is read less
 // often. A frame for an address that only the bridge knows still causes a reading at once.
 func (p *planner) portsDue(now time.Time) bool {
-	const perEntry, always, longest = 20 * time.Millisecond, 256, time.Minute // far less than overlay.MACAge
+	const perEntry, always, longest = 20 * time.Millisecond, 256, time.Minute // far less than vswitch.MACAge
 	return len(p.reserved) <= always || now.Sub(p.learned) >= min(time.Duration(len(p.reserved))*perEntry, longest)
 }
 

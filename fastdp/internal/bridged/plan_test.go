@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/internal/packet/checksum"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 var (
@@ -25,8 +26,8 @@ var (
 type bench struct {
 	*Driver
 	t         *testing.T
-	f         *overlay.Forwarder
-	sw        *overlay.Switch
+	f         *vswitch.Forwarder
+	sw        *vswitch.Switch
 	planner   *planner
 	now       time.Time
 	tunnel    *fakeLink // to B, of the latest connection
@@ -74,7 +75,7 @@ func (o fakeTunnel) Confirm()                    { o.b.translator.Tunnels.Add(o.
 func (o fakeTunnel) Close()                      { o.b.translator.Tunnels.Remove(o.tunnel) }
 
 func newBench(t *testing.T) *bench {
-	b := &bench{t: t, f: overlay.NewForwarder(testbed.Self), now: testbed.Epoch, tunnel: &fakeLink{name: "fastdp2"}, sleeve: &fakeLink{name: "sleeve2"}}
+	b := &bench{t: t, f: vswitch.NewForwarder(testbed.Self), now: testbed.Epoch, tunnel: &fakeLink{name: "fastdp2"}, sleeve: &fakeLink{name: "sleeve2"}}
 	b.Driver = New(Config{
 		Forwarder: b.f, MTU: 1376, Retention: keeper.Config{Hold: time.Minute},
 		Log: slog.New(slog.DiscardHandler), ConnUID: func([]byte) (uint64, bool) { return 0, false },
@@ -82,7 +83,7 @@ func newBench(t *testing.T) *bench {
 	b.publish(Snapshot{Receivers: map[uint16]int{pathToB.Port: 7}})
 	b.planner = newPlanner(b.translator, 2)
 	var err error
-	b.sw, err = overlay.NewSwitch(overlay.SwitchConfig{
+	b.sw, err = vswitch.NewSwitch(vswitch.SwitchConfig{
 		Self: testbed.Self, Forwarder: b.f, Overlays: []overlay.Overlay{fakeTunnel{fakeLink: b.tunnel, b: b}, b.sleeve},
 	})
 	require.NoError(t, err)
@@ -90,9 +91,9 @@ func newBench(t *testing.T) *bench {
 }
 
 // connect connects to B at an address. Its links are not established yet.
-func (b *bench) connect(at netip.Addr, overlays string) *overlay.Bundle {
+func (b *bench) connect(at netip.Addr, overlays string) *vswitch.Bundle {
 	bundle, err := b.sw.Prepare(overlay.Params{
-		Self: testbed.Self, Remote: testbed.NameB, ConnUID: 1, Outbound: true, Features: map[string]string{overlay.FeatureKey: overlays},
+		Self: testbed.Self, Remote: testbed.NameB, ConnUID: 1, Outbound: true, Features: map[string]string{vswitch.FeatureKey: overlays},
 		Local: testbed.AddrPort(testbed.SelfAddr), RemoteAddr: testbed.AddrPort(at), FastFailover: b.fastFailover,
 	}, func(byte, []byte) error { return nil }, func(overlay.Event) {})
 	require.NoError(b.t, err)
@@ -103,7 +104,7 @@ func (b *bench) connect(at netip.Addr, overlays string) *overlay.Bundle {
 }
 
 // established returns a bench whose kernel has the offload to B.
-func established(t *testing.T) (*bench, *overlay.Bundle) {
+func established(t *testing.T) (*bench, *vswitch.Bundle) {
 	b := newBench(t)
 	bundle := b.connect(testbed.AddrB, "fastdp2 sleeve2")
 	b.f.LearnRemote(b.now, testbed.AtB, testbed.NameB)

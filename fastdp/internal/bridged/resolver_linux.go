@@ -19,7 +19,7 @@ const targetsName = "ow_arp_targets"
 // A resolver keeps ARP and neighbour discovery working while the daemon at either end of a tunnel is down.
 //
 // The bridge floods a request to the senders too. There, a tc program looks up the target and overwrites
-// the request's destination with the target's MAC address, as [overlay.Forwarder.Resolve] does. Both kernels
+// the request's destination with the target's MAC address, as [vswitch.Forwarder.Resolve] does. Both kernels
 // then forward the request like any unicast frame. While the switch can deliver the request, the program
 // discards its copy.
 type resolver struct {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // maxChanged limits the MAC addresses that are queued for revalidation. If the queue overflows, all
@@ -27,7 +28,7 @@ func newChanges() *changes {
 	return &changes{wake: make(chan struct{}, 1), macs: map[overlay.MAC]struct{}{}}
 }
 
-func (c *changes) add(ch overlay.Change) {
+func (c *changes) add(ch vswitch.Change) {
 	c.generation.Add(1)
 	c.mu.Lock()
 	if ch.Station == (overlay.MAC{}) || len(c.macs) >= maxChanged {

@@ -20,7 +20,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/base/fdstore"
-	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/odp"
 )
 
@@ -33,7 +33,7 @@ const (
 
 // Config configures a Driver. Everything is required unless it says otherwise.
 type Config struct {
-	Forwarder *overlay.Forwarder
+	Forwarder *vswitch.Forwarder
 	Name      string // of the datapath and its device
 	Port      uint16 // UDP port of the tunnel that always exists
 	UserPort  string // device that leads to the user-space overlays; optional

@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/testbed"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/odp"
 )
 
@@ -222,7 +223,7 @@ func TestUnusedTunnels(t *testing.T) {
 		for range 2 {
 			b, err := r.Switch.Prepare(overlay.Params{
 				Self: testbed.Self, Remote: testbed.NameC, Local: testbed.AddrPort(testbed.SelfAddr), RemoteAddr: at, Outbound: true,
-				ConnUID: uint64(testbed.NameC), Features: map[string]string{overlay.FeatureKey: "fastdp"},
+				ConnUID: uint64(testbed.NameC), Features: map[string]string{vswitch.FeatureKey: "fastdp"},
 			}, func(byte, []byte) error { return nil }, func(overlay.Event) {})
 			require.NoError(t, err)
 			b.Confirm()

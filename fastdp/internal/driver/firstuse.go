@@ -5,7 +5,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/internal/flowtable"
 	"github.com/overweave/overweave/fastdp/internal/translate"
-	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/odp"
 )
 
@@ -79,6 +79,6 @@ func (h *handler) reported(f *translate.FrameKey) {
 	}
 	h.translator.NoteReport(k, flow.Actions, flow.Recent)
 	if flow.Recent == k.BusyFrames() {
-		h.Changed(overlay.Change{Station: k.MAC})
+		h.Changed(vswitch.Change{Station: k.MAC})
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/internal/quota"
-	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/odp"
 )
 
@@ -116,7 +116,7 @@ func (h *handlers) publishSockets() {
 	h.datapath.sockets.Store(&now)
 	h.translator.UpcallPID.Store(now.local[0])
 	h.touchPorts()
-	h.Changed(overlay.Change{})
+	h.Changed(vswitch.Change{})
 }
 
 // replaceStuck replaces handlers that are stuck.

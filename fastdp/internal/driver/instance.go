@@ -9,7 +9,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/internal/base/backoff"
-	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/odp"
 )
 
@@ -68,7 +68,7 @@ func (d *Driver) runInstance(ctx context.Context) (up bool, err error) {
 	d.problem.Store(nil)
 	d.running.Store(s)
 	defer d.running.Store(nil)
-	d.Changed(overlay.Change{})
+	d.Changed(vswitch.Change{})
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	s.handlers.serve = func(h *handler) {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // admit learns the source address of a frame that missed the flow table. It returns false if the
@@ -15,7 +16,7 @@ func (s *state) admit(k translate.FlowKey, frame []byte, now time.Time) bool {
 		// While the switch decides whether a MAC address has moved here, a drop flow would lose its frames.
 		return s.learn(k, now) || !s.translator.FDB.Admits(k.MAC, k.Port) || !f.Defer(now, overlay.Frame{Data: frame})
 	}
-	if src, known := f.Routes().Named(k.VNI.Src()); known && f.Admit(now, k.MAC, src) != overlay.DropNone {
+	if src, known := f.Routes().Named(k.VNI.Src()); known && f.Admit(now, k.MAC, src) != vswitch.DropNone {
 		s.count.sourcesRefused.Add(1)
 		return false
 	}
@@ -50,7 +51,7 @@ func (s *state) learn(k translate.FlowKey, now time.Time) bool {
 			return false
 		}
 		if t.FDB.Learn(k.MAC, k.Port, now) {
-			s.Changed(overlay.Change{Station: k.MAC})
+			s.Changed(vswitch.Change{Station: k.MAC})
 		}
 	case translate.KindTunnelSource:
 		src, known := t.Forwarder.Routes().Named(k.VNI.Src())

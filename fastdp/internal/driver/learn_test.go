@@ -11,6 +11,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 func TestStationMovesToLocalPort(t *testing.T) {
@@ -19,7 +20,7 @@ func TestStationMovesToLocalPort(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, r *bench) {
 				port := overlaytest.NewPort("tap")
-				sw, err := overlay.NewSwitch(overlay.SwitchConfig{
+				sw, err := vswitch.NewSwitch(vswitch.SwitchConfig{
 					Self: testbed.Self, Forwarder: r.Forwarder, Port: port,
 					Overlays: []overlay.Overlay{overlaytest.NewNetwork().Overlay(testbed.Self, "sleeve")},
 				})
@@ -55,7 +56,7 @@ func TestStationMovesToLocalPort(t *testing.T) {
 func TestRemoteAddressFloodGetsNoFlows(t *testing.T) {
 	bubble(t, func(t *testing.T, r *bench) {
 		r.Mesh()
-		for r.Forwarder.Admit(time.Now(), testbed.Novel, testbed.NameB) == overlay.DropNone {
+		for r.Forwarder.Admit(time.Now(), testbed.Novel, testbed.NameB) == vswitch.DropNone {
 		}
 		r.MissFromB(translate.NewVNI(testbed.ID(testbed.NameB), testbed.ID(testbed.Self)), testbed.All, testbed.Novel)
 		r.Settle()

@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/odp"
 )
 
@@ -304,5 +305,5 @@ func (p *ports) forget(k *kernel, numbers []uint32) {
 	if err := w.flush(context.Background()); err != nil { // the next sweep removes them
 		p.cfg.Log.Warn("fastdp: flows of removed ports not deleted", "err", err)
 	}
-	p.Changed(overlay.Change{})
+	p.Changed(vswitch.Change{})
 }

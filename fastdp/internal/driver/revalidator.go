@@ -8,6 +8,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/internal/link/floodsplit"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/odp"
 )
 
@@ -32,7 +33,7 @@ func (r *revalidator) handleChanges(ctx context.Context) (err error) {
 	macs, all := r.changes.take()
 	defer func() {
 		if err != nil { // some flows may not have been updated
-			r.Changed(overlay.Change{})
+			r.Changed(vswitch.Change{})
 		}
 	}()
 	var keys []translate.FlowKey
@@ -86,7 +87,7 @@ func (r *revalidator) revalidate(k translate.FlowKey, now time.Time) {
 func (r *revalidator) removeExpired(ctx context.Context) error {
 	expired := r.floods().Expire(time.Now())
 	if expired {
-		r.Changed(overlay.Change{}) // flows can return from upcalls to the user port
+		r.Changed(vswitch.Change{}) // flows can return from upcalls to the user port
 	}
 
 	for _, k := range r.flows.Expired(time.Now()) {
@@ -158,7 +159,7 @@ func (r *revalidator) sweepOne(k translate.FlowKey, f odp.Flow, number uint64, f
 	}
 	r.translator.Account(k, actions, packets, bytes)
 	if k.Kind.MatchesSource() && translate.IsUnicast(k.MAC) && len(actions) > 0 && !(r.translator.SourceIsCurrent(k) && r.learn(k, now)) {
-		r.Changed(overlay.Change{Station: k.MAC})
+		r.Changed(vswitch.Change{Station: k.MAC})
 	}
 }
 
@@ -192,9 +193,9 @@ func (r *revalidator) sweepTable(number uint64, now time.Time) {
 func (r *revalidator) sweepFDB(now time.Time) {
 	fdb := &r.translator.FDB
 	gone := fdb.RemoveIf(func(m overlay.MAC, s translate.Station) bool {
-		return now.Sub(s.Seen) >= overlay.MACAge && !r.translator.Pins(m)
+		return now.Sub(s.Seen) >= vswitch.MACAge && !r.translator.Pins(m)
 	})
 	for _, m := range append(gone, fdb.MakeRoom()...) {
-		r.Changed(overlay.Change{Station: m})
+		r.Changed(vswitch.Change{Station: m})
 	}
 }

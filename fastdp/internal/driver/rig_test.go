@@ -16,7 +16,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/testbed"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/internal/lab/labtest"
-	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 func TestMain(m *testing.M) {
@@ -45,7 +45,7 @@ func bubble(t *testing.T, test func(t *testing.T, r *bench)) {
 // testConfig returns a configuration that sweeps when the test says so.
 func testConfig() Config {
 	return Config{
-		Forwarder: overlay.NewForwarder(testbed.Self), Name: "datapath", Port: 6784, Handlers: 2, MaxFlows: 1 << 18,
+		Forwarder: vswitch.NewForwarder(testbed.Self), Name: "datapath", Port: 6784, Handlers: 2, MaxFlows: 1 << 18,
 		Retention: keeper.Config{Hold: time.Minute, Sweep: 5 * time.Second},
 		Sweep:     time.Hour, Idle: 5 * time.Minute, Log: slog.New(slog.DiscardHandler),
 		ConnUID: func([]byte) (uint64, bool) { return 0, false },

@@ -9,7 +9,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/keeper"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/internal/base/chans"
-	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/odp"
 )
 
@@ -60,7 +60,7 @@ func (s *sockets) of(r translate.Role) []uint32 {
 }
 
 // Changed schedules the revalidation of the flows that a change affects.
-func (s *state) Changed(c overlay.Change) { s.changes.add(c) }
+func (s *state) Changed(c vswitch.Change) { s.changes.add(c) }
 
 // touchPorts schedules a reconciliation of the ports.
 func (s *state) touchPorts() { chans.Wake(s.portsTouched) }

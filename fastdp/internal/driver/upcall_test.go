@@ -15,6 +15,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/odp"
 )
 
@@ -363,7 +364,7 @@ func TestPeerEnds(t *testing.T) {
 		direct := testbed.Routes()
 		direct.Hops[testbed.NameD] = testbed.NameD
 		direct.Floods[testbed.Self] = []peer.Name{testbed.NameB, testbed.NameD}
-		connect := func() *overlay.Bundle {
+		connect := func() *vswitch.Bundle {
 			d := r.Connect(testbed.NameD, netip.MustParseAddr("10.0.0.4"), "fastdp")
 			r.Forwarder.SetRoutes(direct)
 			return d

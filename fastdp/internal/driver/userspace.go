@@ -7,6 +7,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/internal/link/floodsplit"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/odp"
 )
 
@@ -46,7 +47,7 @@ func (h *handler) fallback(up *odp.Upcall, f *translate.FrameKey) {
 }
 
 // sendFallback sends a frame for a Userspace action, which names hops if it floods the frame.
-func (h *handler) sendFallback(f *translate.FrameKey, d overlay.Decision, hops floodsplit.Hops, packet []byte) {
+func (h *handler) sendFallback(f *translate.FrameKey, d vswitch.Decision, hops floodsplit.Hops, packet []byte) {
 	t := h.translator
 	h.count.foreign.Add(1)
 

@@ -19,6 +19,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // TestPeerEnds ends the daemon of a peer in random meshes of five. The others notice it and hear of it one after the other. The kernel
@@ -74,22 +75,22 @@ type host struct {
 	flows  Table
 	keeper *keeper.Keeper
 	lists  map[peer.Name]map[peer.Name]bool // the connections of each peer, as far as this one has heard
-	conns  map[peer.Name]*overlay.Bundle
+	conns  map[peer.Name]*vswitch.Bundle
 	ended  atomic.Bool
 }
 
 // newMesh returns five hosts with random connections, each with a station.
 func newMesh(t *testing.T, r *rand.Rand) map[peer.Name]*host {
 	m, lists := map[peer.Name]*host{}, map[peer.Name]map[peer.Name]bool{}
-	switches := map[peer.Name]*overlay.Switch{}
+	switches := map[peer.Name]*vswitch.Switch{}
 	for n := range peer.Name(5) {
-		f := overlay.NewForwarder(n + 1)
-		h := &host{mesh: m, name: n + 1, t: translate.New(f), conns: map[peer.Name]*overlay.Bundle{}}
+		f := vswitch.NewForwarder(n + 1)
+		h := &host{mesh: m, name: n + 1, t: translate.New(f), conns: map[peer.Name]*vswitch.Bundle{}}
 		h.t.Ports.Store(translate.NewPorts([]translate.Port{{Number: 1, Role: translate.RoleLocal}, {Number: 2, Role: translate.RoleTunnel, UDP: 6784}}))
 		h.keeper = keeper.New(h.t, h, keeper.Config{Hold: time.Minute})
 		go h.keeper.Run(t.Context())
 		var err error
-		switches[h.name], err = overlay.NewSwitch(overlay.SwitchConfig{Self: h.name, Forwarder: f, Overlays: []overlay.Overlay{testbed.Tunnels{Owner: h}}})
+		switches[h.name], err = vswitch.NewSwitch(vswitch.SwitchConfig{Self: h.name, Forwarder: f, Overlays: []overlay.Overlay{testbed.Tunnels{Owner: h}}})
 		require.NoError(t, err)
 		m[h.name], lists[h.name] = h, map[peer.Name]bool{}
 	}
@@ -144,7 +145,7 @@ func (h *host) AcquireTunnel(uint16) {}
 func (h *host) ReleaseTunnel(uint16) {}
 
 // Changed implements [testbed.TunnelOwner].
-func (h *host) Changed(overlay.Change) { h.revalidate() }
+func (h *host) Changed(vswitch.Change) { h.revalidate() }
 
 func (h *host) revalidate() {
 	for _, k := range h.flows.Keys() {

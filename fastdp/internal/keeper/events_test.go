@@ -7,6 +7,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/testbed"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // This file has the events of which the scenarios consist.
@@ -49,7 +50,7 @@ func (h *host) establish() {
 	h.b.tunnel.Established.Store(true)
 	h.b.kernel(overlay.Event{Kind: overlay.Established})
 	h.backend.Keeper().LinkChanged()
-	h.backend.Changed(overlay.Change{})
+	h.backend.Changed(vswitch.Change{})
 }
 
 func (h *host) sleeveWorks() {

@@ -21,6 +21,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 const (
@@ -48,8 +49,8 @@ type host struct {
 
 	// These fields belong to the running daemon.
 	backend   backend
-	forwarder *overlay.Forwarder
-	sw        *overlay.Switch
+	forwarder *vswitch.Forwarder
+	sw        *vswitch.Switch
 	stop      func()
 	routes    routes
 	b, c      *connection
@@ -87,7 +88,7 @@ func newHost(t *testing.T, newKernel func(*host) kernel, blind bool) *host {
 
 // start starts a daemon, which has no connections.
 func (h *host) start() {
-	h.forwarder = overlay.NewForwarder(self)
+	h.forwarder = vswitch.NewForwarder(self)
 	h.backend = h.kernel.newBackend(h.forwarder, keeper.Config{
 		Hold: hold, Sweep: sweep,
 		HostExists: func(a netip.Addr) bool { return a == testbed.AddrB && h.exists.Load() },
@@ -95,7 +96,7 @@ func (h *host) start() {
 	})
 
 	var err error
-	h.sw, err = overlay.NewSwitch(overlay.SwitchConfig{Self: self, Forwarder: h.forwarder, Overlays: []overlay.Overlay{tunnels{h}, sleeve{h}}})
+	h.sw, err = vswitch.NewSwitch(vswitch.SwitchConfig{Self: self, Forwarder: h.forwarder, Overlays: []overlay.Overlay{tunnels{h}, sleeve{h}}})
 	require.NoError(h.t, err)
 
 	ctx, cancel := context.WithCancel(context.Background())
@@ -181,7 +182,7 @@ func (h *host) receive(dst, src overlay.MAC) []exit {
 
 // A connection has a link of each overlay that its peer offers. The links run no protocol.
 type connection struct {
-	bundle         *overlay.Bundle
+	bundle         *vswitch.Bundle
 	tunnel         *translate.Tunnel
 	kernel, sleeve func(overlay.Event) // report the events of the links
 }
@@ -253,5 +254,5 @@ func (l *tunnelLink) Carries(src, dst peer.Name) bool {
 func (l *tunnelLink) Close() {
 	l.owner.Translator().Tunnels.Remove(l.tunnel)
 	l.owner.Keeper().LinkChanged()
-	l.owner.Changed(overlay.Change{})
+	l.owner.Changed(vswitch.Change{})
 }

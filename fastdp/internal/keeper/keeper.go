@@ -15,7 +15,7 @@ import (
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/internal/link/retained"
-	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 const (
@@ -43,7 +43,7 @@ type Backend interface {
 	// Relays reports whether the kernel sends frames to relays by itself.
 	Relays() bool
 
-	Changed(overlay.Change)
+	Changed(vswitch.Change)
 	Send(*translate.Tunnel, []translate.Packet) error
 }
 
@@ -102,8 +102,8 @@ func (k *Keeper) Echoed(frame []byte) {
 
 // Run maintains the retained tunnels until ctx is done. They then stay as they are.
 func (k *Keeper) Run(ctx context.Context) {
-	defer k.translator.Forwarder.Watch(func(c overlay.Change) {
-		if c == (overlay.Change{}) {
+	defer k.translator.Forwarder.Watch(func(c vswitch.Change) {
+		if c == (vswitch.Change{}) {
 			k.LinkChanged()
 		}
 	})()
@@ -203,7 +203,7 @@ func (k *Keeper) publish(after *retain.Snapshot) {
 	}
 
 	if k.affectsKernel(before, after) {
-		k.backend.Changed(overlay.Change{})
+		k.backend.Changed(vswitch.Change{})
 	}
 }
 

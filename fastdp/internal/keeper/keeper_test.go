@@ -13,22 +13,23 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 func TestPathReportsRetainedTunnel(t *testing.T) {
 	onBothKernels(t, false, func(t *testing.T, h *host) {
-		after := func(e event) overlay.Path {
+		after := func(e event) vswitch.Path {
 			e(h)
 			h.pause()
 			return h.forwarder.Path(nameB).Retained
 		}
-		forwarding := overlay.Path{Kind: "retained", Works: true}
+		forwarding := vswitch.Path{Kind: "retained", Works: true}
 
 		require.Zero(t, after(all()), "the link is in use")
 		require.Equal(t, forwarding, after(crash))
 		require.False(t, h.forwarder.Reachable(nameB), "the tunnel carries only the kernel's frames")
 		require.Equal(t, forwarding, after(restart), "the routes have never named the peer")
-		require.Equal(t, overlay.Path{Kind: "retained"}, after(all((*host).cutPower, wait(700*time.Millisecond))))
+		require.Equal(t, vswitch.Path{Kind: "retained"}, after(all((*host).cutPower, wait(700*time.Millisecond))))
 		require.Zero(t, after(wait(hold)))
 	})
 }
@@ -54,7 +55,7 @@ func TestAddressesLastAsLongAsTheirTunnel(t *testing.T) {
 			return known
 		}
 
-		all((*host).listHost, crash, wait(2*overlay.MACAge))(h)
+		all((*host).listHost, crash, wait(2*vswitch.MACAge))(h)
 		require.True(t, isKnown())
 
 		all((*host).unlistHost, wait(hold))(h)

@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/internal/rig/odptap"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/odp"
 	"github.com/overweave/overweave/odp/odptest"
 )
@@ -34,7 +35,7 @@ type backend interface {
 
 // A kernel outlives its back ends, and passes each frame that leaves it to [host.output].
 type kernel interface {
-	newBackend(*overlay.Forwarder, keeper.Config) backend
+	newBackend(*vswitch.Forwarder, keeper.Config) backend
 	fromContainer(frame []byte)
 	fromTunnel(vni translate.VNI, frame []byte) // from the first address of B
 }
@@ -54,7 +55,7 @@ func newOpenVSwitch(h *host) kernel {
 	return k
 }
 
-func (k *openVSwitch) newBackend(f *overlay.Forwarder, c keeper.Config) backend {
+func (k *openVSwitch) newBackend(f *vswitch.Forwarder, c keeper.Config) backend {
 	d := driver.New(driver.Config{
 		Forwarder: f, Name: "datapath", Port: port, UserPort: "user", ODP: odp.Config{Dial: k.module.Dial},
 		Handlers: 1, MaxFlows: 1000, Retention: c, Sweep: sweep, Idle: 5 * time.Minute, Log: slog.New(slog.DiscardHandler), ConnUID: noProbes,
@@ -102,7 +103,7 @@ func newBridge(h *host) kernel {
 	return k
 }
 
-func (k *bridge) newBackend(f *overlay.Forwarder, c keeper.Config) backend {
+func (k *bridge) newBackend(f *vswitch.Forwarder, c keeper.Config) backend {
 	return bridged.New(bridged.Config{
 		Forwarder: f, Bridge: "bridge", UserPort: "user", Port: port, MTU: 1376, Kernel: k.devices.For(k),
 		MaxFlows: 1000, Retention: c, Sweep: sweep, Log: slog.New(slog.DiscardHandler), ConnUID: noProbes,

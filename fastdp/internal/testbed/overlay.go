@@ -7,6 +7,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // TunnelOwner is a datapath whose links a test replaces.
@@ -14,7 +15,7 @@ type TunnelOwner interface {
 	Translator() *translate.Translator
 	AcquireTunnel(udp uint16)
 	ReleaseTunnel(udp uint16)
-	Changed(overlay.Change)
+	Changed(vswitch.Change)
 	Keeper() *keeper.Keeper
 }
 
@@ -50,14 +51,14 @@ func (l *tunnelLink) Confirm() {
 	l.tunnel.Established.Store(true)
 	l.report(overlay.Event{Kind: overlay.Established})
 	l.owner.Keeper().LinkChanged()
-	l.owner.Changed(overlay.Change{})
+	l.owner.Changed(vswitch.Change{})
 }
 
 func (l *tunnelLink) Close() {
 	l.owner.ReleaseTunnel(l.tunnel.UDP)
 	l.owner.Translator().Tunnels.Remove(l.tunnel)
 	l.owner.Keeper().LinkChanged()
-	l.owner.Changed(overlay.Change{})
+	l.owner.Changed(vswitch.Change{})
 }
 
 func (l *tunnelLink) Send([]overlay.Frame) {}
@@ -81,7 +82,7 @@ type answering struct{ overlay.Overlay }
 
 func (o answering) Prepare(p overlay.Params) (overlay.Link, error) {
 	l, err := o.Overlay.Prepare(p)
-	if err != nil || p.Features[overlay.FeatureKey] != o.Name() {
+	if err != nil || p.Features[vswitch.FeatureKey] != o.Name() {
 		return l, err
 	}
 	return &answeringLink{l, p.Report}, nil

@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/odp"
 	"github.com/overweave/overweave/odp/odptest"
 )
@@ -29,8 +30,8 @@ type Rig struct {
 	T         testing.TB
 	Kernel    *odptest.Kernel
 	Conn      *odp.Conn // the test's own
-	Forwarder *overlay.Forwarder
-	Switch    *overlay.Switch
+	Forwarder *vswitch.Forwarder
+	Switch    *vswitch.Switch
 	Routes    overlaytest.Routes
 
 	mu      sync.Mutex
@@ -70,7 +71,7 @@ type Datapath interface {
 func (r *Rig) Start(d Datapath, overlays ...overlay.Overlay) (stop func()) {
 	var err error
 	sleeve := answering{overlaytest.NewNetwork().Overlay(Self, "sleeve")}
-	r.Switch, err = overlay.NewSwitch(overlay.SwitchConfig{Self: Self, Forwarder: r.Forwarder, Overlays: append(overlays, sleeve)})
+	r.Switch, err = vswitch.NewSwitch(vswitch.SwitchConfig{Self: Self, Forwarder: r.Forwarder, Overlays: append(overlays, sleeve)})
 	r.check(err)
 	r.check(d.AddPort(r.T.Context(), "a"))
 	r.check(d.AddPort(r.T.Context(), "b"))
@@ -85,7 +86,7 @@ func (r *Rig) Start(d Datapath, overlays ...overlay.Overlay) (stop func()) {
 }
 
 // Mesh sets the routes and connects peer B.
-func (r *Rig) Mesh() (toB *overlay.Bundle) {
+func (r *Rig) Mesh() (toB *vswitch.Bundle) {
 	r.SetRoutes()
 	return r.Connect(NameB, AddrB, "fastdp sleeve")
 }
@@ -97,7 +98,7 @@ func (r *Rig) SetRoutes() {
 }
 
 // Connect connects a peer with the overlays that it offers.
-func (r *Rig) Connect(name peer.Name, at netip.Addr, offer string) *overlay.Bundle {
+func (r *Rig) Connect(name peer.Name, at netip.Addr, offer string) *vswitch.Bundle {
 	b, err := r.Switch.Prepare(Params(name, AddrPort(at), offer), func(byte, []byte) error { return nil }, func(overlay.Event) {})
 	r.check(err)
 	b.Confirm()
@@ -110,7 +111,7 @@ func (r *Rig) Connect(name peer.Name, at netip.Addr, offer string) *overlay.Bund
 func Params(name peer.Name, at netip.AddrPort, offer string) overlay.Params {
 	return overlay.Params{
 		Self: Self, Remote: name, Local: AddrPort(SelfAddr), RemoteAddr: at, Outbound: true,
-		ConnUID: uint64(name), Features: map[string]string{overlay.FeatureKey: offer},
+		ConnUID: uint64(name), Features: map[string]string{vswitch.FeatureKey: offer},
 	}
 }
 

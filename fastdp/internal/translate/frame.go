@@ -6,6 +6,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/quota"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/odp"
 )
 
@@ -92,7 +93,7 @@ func (t *Translator) Source(f *FrameKey) (src peer.Name, ok bool) {
 }
 
 // Decide returns the forwarding decision for a frame; ok is false if one of the peers in its VNI is unknown.
-func (t *Translator) Decide(f *FrameKey) (d overlay.Decision, ok bool) {
+func (t *Translator) Decide(f *FrameKey) (d vswitch.Decision, ok bool) {
 	if !f.Tunneled {
 		return t.Forwarder.Outbound(f.Dst), true
 	}
@@ -105,7 +106,7 @@ func (t *Translator) Decide(f *FrameKey) (d overlay.Decision, ok bool) {
 
 // Snoop is like Decide for an IGMP or MLD frame. It also learns the group memberships that the
 // frame reports.
-func (t *Translator) Snoop(f *FrameKey, packet []byte, now time.Time) (d overlay.Decision, ok bool) {
+func (t *Translator) Snoop(f *FrameKey, packet []byte, now time.Time) (d vswitch.Decision, ok bool) {
 	if !f.Tunneled {
 		return t.Forwarder.CapturedFrame(now, packet), true
 	}

@@ -66,7 +66,7 @@ func (t *Translator) OnDemand() bool {
 }
 
 // Pins reports whether the kernel's state for a MAC address stays although it is idle. In a sparse mesh
-// it lasts as long as the MAC address's FDB entry; see [overlay.Forwarder.Expire]. A reflector is idle for
+// it lasts as long as the MAC address's FDB entry; see [vswitch.Forwarder.Expire]. A reflector is idle for
 // as long as this daemon runs.
 func (t *Translator) Pins(m overlay.MAC) bool {
 	return t.Sparse() && t.isKnown(m) || echo.IsReserved(m)

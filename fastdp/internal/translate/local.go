@@ -1,6 +1,8 @@
 package translate
 
-import "github.com/overweave/overweave/mesh/overlay"
+import (
+	"github.com/overweave/overweave/mesh/vswitch"
+)
 
 // Translation of frames from ports of this host.
 
@@ -30,7 +32,7 @@ func (t *Translator) toPeer(k FlowKey) Result {
 		return resultStale
 	}
 	d := t.Forwarder.Outbound(k.MAC)
-	if user := t.Ports.Load().user; d.Drop == overlay.DropRestarting && user != 0 {
+	if user := t.Ports.Load().user; d.Drop == vswitch.DropRestarting && user != 0 {
 		return Result{Actions: []Action{{Kind: Output, Port: user}}} // the switch holds the frames
 	}
 	a, ok := t.toNeighbour(d.Hop, d.Source, d.Dst, fallbackPort)
@@ -54,7 +56,7 @@ func (t *Translator) fromPort(k FlowKey) Result {
 }
 
 // FloodFromPort translates a decision to flood frames that came from a local port.
-func (t *Translator) FloodFromPort(k FlowKey, d overlay.Decision) Result {
+func (t *Translator) FloodFromPort(k FlowKey, d vswitch.Decision) Result {
 	actions, unreachable := t.toNeighbours(d, k.MAC, fallbackPort)
 	return flooded(k, append(t.Ports.Load().outputs(k.Port), actions...), unreachable)
 }

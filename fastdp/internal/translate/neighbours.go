@@ -8,6 +8,7 @@ import (
 	"github.com/overweave/overweave/internal/link/floodsplit"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // fallback selects how frames reach a neighbour whose link belongs to another overlay.
@@ -23,7 +24,7 @@ const (
 
 // toNeighbours returns the actions that flood a frame for dst to the neighbours in d: one for each tunnel, and
 // one for all the neighbours that user space serves. unreachable is true if no neighbour can be reached.
-func (t *Translator) toNeighbours(d overlay.Decision, dst overlay.MAC, f fallback) (actions []Action, unreachable bool) {
+func (t *Translator) toNeighbours(d vswitch.Decision, dst overlay.MAC, f fallback) (actions []Action, unreachable bool) {
 	var toUserspace Action
 	var others []peer.Name
 	for _, hop := range d.Flood {
@@ -51,11 +52,11 @@ func (t *Translator) toNeighbours(d overlay.Decision, dst overlay.MAC, f fallbac
 	}
 
 	slices.SortFunc(actions, func(a, b Action) int { return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Hop, b.Hop)) })
-	return actions, len(actions) == 0 && (len(d.Flood) > 0 || d.Drop == overlay.DropNobody)
+	return actions, len(actions) == 0 && (len(d.Flood) > 0 || d.Drop == vswitch.DropNobody)
 }
 
 // UserspaceHops returns the neighbours in d to which user space floods the frames for dst.
-func (t *Translator) UserspaceHops(d overlay.Decision, dst overlay.MAC) floodsplit.Hops {
+func (t *Translator) UserspaceHops(d vswitch.Decision, dst overlay.MAC) floodsplit.Hops {
 	actions, _ := t.toNeighbours(d, dst, fallbackUserspace)
 	for _, a := range actions {
 		if a.Kind == Userspace {

@@ -35,7 +35,7 @@ func (p Proto) IsMembership() bool {
 }
 
 // IsResolution reports whether the frames of a flow are broadcast ARP or multicast neighbour discovery, which
-// [overlay.Forwarder.Resolve] needs to see.
+// [vswitch.Forwarder.Resolve] needs to see.
 func (k FlowKey) IsResolution() bool {
 	const solicitation, advertisement = 135, 136
 	return k.VLANs == VLANs{} && (k.Proto.Type == odp.TypeARP || k.Proto.ICMP == solicitation || k.Proto.ICMP == advertisement)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/odp"
 )
 
@@ -22,13 +23,13 @@ func (k FlowKey) BroadcastARP() (arp FlowKey, ok bool) {
 	return arp, k.Kind.MatchesSource() && k.VLANs == VLANs{}
 }
 
-// Resolve passes a frame that missed the flow table to [overlay.Forwarder.Resolve], which may change
+// Resolve passes a frame that missed the flow table to [vswitch.Forwarder.Resolve], which may change
 // its destination address. It takes the decision and the actions for the frame's flow, and returns the
 // decision and the actions for this frame.
 //
 // Unicast frames are passed too. The reply to a flooded request is usually the first frame from its
 // sender, so it misses the flow table and reveals the sender's IP address.
-func (t *Translator) Resolve(k FlowKey, packet []byte, d overlay.Decision, actions []Action, now time.Time) (overlay.Decision, []Action) {
+func (t *Translator) Resolve(k FlowKey, packet []byte, d vswitch.Decision, actions []Action, now time.Time) (vswitch.Decision, []Action) {
 	switch k.Kind {
 	case KindToPeer, KindFromPort:
 		return t.resolveLocal(k, packet, d, actions, now)
@@ -43,7 +44,7 @@ func (t *Translator) Resolve(k FlowKey, packet []byte, d overlay.Decision, actio
 }
 
 // resolveLocal is Resolve for a frame from a local port.
-func (t *Translator) resolveLocal(k FlowKey, packet []byte, d overlay.Decision, actions []Action, now time.Time) (overlay.Decision, []Action) {
+func (t *Translator) resolveLocal(k FlowKey, packet []byte, d vswitch.Decision, actions []Action, now time.Time) (vswitch.Decision, []Action) {
 	resolved := t.Forwarder.Resolve(now, t.Forwarder.Self(), packet, d)
 	if !k.IsResolution() {
 		return resolved, actions

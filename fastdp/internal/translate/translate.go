@@ -14,11 +14,12 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/retain"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // Translator holds the state from which flows are computed. All its fields are safe for concurrent use.
 type Translator struct {
-	Forwarder *overlay.Forwarder
+	Forwarder *vswitch.Forwarder
 	Ports     atomic.Pointer[Ports]
 	Tunnels   Tunnels
 	FDB       FDB
@@ -29,7 +30,7 @@ type Translator struct {
 }
 
 // New returns a Translator for a forwarder. It has no ports yet.
-func New(f *overlay.Forwarder) *Translator {
+func New(f *vswitch.Forwarder) *Translator {
 	t := &Translator{Forwarder: f}
 	t.Retained.Store(new(retain.Snapshot))
 	t.Ports.Store(NewPorts(nil))

@@ -16,6 +16,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/odp"
 )
 
@@ -26,7 +27,7 @@ const (
 // newTable returns a Translator with the peers of package testbed.
 func newTable(t testing.TB, tap bool) *Translator {
 	t.Helper()
-	f := overlay.NewForwarder(testbed.Self)
+	f := vswitch.NewForwarder(testbed.Self)
 	f.SetRoutes(testbed.Routes())
 	ports := []Port{
 		{Number: 0, Name: "dp"}, {Number: portA, Name: "a", Role: RoleLocal}, {Number: portB, Name: "b", Role: RoleLocal},
@@ -39,7 +40,7 @@ func newTable(t testing.TB, tap bool) *Translator {
 	table.Ports.Store(NewPorts(ports))
 	table.UpcallPID.Store(77)
 	memory := overlaytest.NewNetwork()
-	sw, err := overlay.NewSwitch(overlay.SwitchConfig{Self: testbed.Self, Forwarder: f, Overlays: []overlay.Overlay{testbed.Tunnels{Owner: owner{table}}, memory.Overlay(testbed.Self, "sleeve")}})
+	sw, err := vswitch.NewSwitch(vswitch.SwitchConfig{Self: testbed.Self, Forwarder: f, Overlays: []overlay.Overlay{testbed.Tunnels{Owner: owner{table}}, memory.Overlay(testbed.Self, "sleeve")}})
 	require.NoError(t, err)
 	connect(t, sw, testbed.NameB, testbed.AddrB, "fastdp sleeve")
 	connect(t, sw, testbed.NameC, netip.MustParseAddr("10.0.0.3"), "sleeve")
@@ -61,10 +62,10 @@ type owner struct{ table *Translator }
 func (o owner) Translator() *Translator { return o.table }
 func (owner) AcquireTunnel(uint16)      {}
 func (owner) ReleaseTunnel(uint16)      {}
-func (owner) Changed(overlay.Change)    {}
+func (owner) Changed(vswitch.Change)    {}
 func (o owner) Keeper() *keeper.Keeper  { return keeper.New(o.table, nil, keeper.Config{}) }
 
-func connect(t testing.TB, sw *overlay.Switch, remote peer.Name, at netip.Addr, offer string) {
+func connect(t testing.TB, sw *vswitch.Switch, remote peer.Name, at netip.Addr, offer string) {
 	t.Helper()
 	b, err := sw.Prepare(testbed.Params(remote, testbed.AddrPort(at), offer), func(byte, []byte) error { return nil }, func(overlay.Event) {})
 	require.NoError(t, err)

@@ -6,6 +6,7 @@ import (
 	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // Translation of frames from tunnels.
@@ -130,7 +131,7 @@ func (t *Translator) flood(k FlowKey) Result {
 //   - They fail the reverse-path check. Their source may be a leaf, or a retained flow may still accept it.
 //     Two peers could otherwise flood to each other in a loop.
 //   - They came through the tunnel of a session. Their source then sends a copy to each receiver.
-func (t *Translator) FloodFromTunnel(k FlowKey, d overlay.Decision) Result {
+func (t *Translator) FloodFromTunnel(k FlowKey, d vswitch.Decision) Result {
 	if tunnel := t.TunnelFrom(k); tunnel != nil && (t.FailsReversePath(tunnel, d.Source) || t.bypassesTree(tunnel, d.Source)) {
 		d.Flood = nil
 	}

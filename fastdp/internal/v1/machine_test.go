@@ -11,6 +11,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/link"
 	"github.com/overweave/overweave/fastdp/internal/testbed"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 func newPair() *testbed.Wire { return testbed.NewWire(New(7, 1376), New(7, 1400)) }
@@ -85,7 +86,7 @@ func TestControlVectors(t *testing.T) {
 		acts := life.Effects(nil)
 		require.Len(t, acts, 1)
 		require.Equal(t, link.SendControl, acts[0].Kind)
-		message := append([]byte{overlay.ControlTag, c.Index, acts[0].Tag}, acts[0].Payload...)
+		message := append([]byte{vswitch.ControlTag, c.Index, acts[0].Tag}, acts[0].Payload...)
 		require.Equal(t, c.Message, hex.EncodeToString(message))
 	}
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/internal/packet/netmac"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // These values are the same as on a real host.
@@ -72,7 +73,7 @@ func (k nodeKernel) validate(c hostnet.Config) error {
 		}
 	}
 	dc := k.settings.Datapath
-	dc.Self, dc.Forwarder, dc.MTU = c.Self, overlay.NewForwarder(c.Self), min(c.MTU, maxTAPMTU)
+	dc.Self, dc.Forwarder, dc.MTU = c.Self, vswitch.NewForwarder(c.Self), min(c.MTU, maxTAPMTU)
 	_, err := fastdp.New(dc)
 	return err
 }
@@ -204,7 +205,7 @@ func (b *bridge) JoinNetwork(ctx context.Context, network netip.Prefix, addrs []
 
 func (b *bridge) Network(port string) netip.Prefix { return b.kernel.ports()[port].Network }
 func (b *bridge) Port() overlay.Port               { return b.port }
-func (b *bridge) ObserveClaim(overlay.Claim)       {}
+func (b *bridge) ObserveClaim(vswitch.Claim)       {}
 func (b *bridge) Wake()                            { b.kernel.deviceChanged("") }
 func (b *bridge) RevertOnClose()                   {} // the fake kernel has no devices that depend on the mode
 func (b *bridge) WakeTasks()                       { chans.Wake(b.kernel.changed) }

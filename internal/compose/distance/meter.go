@@ -11,8 +11,8 @@ import (
 	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/internal/base/near"
 	"github.com/overweave/overweave/internal/base/ratelimit"
-	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // assumed is the distance of a host that has not been measured: outside this site, but in its
@@ -20,9 +20,9 @@ import (
 // another continent, and the traffic then measures it.
 const assumed = 20 * time.Millisecond
 
-// Paths is the part of an overlay.Forwarder that a Meter uses.
+// Paths is the part of an vswitch.Forwarder that a Meter uses.
 type Paths interface {
-	Path(peer.Name) overlay.PathStatus
+	Path(peer.Name) vswitch.PathStatus
 	KeepBusy(peer.Name) bool
 }
 

@@ -9,8 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 const (
@@ -28,7 +28,7 @@ type sparseMesh struct {
 	reads  int
 }
 
-func (s *sparseMesh) Path(name peer.Name) (st overlay.PathStatus) {
+func (s *sparseMesh) Path(name peer.Name) (st vswitch.PathStatus) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 

@@ -8,6 +8,7 @@ import (
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/kernel/conntrack"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 const (
@@ -19,7 +20,7 @@ const (
 )
 
 // ObserveClaim makes Run delete the conntrack entries of an address that has a new owner on another host.
-func (h *Host) ObserveClaim(c overlay.Claim) {
+func (h *Host) ObserveClaim(c vswitch.Claim) {
 	// Some MAC addresses are derived from the IP address, so a move to another host counts as well.
 	if c.Peer == h.cfg.Self || c.PreviousMAC == (overlay.MAC{}) || c.PreviousMAC == c.MAC && c.PreviousPeer == c.Peer {
 		return

@@ -85,7 +85,7 @@ func Parse(b []byte) *Filter {
 	return &Filter{Range: prefixes[0], Default: b[0] == flagDefault, Subnets: prefixes[1:]}
 }
 
-// Filters is the part of an overlay.Forwarder that handles filters. It is safe for concurrent use.
+// Filters is the part of an vswitch.Forwarder that handles filters. It is safe for concurrent use.
 type Filters interface {
 	// Announce sends the filter of this peer to its present and future neighbours. It does not block.
 	Announce(*Filter)
@@ -94,7 +94,7 @@ type Filters interface {
 	LeavesToSwitch(hop peer.Name, dst [6]byte) bool
 }
 
-// A Carrier gives an overlay.Forwarder its Filters without exporting a name.
+// A Carrier gives an vswitch.Forwarder its Filters without exporting a name.
 type Carrier struct{ filters Filters }
 
 // Carry returns a Carrier for some Filters.
@@ -102,5 +102,5 @@ func Carry(f Filters) Carrier { return Carrier{f} }
 
 func (c *Carrier) floodFilters() Filters { return c.filters }
 
-// Of returns the Filters of an overlay.Forwarder.
+// Of returns the Filters of an vswitch.Forwarder.
 func Of(forwarder interface{ floodFilters() Filters }) Filters { return forwarder.floodFilters() }

@@ -52,7 +52,7 @@ type record struct {
 	outdated time.Time // when a claim for other hops was first refused; zero if the hops are current
 }
 
-// Of returns the Table that an overlay.Forwarder embeds. The accessor is a function, so that it does
+// Of returns the Table that an vswitch.Forwarder embeds. The accessor is a function, so that it does
 // not become part of the Forwarder's public API.
 func Of(forwarder interface{ floodTable() *Table }) *Table { return forwarder.floodTable() }
 

@@ -2,7 +2,7 @@ package optional
 
 import "time"
 
-// A Queue is embedded in an overlay.Bundle. It tells the mesh whether the line to a neighbour is congested,
+// A Queue is embedded in an vswitch.Bundle. It tells the mesh whether the line to a neighbour is congested,
 // without adding a method to the Bundle's public API.
 type Queue struct{ links QueuedLinks }
 

@@ -54,7 +54,7 @@ type Source interface {
 	Entry(peer.Name) (e Entry, ok bool)
 }
 
-// Tables are the tables of paths of an overlay.Forwarder. No method blocks or sends a probe.
+// Tables are the tables of paths of an vswitch.Forwarder. No method blocks or sends a probe.
 type Tables interface {
 	Source
 
@@ -79,6 +79,6 @@ func Carry(t Tables) Carrier { return Carrier{t} }
 
 func (c *Carrier) retainedTables() Tables { return c.tables }
 
-// Of returns the tables of an overlay.Forwarder. It is a function, so that it does not become part of the
+// Of returns the tables of an vswitch.Forwarder. It is a function, so that it does not become part of the
 // Forwarder's public API.
 func Of(forwarder interface{ retainedTables() Tables }) Tables { return forwarder.retainedTables() }

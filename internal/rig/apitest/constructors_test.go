@@ -32,6 +32,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/rpc"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/sleeve"
 	"github.com/overweave/overweave/sleeve/port"
 	"github.com/overweave/overweave/sleeve/portmap"
@@ -65,7 +66,7 @@ var refused = map[string]struct {
 	"keyring.New":            {func() error { return failure(keyring.New(keyring.Config{})) }, "keyring: Config.Bus and Config.Router are required"},
 	"mesh.New":               {func() error { return failure(mesh.New(mesh.Config{})) }, "mesh: Config.Name is required"},
 	"network.New":            {func() error { return failure(network.New(network.Config{})) }, "network: Config.Bus and Config.IPAM are required"},
-	"overlay.NewSwitch":      {func() error { return failure(overlay.NewSwitch(overlay.SwitchConfig{})) }, "overlay: switch: SwitchConfig.Self is required"},
+	"vswitch.NewSwitch":      {func() error { return failure(vswitch.NewSwitch(vswitch.SwitchConfig{})) }, "overlay: switch: SwitchConfig.Self is required"},
 	"overlay.NewSegmenter":   {func() error { return failure(overlay.NewSegmenter(nil, overlay.Segments{Protocol: overlay.TCP4})) }, overlay.ErrSegments.Error()},
 	"pake.NewListener":       {func() error { return failure(pake.NewListener(nil, pake.Config{}).Accept()) }, "Config.Password is empty"},
 	"port.OpenPacket":        {func() error { return failure(port.OpenPacket(port.PacketConfig{})) }, "port: packet socket"},
@@ -92,7 +93,7 @@ var complete = map[string]string{
 	"odp.DialKernel":             "it means the kernel that this runs on",
 	"odp.Open":                   "it means the kernel that this runs on",
 	"odp.NewLSE":                 "every label is valid",
-	"overlay.NewForwarder":       "SwitchConfig and fastdp.Config check the name",
+	"vswitch.NewForwarder":       "SwitchConfig and fastdp.Config check the name",
 	"peer.NewUID":                "it takes none",
 	"sleeve.Listen":              "it means all addresses and any free port",
 	"tcp.New":                    "it takes none",
@@ -112,10 +113,10 @@ func TestConstructors(t *testing.T) {
 func TestPartsMissing(t *testing.T) {
 	memory := overlaytest.NewNetwork().Overlay(self, "memory")
 	for want, err := range map[string]error{
-		"SwitchConfig.Overlays is required":  failure(overlay.NewSwitch(overlay.SwitchConfig{Self: self})),
-		"SwitchConfig.Overlays contains nil": failure(overlay.NewSwitch(overlay.SwitchConfig{Self: self, Overlays: []overlay.Overlay{nil}})),
-		"SwitchConfig.Forwarder belongs to": failure(overlay.NewSwitch(overlay.SwitchConfig{
-			Self: self, Overlays: []overlay.Overlay{memory}, Forwarder: overlay.NewForwarder(self + 1),
+		"SwitchConfig.Overlays is required":  failure(vswitch.NewSwitch(vswitch.SwitchConfig{Self: self})),
+		"SwitchConfig.Overlays contains nil": failure(vswitch.NewSwitch(vswitch.SwitchConfig{Self: self, Overlays: []overlay.Overlay{nil}})),
+		"SwitchConfig.Forwarder belongs to": failure(vswitch.NewSwitch(vswitch.SwitchConfig{
+			Self: self, Overlays: []overlay.Overlay{memory}, Forwarder: vswitch.NewForwarder(self + 1),
 		})),
 		"Config.Socket is required":             failure(sleeve.New(sleeve.Config{Self: self})),
 		"Config.Forwarder is required":          failure(fastdp.New(fastdp.Config{Self: self})),

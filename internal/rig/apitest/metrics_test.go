@@ -15,7 +15,7 @@ import (
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/metrics"
-	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/sleeve"
 )
 
@@ -41,7 +41,7 @@ func TestMetrics(t *testing.T) {
 		IPAM   ipam.Status
 		DNS    dns.Status
 		Server dnsserver.Status
-		Switch overlay.SwitchStatus
+		Switch vswitch.SwitchStatus
 		Sleeve sleeve.Status
 		Fastdp fastdp.Status
 		ESP    ipsec.Status

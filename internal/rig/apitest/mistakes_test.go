@@ -13,7 +13,7 @@ import (
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/meshtest"
-	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 func TestDatapathMistakesAreReported(t *testing.T) {
@@ -28,12 +28,12 @@ func TestDatapathMistakesAreReported(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				forwarder := overlay.NewForwarder(self)
+				forwarder := vswitch.NewForwarder(self)
 				d := must(fastdp.New(fastdp.Config{Self: self, Forwarder: forwarder, Bridge: c.bridge, UserPort: "tap0"}))
 				if c.unshared {
 					forwarder = nil
 				}
-				sw := must(overlay.NewSwitch(overlay.SwitchConfig{Self: self, Forwarder: forwarder, Overlays: d.Overlays()}))
+				sw := must(vswitch.NewSwitch(vswitch.SwitchConfig{Self: self, Forwarder: forwarder, Overlays: d.Overlays()}))
 				at := netip.MustParseAddrPort("10.0.0.1:6783")
 				r := must(mesh.New(mesh.Config{
 					Name: self, Network: meshtest.NewNetwork(0).Host(at.Addr()), Listen: at, Password: []byte(c.password), Switch: sw,

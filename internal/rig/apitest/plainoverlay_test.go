@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // plainOverlay stands for a program's own overlay without encryption, such as GRE. It ignores its key.
@@ -37,7 +38,7 @@ func plainMesh(t *testing.T, withSealed bool, trusted ...netip.Prefix) mesh.Stat
 			overlays = append(overlays, frames.Overlay(name, "sealed"))
 		}
 
-		sw := must(overlay.NewSwitch(overlay.SwitchConfig{Self: name, Overlays: overlays}))
+		sw := must(vswitch.NewSwitch(vswitch.SwitchConfig{Self: name, Overlays: overlays}))
 		router = must(mesh.New(mesh.Config{
 			Name: name, Network: network.Host(addr), Listen: netip.AddrPortFrom(addr, mesh.DefaultPort), Targets: []string{"10.0.0.1"},
 			Switch: sw, Password: []byte("nY4kq0Zs7TfB2mWc9hXe"), TrustedSubnets: trusted,

@@ -22,6 +22,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/odp"
 	"github.com/overweave/overweave/odp/odptest"
 	"github.com/overweave/overweave/sleeve"
@@ -60,8 +61,8 @@ var engines = map[string]func() engine{
 	},
 	"ipsec.Protector": func() engine { return must(ipsec.New(ipsec.Config{Kernel: ipsectest.NewKernel()})) },
 	"mesh.Router":     func() engine { return router() },
-	"overlay.Switch": func() engine {
-		return must(overlay.NewSwitch(overlay.SwitchConfig{
+	"vswitch.Switch": func() engine {
+		return must(vswitch.NewSwitch(vswitch.SwitchConfig{
 			Self: self, Overlays: []overlay.Overlay{overlaytest.NewNetwork().Overlay(self, "memory")}, Port: overlaytest.NewPort("tap0"),
 		}))
 	},
@@ -70,7 +71,7 @@ var engines = map[string]func() engine{
 		return must(sleeve.New(sleeve.Config{Self: self, Socket: socket}))
 	},
 	"fastdp.Datapath": func() engine {
-		return must(fastdp.New(fastdp.Config{Self: self, Forwarder: overlay.NewForwarder(self), ODP: odp.Config{Dial: odptest.New().Dial}}))
+		return must(fastdp.New(fastdp.Config{Self: self, Forwarder: vswitch.NewForwarder(self), ODP: odp.Config{Dial: odptest.New().Dial}}))
 	},
 }
 

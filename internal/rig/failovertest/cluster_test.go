@@ -22,6 +22,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/overlay/tcp"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/sleeve"
 )
 
@@ -48,7 +49,7 @@ type cluster struct {
 type clusterHost struct {
 	*udpsim.Host
 	port   *overlaytest.Port
-	sw     *overlay.Switch
+	sw     *vswitch.Switch
 	router *mesh.Router
 	stop   func()
 }
@@ -111,7 +112,7 @@ func (c *cluster) startWith(n int, spec hostSpec) {
 	require.NoError(c.t, err)
 	o, err := sleeve.New(sleeve.Config{Self: name, Socket: socket, Uplinks: h})
 	require.NoError(c.t, err)
-	h.sw, err = overlay.NewSwitch(overlay.SwitchConfig{Self: name, Overlays: append(o.Overlays(), tcp.New()), Port: spec.port})
+	h.sw, err = vswitch.NewSwitch(vswitch.SwitchConfig{Self: name, Overlays: append(o.Overlays(), tcp.New()), Port: spec.port})
 	require.NoError(c.t, err)
 
 	var public netip.AddrPort

@@ -18,6 +18,7 @@ import (
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // downtime is how long a simulated daemon takes from its stop to its start.
@@ -284,7 +285,7 @@ func TestRestartOpensNoDuplicateConnection(t *testing.T) {
 
 				for _, n := range []int{2, 3} {
 					c.restart(time.Millisecond, n)
-					time.Sleep(2 * overlay.RestartTimeout)
+					time.Sleep(2 * vswitch.RestartTimeout)
 
 					status := c.hosts[n].router.Status()
 					require.Len(t, status.Connections, 2)
@@ -316,8 +317,8 @@ func TestAnnouncedShutdown(t *testing.T) {
 		c.stop(c.hosts[2])
 		require.False(t, one.Forwarder().Reachable(two))
 
-		time.Sleep(overlay.RestartTimeout - time.Second)
-		require.Equal(t, overlay.DropRestarting, one.Forwarder().Outbound(container).Drop)
+		time.Sleep(vswitch.RestartTimeout - time.Second)
+		require.Equal(t, vswitch.DropRestarting, one.Forwarder().Outbound(container).Drop)
 		require.Zero(t, one.Status().Drops["restarting"])
 
 		time.Sleep(2 * time.Second)
@@ -370,7 +371,7 @@ func TestAnnouncementDuringDecision(t *testing.T) {
 			time.Sleep(20 * time.Millisecond)
 		})
 		sender := c.hosts[1].sw
-		defer sender.Observe(func(f *overlay.Frame, d overlay.Decision) {
+		defer sender.Observe(func(f *overlay.Frame, d vswitch.Decision) {
 			if d.Hop != 0 && f.Data[5] == 2 {
 				stall()
 			}

@@ -22,9 +22,9 @@ import (
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/meshtest"
-	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/odp"
 	"github.com/overweave/overweave/odp/odptest"
 	"github.com/overweave/overweave/sleeve"
@@ -67,7 +67,7 @@ type sparseHost struct {
 	xfrm   *ipsectest.Kernel
 
 	port   *overlaytest.Port
-	sw     *overlay.Switch
+	sw     *vswitch.Switch
 	router *mesh.Router
 	stop   func()
 
@@ -114,7 +114,7 @@ func (spec sparseSpec) newCluster(t *testing.T, size int) *sparseCluster {
 }
 
 func (h *sparseHost) start() {
-	t, forwarder := h.c.t, overlay.NewForwarder(h.name)
+	t, forwarder := h.c.t, vswitch.NewForwarder(h.name)
 	socket, err := h.c.udp.Listen(netip.AddrPortFrom(h.addr, mesh.DefaultPort))
 	require.NoError(t, err)
 	o, err := sleeve.New(sleeve.Config{Self: h.name, Socket: sparseSocket{socket, h}})
@@ -137,12 +137,12 @@ func (h *sparseHost) start() {
 		require.NoError(t, dp.AddPort(t.Context(), containerPort))
 		overlays, services = append(dp.Overlays(), overlays...), append(services, dp.Run)
 	}
-	var groups *gossip.State[overlay.Memberships]
+	var groups *gossip.State[vswitch.Memberships]
 	port := overlaytest.NewPort("test")
 	h.port = port
-	h.sw, err = overlay.NewSwitch(overlay.SwitchConfig{
+	h.sw, err = vswitch.NewSwitch(vswitch.SwitchConfig{
 		Self: h.name, Overlays: overlays, Port: port, Forwarder: forwarder,
-		Announce: func(m overlay.Memberships) { groups.Change(func(overlay.Memberships) overlay.Memberships { return m }) },
+		Announce: func(m vswitch.Memberships) { groups.Change(func(vswitch.Memberships) vswitch.Memberships { return m }) },
 	})
 	require.NoError(t, err)
 
@@ -155,7 +155,7 @@ func (h *sparseHost) start() {
 		Password: password, FullMesh: 4, ConnLimit: 4,
 	})
 	require.NoError(t, err)
-	groups, err = gossip.NewState(h.router, overlay.MulticastChannel, nil, overlay.ParseMemberships, forwarder.SetMemberships)
+	groups, err = gossip.NewState(h.router, vswitch.MulticastChannel, nil, vswitch.ParseMemberships, forwarder.SetMemberships)
 	require.NoError(t, err)
 	require.NoError(t, h.router.Connect(false, uplink(0, 1+int(h.addr.As4()[3])%len(h.c.hosts)).String()))
 	ctx, cancel := context.WithCancel(context.Background())

@@ -19,6 +19,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/overlay/tcp"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/sleeve"
 )
 
@@ -66,7 +67,7 @@ type member struct {
 	tcp    *TCP
 	port   *overlaytest.Port
 	sleeve *sleeve.Overlay
-	sw     *overlay.Switch
+	sw     *vswitch.Switch
 	router *mesh.Router
 	stop   func()
 }
@@ -87,7 +88,7 @@ func (c *cluster) join(h *Host, options ...func(*mesh.Config)) *member {
 // startHub starts the hub, and records what its switch sees.
 func (c *cluster) startHub(options ...func(*mesh.Config)) {
 	c.hub = c.start(c.Internet.AddHost(HostConfig{IPv6: true}), nil, options...)
-	c.hub.sw.Observe(func(f *overlay.Frame, d overlay.Decision) {
+	c.hub.sw.Observe(func(f *overlay.Frame, d vswitch.Decision) {
 		if d.Hop != 0 {
 			c.relayed.Add(int64(len(f.Data)))
 		}
@@ -126,7 +127,7 @@ func (c *cluster) start(h *Host, port overlay.Port, options ...func(*mesh.Config
 	if c.kernel {
 		overlays = append([]overlay.Overlay{kernelOverlay{overlays[0], c}}, overlays...)
 	}
-	m.sw, err = overlay.NewSwitch(overlay.SwitchConfig{Self: m.name, Overlays: overlays, Port: port})
+	m.sw, err = vswitch.NewSwitch(vswitch.SwitchConfig{Self: m.name, Overlays: overlays, Port: port})
 	require.NoError(c.t, err)
 	cfg := mesh.Config{
 		Name: m.name, Listen: netip.AddrPortFrom(netip.IPv6Unspecified(), mesh.DefaultPort), Network: m.tcp, Switch: m.sw,
@@ -155,13 +156,13 @@ func (c *cluster) behind(b Behaviour) *Host {
 }
 
 // session returns what m reports about its session with another peer.
-func (m *member) session(with *member) overlay.SessionStatus {
+func (m *member) session(with *member) vswitch.SessionStatus {
 	for _, s := range m.sw.Status().Sessions {
 		if s.Peer == with.name {
 			return s
 		}
 	}
-	return overlay.SessionStatus{}
+	return vswitch.SessionStatus{}
 }
 
 // directAddr returns the remote address of m's direct path to another peer, or the zero value. Peers on

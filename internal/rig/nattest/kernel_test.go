@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // kernelOverlay presents the links of another overlay as kernel tunnels. It fails the test if a
@@ -56,7 +57,7 @@ func (c *cluster) joinByTunnel(h *Host, options ...func(*mesh.Config)) *member {
 	return m
 }
 
-func (m *member) path(to *member) overlay.PathStatus { return m.sw.Forwarder().Path(to.name) }
+func (m *member) path(to *member) vswitch.PathStatus { return m.sw.Forwarder().Path(to.name) }
 
 // sendInKernel reports traffic to another peer, as a datapath does for frames that bypass the switch.
 func (m *member) sendInKernel(to *member) {
@@ -90,7 +91,7 @@ func TestKernelRelay(t *testing.T) {
 				require.Equal(t, tc.fullMesh != 0, a.router.Status().Sparse)
 				requireTunnel := func() {
 					t.Helper()
-					require.Equal(t, overlay.Path{Kind: "relay", Overlay: "kernel", Via: c.hub.name, Works: true}, a.path(b).Best)
+					require.Equal(t, vswitch.Path{Kind: "relay", Overlay: "kernel", Via: c.hub.name, Works: true}, a.path(b).Best)
 					require.True(t, a.path(b).RelayCanRead && b.path(a).RelayCanRead)
 					require.False(t, a.session(b).EndToEnd || b.session(a).EndToEnd)
 				}

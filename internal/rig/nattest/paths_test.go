@@ -11,6 +11,7 @@ import (
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // shapeDirect sets the fate of the datagrams that do not involve the hub.
@@ -280,7 +281,7 @@ func TestIdleSessionSparesTheRelay(t *testing.T) {
 		c.ping(a, b, 100*time.Millisecond).stop()
 		time.Sleep(10 * time.Second)
 		var frames atomic.Int64
-		c.hub.sw.Observe(func(*overlay.Frame, overlay.Decision) { frames.Add(1) })
+		c.hub.sw.Observe(func(*overlay.Frame, vswitch.Decision) { frames.Add(1) })
 		time.Sleep(100 * time.Second)
 		require.True(t, a.session(b).EndToEnd)
 		require.Less(t, frames.Load(), int64(100), "relayed frames in 100 s")

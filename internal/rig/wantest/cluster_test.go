@@ -24,6 +24,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/sleeve"
 )
 
@@ -124,7 +125,7 @@ func (c *cluster) startOn(machine *udpsim.Host, number int, l layout) {
 	require.NoError(c.t, err)
 
 	config := compose.Config{
-		Self: h.name, Sockets: sockets, Switch: overlay.SwitchConfig{Port: h.port},
+		Self: h.name, Sockets: sockets, Switch: vswitch.SwitchConfig{Port: h.port},
 		Mesh: mesh.Config{Password: []byte("a password for the simulation"), FullMesh: l.fullMesh, Leaf: slices.Contains(l.leaves, number)},
 		IPAM: ipam.Config{Universe: netip.MustParsePrefix("10.32.0.0/12"), Bootstrap: ipam.Seed(nameOf(2))},
 	}
@@ -154,7 +155,7 @@ func (c *cluster) dial(from int, to ...int) {
 }
 
 func (c *cluster) run(h *host) {
-	h.Switch.Observe(func(f *overlay.Frame, d overlay.Decision) { c.observe(h, f, d) })
+	h.Switch.Observe(func(f *overlay.Frame, d vswitch.Decision) { c.observe(h, f, d) })
 
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -171,7 +172,7 @@ func (c *cluster) run(h *host) {
 // maxHops exceeds every route in these clusters.
 const maxHops = 8
 
-func (c *cluster) observe(h *host, f *overlay.Frame, d overlay.Decision) {
+func (c *cluster) observe(h *host, f *overlay.Frame, d vswitch.Decision) {
 	if f.Hops > maxHops {
 		c.t.Errorf("host %d: a frame from %s has crossed %d links", h.number, f.Src, f.Hops)
 	}
@@ -201,7 +202,7 @@ func (h *host) startContainer(t *testing.T, id int) (name string) {
 }
 
 // path returns the best path of the frames to another host.
-func (h *host) path(to *host) overlay.Path { return h.Switch.Forwarder().Path(to.name).Best }
+func (h *host) path(to *host) vswitch.Path { return h.Switch.Forwarder().Path(to.name).Best }
 
 // neighbours returns the numbers of the hosts to which the host has a connection.
 func (h *host) neighbours() (numbers []int) {

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/packet/neighbour"
-	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 const (
@@ -154,7 +154,7 @@ func (h *host) watch(to *host) (stop func() []change) {
 	var changes []change
 	via := h.path(to).Via
 
-	unwatch := h.Switch.Forwarder().Watch(func(overlay.Change) {
+	unwatch := h.Switch.Forwarder().Watch(func(vswitch.Change) {
 		mu.Lock()
 		defer mu.Unlock()
 

@@ -11,6 +11,7 @@ import (
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // A neighbour is a host that runs the same engines as a daemon, but has no bridge and no files.
@@ -36,7 +37,7 @@ func (c *cluster) startNeighbour(h *host) error {
 	}
 	engines, err := compose.Build(compose.Config{
 		Self: h.name, Sockets: sockets, Log: slog.New(slog.DiscardHandler),
-		Switch: overlay.SwitchConfig{Overlays: []overlay.Overlay{idleOverlay{}}},
+		Switch: vswitch.SwitchConfig{Overlays: []overlay.Overlay{idleOverlay{}}},
 		Mesh:   mesh.Config{UID: h.uid, ShortID: h.shortID, Nickname: h.nickname(), Password: []byte(c.password), Plaintext: c.password == ""},
 		IPAM:   ipam.Config{Universe: c.universe, Bootstrap: c.state.seeds, Store: &h.real.store},
 		Names:  dns.Config{Hold: nameHold},

@@ -16,8 +16,8 @@ import (
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/internal/wire"
-	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 const (
@@ -33,7 +33,7 @@ type sharedState struct {
 	cluster     *cluster
 	members     *members
 	names, ring *bus
-	groups      overlay.Memberships
+	groups      vswitch.Memberships
 	seeds       ipam.Bootstrap
 }
 
@@ -51,9 +51,9 @@ func newSharedState(c *cluster) (*sharedState, error) {
 	if _, err := s.startAllocator(c.ctx, s.ring, s.seeds); err != nil {
 		return nil, err
 	}
-	groups := overlay.Memberships{}
+	groups := vswitch.Memberships{}
 	for _, h := range c.hosts {
-		groups[h.name] = overlay.Announcement{Version: uint64(time.Now().UnixMilli())}
+		groups[h.name] = vswitch.Announcement{Version: uint64(time.Now().UnixMilli())}
 		if _, err := s.register(h); err != nil {
 			return nil, err
 		}
@@ -76,7 +76,7 @@ func (s *sharedState) gossipTo(k *conn) {
 	}
 	groups, _ := s.groups.MarshalBinary() // never fails
 	for channel, messages := range map[string][][]byte{
-		dns.Channel: s.names.State().Encode(), ipam.Channel: s.ring.State().Encode(), overlay.MulticastChannel: {groups},
+		dns.Channel: s.names.State().Encode(), ipam.Channel: s.ring.State().Encode(), vswitch.MulticastChannel: {groups},
 	} {
 		for _, msg := range messages {
 			k.send(wire.EncodeMessage(wire.TagGossip, channel, k.from.name, 0, msg))
@@ -145,21 +145,21 @@ func (s *sharedState) announceWorkloads(h *host, restarted bool) error {
 		}
 	}
 	s.broadcast(h, registryChannel, h.record)
-	s.announceGroups(h, overlay.Memberships{h.name: {Version: uint64(time.Now().UnixMilli())}})
+	s.announceGroups(h, vswitch.Memberships{h.name: {Version: uint64(time.Now().UnixMilli())}})
 	return nil
 }
 
 // announceDeparture withdraws a host's multicast announcement, as the first peer to miss the host does.
 func (s *sharedState) announceDeparture(h *host) {
 	if old, ok := s.groups[h.name]; ok {
-		s.announceGroups(s.cluster.simulated()[0], overlay.Memberships{h.name: {Version: old.Version + 1, All: true}})
+		s.announceGroups(s.cluster.simulated()[0], vswitch.Memberships{h.name: {Version: old.Version + 1, All: true}})
 	}
 }
 
-func (s *sharedState) announceGroups(from *host, news overlay.Memberships) {
+func (s *sharedState) announceGroups(from *host, news vswitch.Memberships) {
 	s.groups, _ = s.groups.Merge(news)
 	msg, _ := news.MarshalBinary() // never fails
-	s.broadcast(from, overlay.MulticastChannel, msg)
+	s.broadcast(from, vswitch.MulticastChannel, msg)
 }
 
 // startAllocator runs an allocator until ctx is done.

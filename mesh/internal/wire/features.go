@@ -12,8 +12,8 @@ import (
 	"github.com/overweave/overweave/internal/format/gobwire"
 	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/internal/topology"
-	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // Keys of the features map, section 2.4 of docs/protocol/weavenet-mesh.md.
@@ -120,10 +120,10 @@ func (f *Features) encode(version int) map[string]string {
 		m[keyShortID] = f.ShortID.String()
 	}
 	if f.Overlays != "" {
-		m[overlay.FeatureKey] = f.Overlays
+		m[vswitch.FeatureKey] = f.Overlays
 	}
 	if f.BPDUs {
-		m[overlay.BPDUFeatureKey] = "1"
+		m[vswitch.BPDUFeatureKey] = "1"
 	}
 	if f.GCM {
 		m[keyCipher] = cipherGCM
@@ -212,7 +212,7 @@ func (f *Features) parseOptional(m map[string]string) (err error) {
 			return fmt.Errorf("%w: trusted is %q", reason.ErrMalformed, s)
 		}
 	}
-	f.Overlays = m[overlay.FeatureKey]
+	f.Overlays = m[vswitch.FeatureKey]
 	f.Cluster = m[keyCluster]
 	f.GCM = m[keyCipher] == cipherGCM
 	f.Delta = m[keyDelta] == deltaVersion

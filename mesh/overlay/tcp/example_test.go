@@ -8,12 +8,13 @@ import (
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/overlay/tcp"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 func Example() {
 	self := peer.Random()
 	overlays := []overlay.Overlay{overlaytest.NewNetwork().Overlay(self, "udp")} // stands in for sleeve
-	sw, err := overlay.NewSwitch(overlay.SwitchConfig{Self: self, Overlays: append(overlays, tcp.New())})
+	sw, err := vswitch.NewSwitch(vswitch.SwitchConfig{Self: self, Overlays: append(overlays, tcp.New())})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -4,7 +4,7 @@
 // Add the overlay to a switch, after at least one other overlay:
 //
 //	overlays := append(udp.Overlays(), tcp.New()) // udp is a sleeve.Overlay
-//	sw, err := overlay.NewSwitch(overlay.SwitchConfig{Self: name, Overlays: overlays, Port: port})
+//	sw, err := vswitch.NewSwitch(vswitch.SwitchConfig{Self: name, Overlays: overlays, Port: port})
 //
 // Frames take TCP only while neither a direct link nor a relay works, and they return to UDP as soon
 // as it does. Until then the overlay sends nothing and runs no goroutine. Both peers must offer it.

@@ -11,7 +11,7 @@ import (
 	"github.com/overweave/overweave/sleeve/port/netstack"
 )
 
-// This example connects two stacks back to back. A real program passes its Port to overlay.NewSwitch,
+// This example connects two stacks back to back. A real program passes its Port to vswitch.NewSwitch,
 // which then reads and writes the frames.
 func Example() {
 	open := func(addr string) *netstack.Port {

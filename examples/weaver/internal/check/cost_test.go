@@ -9,27 +9,28 @@ import (
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 func TestPoorPathsAreNoFailure(t *testing.T) {
-	lossy := overlay.Path{Kind: "direct", RTT: 30 * time.Millisecond, Loss: 0.19}
-	slow := overlay.Path{Kind: "direct", RTT: 300 * time.Millisecond}
-	relay := overlay.Path{Kind: "relay", Via: 3, RTT: 32 * time.Millisecond}
+	lossy := vswitch.Path{Kind: "direct", RTT: 30 * time.Millisecond, Loss: 0.19}
+	slow := vswitch.Path{Kind: "direct", RTT: 300 * time.Millisecond}
+	relay := vswitch.Path{Kind: "relay", Via: 3, RTT: 32 * time.Millisecond}
 
 	for text, test := range map[string]struct {
-		path  overlay.PathStatus
+		path  vswitch.PathStatus
 		state State
 	}{
-		"the direct path to b loses packets (30 ms, 19 % loss)": {overlay.PathStatus{Reason: "preferred", Best: lossy}, Warning},
-		"the direct path (30 ms, 19 % loss) works":              {overlay.PathStatus{Reason: "costlier", Best: relay, Alternate: lossy}, Warning},
-		"the direct path (300 ms, 0 % loss) works":              {overlay.PathStatus{Reason: "costlier", Best: relay, Alternate: slow}, OK},
+		"the direct path to b loses packets (30 ms, 19 % loss)": {vswitch.PathStatus{Reason: "preferred", Best: lossy}, Warning},
+		"the direct path (30 ms, 19 % loss) works":              {vswitch.PathStatus{Reason: "costlier", Best: relay, Alternate: lossy}, Warning},
+		"the direct path (300 ms, 0 % loss) works":              {vswitch.PathStatus{Reason: "costlier", Best: relay, Alternate: slow}, OK},
 	} {
 		conn := mesh.ConnStatus{Name: 2, Nickname: "b", State: "established", Via: test.path.Best.Via, Link: overlay.LinkStatus{Established: true}}
 		test.path.Peer = conn.Name
 		var o observation
 		o.Router.Connections = []mesh.ConnStatus{conn}
 		o.Presence = []node.PeerPresence{{Peer: conn.Name, Nickname: "b", State: "present", Expected: true}}
-		o.Switch.Paths = []overlay.PathStatus{test.path}
+		o.Switch.Paths = []vswitch.PathStatus{test.path}
 
 		results := checkLinks(t.Context(), &Config{}, o)
 		require.Len(t, results, 2)

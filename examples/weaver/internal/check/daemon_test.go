@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // judge applies change to the report of a healthy host with one neighbour, and runs the checks
@@ -59,7 +60,7 @@ func TestVerdicts(t *testing.T) {
 		return func(r *api.Report) {
 			r.Router.Sparse, r.Router.Peers = true, append(r.Router.Peers, mesh.PeerStatus{Name: 3, Nickname: "c"})
 			r.Router.UnicastRoutes = []mesh.UnicastRoute{{Dest: 3, Via: 2}}
-			r.Switch.Paths = []overlay.PathStatus{{Peer: 3, Reason: reason}}
+			r.Switch.Paths = []vswitch.PathStatus{{Peer: 3, Reason: reason}}
 			r.Presence = append(r.Presence, node.PeerPresence{Peer: 3, Nickname: "c", State: state, Expected: true})
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 const (
@@ -33,7 +34,7 @@ func checkWeaveNetMTU(_ context.Context, _ *Config, r api.Report) []Result {
 			sender = hostOf(conn)
 		}
 		if conn.Name == long.From && !weaveNet {
-			long = overlay.OversizedPacket{} // checkNeighbours knows its present MTU
+			long = vswitch.OversizedPacket{} // checkNeighbours knows its present MTU
 		}
 		if weaveNet && !sharesFastDP(conn) {
 			withoutFastDP = append(withoutFastDP, hostOf(conn))

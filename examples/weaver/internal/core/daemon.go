@@ -19,7 +19,7 @@ import (
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/keyring"
-	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // Daemon offers the core and its node to features, as methods.
@@ -96,7 +96,7 @@ func (d Daemon) Router() Router { return d.Services.Router }
 func (d Daemon) IdentityKey() ed25519.PrivateKey { return d.Services.IdentityKey }
 
 // Switch returns the switch.
-func (d Daemon) Switch() *overlay.Switch { return d.Services.Switch }
+func (d Daemon) Switch() *vswitch.Switch { return d.Services.Switch }
 
 // Host returns the host's network, or nil on a simulated host.
 func (d Daemon) Host() *hostnet.Host { return d.Services.Host }

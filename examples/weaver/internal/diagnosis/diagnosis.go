@@ -26,13 +26,14 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/rpc"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // Config configures a [Service].
 type Config struct {
 	Version  string
 	Bus      gossip.Bus // must not be running yet
-	Switch   *overlay.Switch
+	Switch   *vswitch.Switch
 	Policies *enforce.Enforcer // nil if none are enforced
 	Report   func() api.Report // returns the complete report
 	Overview func() api.Report // returns the report without DNS entries, which is cheaper
@@ -97,7 +98,7 @@ func New(c Config) (*Service, error) {
 
 // Run serves requests and records events until ctx is canceled.
 func (s *Service) Run(ctx context.Context) error {
-	stop := s.cfg.Switch.Forwarder().Watch(func(c overlay.Change) {
+	stop := s.cfg.Switch.Forwarder().Watch(func(c vswitch.Change) {
 		if c.Station == (overlay.MAC{}) { // links or routes
 			s.events.Poke()
 		}

@@ -16,12 +16,12 @@ import (
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/internal/base/dnsalias"
-	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // faulty are the reasons for which the switch drops frames that should have arrived. Frames between containers of one host, for
 // instance, do not belong in the overlay, and are dropped all the time.
-var faulty = []string{overlay.DropNoRoute.String(), overlay.DropNoLink.String(), overlay.DropOwn.String()}
+var faulty = []string{vswitch.DropNoRoute.String(), vswitch.DropNoLink.String(), vswitch.DropOwn.String()}
 
 // beforeHello is the reason for which a new link drops its first frames.
 const beforeHello = "before_hello"

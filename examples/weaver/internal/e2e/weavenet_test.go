@@ -22,6 +22,7 @@ import (
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/sleeve"
 	"github.com/overweave/overweave/sleeve/port"
 )
@@ -138,7 +139,7 @@ func (h *weaveHost) runWeaveNet() {
 	}))
 	frames, err := sleeve.New(sleeve.Config{Self: h.name, Socket: socket})
 	require.NoError(h.t, err)
-	sw, err := overlay.NewSwitch(overlay.SwitchConfig{Self: h.name, Overlays: []overlay.Overlay{frames}, Port: capture, Forwarder: overlay.NewForwarder(h.name)})
+	sw, err := vswitch.NewSwitch(vswitch.SwitchConfig{Self: h.name, Overlays: []overlay.Overlay{frames}, Port: capture, Forwarder: vswitch.NewForwarder(h.name)})
 	require.NoError(h.t, err)
 	router, err := mesh.New(mesh.Config{
 		Name: h.name, Listen: netip.AddrPortFrom(netip.IPv4Unspecified(), mesh.DefaultPort), Targets: h.peers, NoDeltas: true,

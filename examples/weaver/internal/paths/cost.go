@@ -7,10 +7,10 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
-// The values of overlay.PathStatus.Reason that affect the descriptions.
+// The values of vswitch.PathStatus.Reason that affect the descriptions.
 const (
 	reasonPreferred  = "preferred"
 	reasonPending    = "pending"
@@ -24,7 +24,7 @@ type Cost struct {
 	Loss float64 // from 0 to 1
 }
 
-func costOf(p overlay.Path) Cost { return Cost{p.RTT, p.Loss} }
+func costOf(p vswitch.Path) Cost { return Cost{p.RTT, p.Loss} }
 
 // Measured reports whether the figures are known.
 func (c Cost) Measured() bool { return c.RTT > 0 }

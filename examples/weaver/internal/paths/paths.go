@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // The kinds of paths. Apart from Direct, Idle and Retained, they are also states of a mesh.ConnStatus.
@@ -45,7 +46,7 @@ type Path struct {
 
 	// Choice has the measurements of the path in use and of its alternate. It is zero in the report of a
 	// daemon without a table of paths.
-	Choice overlay.PathStatus
+	Choice vswitch.PathStatus
 	// OnDemand is true if it is normal to have no connection to the peer.
 	OnDemand bool
 
@@ -79,7 +80,7 @@ func (p Path) String() string {
 // Of returns the path to each other host, sorted by host. That includes the absent hosts that still own anything.
 func Of(r api.Report) (list []Path) {
 	nicknames, hops := map[peer.Name]string{}, map[peer.Name]peer.Name{}
-	conns, sessions := map[peer.Name]*mesh.ConnStatus{}, map[peer.Name]*overlay.SessionStatus{}
+	conns, sessions := map[peer.Name]*mesh.ConnStatus{}, map[peer.Name]*vswitch.SessionStatus{}
 	leaves := map[peer.Name]bool{}
 	for _, p := range r.Router.Peers {
 		nicknames[p.Name] = p.Nickname
@@ -94,7 +95,7 @@ func Of(r api.Report) (list []Path) {
 	for i, s := range r.Switch.Sessions {
 		sessions[s.Peer] = &r.Switch.Sessions[i]
 	}
-	choices := map[peer.Name]overlay.PathStatus{}
+	choices := map[peer.Name]vswitch.PathStatus{}
 	for _, p := range r.Switch.Paths {
 		choices[p.Peer] = p
 	}
@@ -158,7 +159,7 @@ func ByPeer(r api.Report) map[peer.Name]Path {
 }
 
 // describe returns the path to a peer and its first relay. c and s may be nil, and hop may be zero.
-func describe(c *mesh.ConnStatus, s *overlay.SessionStatus, hop peer.Name) (p Path, via peer.Name) {
+func describe(c *mesh.ConnStatus, s *vswitch.SessionStatus, hop peer.Name) (p Path, via peer.Name) {
 	if s != nil {
 		p.Session, p.EndToEnd = true, s.EndToEnd
 	}

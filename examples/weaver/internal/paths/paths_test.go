@@ -9,8 +9,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/mesh"
-	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 func TestOf(t *testing.T) {
@@ -29,7 +29,7 @@ func TestOf(t *testing.T) {
 		{Name: 4, Nickname: "d", State: "relayed", Via: 2, Reason: "no answer"},
 	}
 	r.Router.UnicastRoutes = []mesh.UnicastRoute{{Dest: 5, Via: 2}, {Dest: 6, Via: 3}, {Dest: 7, Via: 2}}
-	r.Switch.Sessions = []overlay.SessionStatus{{Peer: 5, Direct: true}, {Peer: 6, Via: 3, Reason: "no candidates"}}
+	r.Switch.Sessions = []vswitch.SessionStatus{{Peer: 5, Direct: true}, {Peer: 6, Via: 3, Reason: "no candidates"}}
 
 	var got []string
 	for _, p := range Of(r) {
@@ -46,7 +46,7 @@ func TestOf(t *testing.T) {
 	}, got)
 
 	r.Router.Sparse = true
-	r.Switch.Paths = []overlay.PathStatus{{Peer: 5, Reason: "nothing_works"}, {Peer: 7, Reason: "no_direct_path"}}
+	r.Switch.Paths = []vswitch.PathStatus{{Peer: 5, Reason: "nothing_works"}, {Peer: 7, Reason: "no_direct_path"}}
 	r.Presence[3].State = "unreachable"
 	got = nil
 	for _, p := range Of(r) {

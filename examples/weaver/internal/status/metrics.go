@@ -19,6 +19,7 @@ import (
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // Metrics with the prefix weave_ have the names and help texts of Weave Net, so that existing dashboards work: section 10 of
@@ -260,7 +261,7 @@ func collectPaths(out chan<- prometheus.Metric, r api.Report) {
 		}
 
 		gauge(out, descPathReason, 1, p.Peer.String(), p.Nickname, p.Choice.Reason)
-		for role, path := range map[string]overlay.Path{"active": p.Choice.Best, "alternate": p.Choice.Alternate} {
+		for role, path := range map[string]vswitch.Path{"active": p.Choice.Best, "alternate": p.Choice.Alternate} {
 			if path.RTT > 0 {
 				gauge(out, descPathRTT, path.RTT.Seconds(), p.Peer.String(), p.Nickname, role)
 				gauge(out, descPathLoss, path.Loss, p.Peer.String(), p.Nickname, role)

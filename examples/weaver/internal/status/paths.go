@@ -8,7 +8,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/paths"
-	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // pathsText returns a table that says how frames reach each peer, how good that path is, and why it was chosen.
@@ -40,7 +40,7 @@ func pathsText(r api.Report) string {
 }
 
 // retainedText describes a tunnel that the kernel keeps although its link is gone.
-func retainedText(p overlay.Path) string {
+func retainedText(p vswitch.Path) string {
 	if p.Works {
 		return "the retained tunnel returns echoes"
 	}

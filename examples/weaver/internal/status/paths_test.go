@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 func TestPathsSayWhoCanRead(t *testing.T) {
@@ -22,7 +23,7 @@ func TestPathsSayWhoCanRead(t *testing.T) {
 	r.Presence = []node.PeerPresence{{Peer: 3, Nickname: "office", State: "present"}}
 	require.Contains(t, pathsText(r), "hop by hop  hub may be able to read the traffic; no connection")
 
-	r.Switch.Sessions = []overlay.SessionStatus{{Peer: 3, Via: 2, Reason: "no answer"}}
+	r.Switch.Sessions = []vswitch.SessionStatus{{Peer: 3, Via: 2, Reason: "no answer"}}
 	require.Contains(t, pathsText(r), "hop by hop  hub can read the traffic; no answer\n")
 
 	r.Switch.Sessions[0].EndToEnd = true
@@ -45,12 +46,12 @@ func costlierReport() (r api.Report) {
 		{Peer: 2, Nickname: "hub", State: "present", Expected: true},
 		{Peer: 3, Nickname: "office", State: "present", Leaf: true},
 	}
-	r.Switch.Paths = []overlay.PathStatus{
-		{Peer: 2, Reason: "preferred", Best: overlay.Path{Kind: "direct", RTT: time.Millisecond}},
+	r.Switch.Paths = []vswitch.PathStatus{
+		{Peer: 2, Reason: "preferred", Best: vswitch.Path{Kind: "direct", RTT: time.Millisecond}},
 		{
 			Peer: 3, Reason: "costlier",
-			Best:      overlay.Path{Kind: "relay", Via: 2, RTT: 32 * time.Millisecond},
-			Alternate: overlay.Path{Kind: "direct", RTT: 30 * time.Millisecond, Loss: 0.19},
+			Best:      vswitch.Path{Kind: "relay", Via: 2, RTT: 32 * time.Millisecond},
+			Alternate: vswitch.Path{Kind: "direct", RTT: 30 * time.Millisecond, Loss: 0.19},
 		},
 	}
 	return r

@@ -10,15 +10,15 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/mesh"
-	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 func TestPresenceInMetricsAndTexts(t *testing.T) {
 	r := api.Report{
 		Router: mesh.Status{Name: 1, Connections: []mesh.ConnStatus{{Name: 2, State: "established"}}},
-		Switch: overlay.SwitchStatus{Paths: []overlay.PathStatus{
-			{Peer: 4, Retained: overlay.Path{Kind: "retained", Works: true}},
-			{Peer: 5, Retained: overlay.Path{Kind: "retained"}},
+		Switch: vswitch.SwitchStatus{Paths: []vswitch.PathStatus{
+			{Peer: 4, Retained: vswitch.Path{Kind: "retained", Works: true}},
+			{Peer: 5, Retained: vswitch.Path{Kind: "retained"}},
 		}},
 		Presence: []node.PeerPresence{
 			{Peer: 2, Nickname: "neighbour", State: "present", Expected: true},

@@ -27,6 +27,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/rpc"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // TestCollector watches three hosts: one that changes and leaves, and one that does not describe itself.
@@ -187,7 +188,7 @@ func TestDescribe(t *testing.T) {
 		Links: []overlay.LinkStatus{{Overlay: "fastdp2", Reason: "no\nanswer"}, {Overlay: "sleeve2"}},
 	}}}
 	r.Presence = []node.PeerPresence{{Peer: 2, Nickname: "b", State: "present"}}
-	r.Switch.Groups = []overlay.GroupEntry{
+	r.Switch.Groups = []vswitch.GroupEntry{
 		{Group: overlay.MAC{1, 0, 0x5e, 1, 2, 3}, Members: []peer.Name{1}}, {Group: overlay.MAC{1, 0, 0x5e, 1, 2, 4}, Members: []peer.Name{2}},
 		{Group: overlay.MAC{0x33, 0x33, 0xff, 1, 2, 3}, Members: []peer.Name{1}},
 	}
@@ -218,10 +219,10 @@ func TestDescribeCostlierPath(t *testing.T) {
 		}}
 		r.Router.Peers = []mesh.PeerStatus{{Name: 3, Nickname: "hub"}}
 		r.Presence = []node.PeerPresence{{Peer: 2, State: "present"}}
-		r.Switch.Paths = []overlay.PathStatus{{
+		r.Switch.Paths = []vswitch.PathStatus{{
 			Peer: 2, Reason: "costlier",
-			Best:      overlay.Path{Kind: "relay", Via: 3, RTT: 32*time.Millisecond + jitter},
-			Alternate: overlay.Path{Kind: "direct", RTT: 30*time.Millisecond + jitter, Loss: 0.19},
+			Best:      vswitch.Path{Kind: "relay", Via: 3, RTT: 32*time.Millisecond + jitter},
+			Alternate: vswitch.Path{Kind: "direct", RTT: 30*time.Millisecond + jitter, Loss: 0.19},
 		}}
 		return topology.NewDescriber(traffic.NewTalks(slog.New(slog.DiscardHandler))).Describe(time.Now(), r).Links[0]
 	}

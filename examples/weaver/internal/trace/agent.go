@@ -19,9 +19,9 @@ import (
 	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 	"github.com/overweave/overweave/mesh/gossip"
-	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/rpc"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // Config configures an [Agent]. All fields except Policies, Log, Resolve, AwaitCaptures, Decide and GuardedPeerPort
@@ -30,7 +30,7 @@ type Config struct {
 	Bus      gossip.Bus
 	RPC      *daemonrpc.Service
 	Report   func() api.Report
-	Switch   *overlay.Switch
+	Switch   *vswitch.Switch
 	Policies *enforce.Enforcer // nil if none are enforced
 	Log      *slog.Logger
 	// Resolve returns the addresses of a name in the cluster's DNS, given with or without the

@@ -11,6 +11,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/capture"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // watchRequest asks a host on the path for its decisions, and to watch for the packet.
@@ -158,7 +159,7 @@ func (a *Agent) publish() {
 }
 
 // observe is called by the switch for each frame while there are watches.
-func (a *Agent) observe(frame *overlay.Frame, _ overlay.Decision) {
+func (a *Agent) observe(frame *overlay.Frame, _ vswitch.Decision) {
 	f, ok := capture.Parse(frame.Data)
 	if !ok {
 		return

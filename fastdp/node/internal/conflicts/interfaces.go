@@ -11,6 +11,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // An Interface connects a container of this host, or the host itself, to the overlay.
@@ -93,7 +94,7 @@ func (s snapshot) holder(addr netip.Addr, except overlay.MAC) *Interface {
 
 // sender returns the interface that has sent a claim, or nil. Usually that interface has the address, which saves
 // asking the kernel about all other interfaces.
-func (s snapshot) sender(c overlay.Claim) *Interface {
+func (s snapshot) sender(c vswitch.Claim) *Interface {
 	for _, i := range s.byAddr[c.Addr] {
 		if i.MAC() == c.MAC {
 			return i

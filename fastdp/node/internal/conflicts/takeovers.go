@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // A takeover is a claim, by ARP or neighbour discovery, for an address that another interface still
@@ -43,14 +44,14 @@ type claim struct {
 
 // sighting is a claim that waits for the grace period to end.
 type sighting struct {
-	overlay.Claim
+	vswitch.Claim
 	at      time.Time
 	noticed bool // it comes from a notice, so its order among the frames is unknown
 }
 
 // move is a claim that has replaced the claim of another interface.
 type move struct {
-	overlay.Claim
+	vswitch.Claim
 	last     time.Time
 	holder   string // the ID of the local interface that has the address; empty if it is at PreviousPeer
 	claimant string // the ID of the local interface that has sent the claim, if it is known
@@ -71,8 +72,8 @@ type takeovers struct {
 	explained map[netip.Addr]time.Time
 }
 
-// Observe records a claim. Pass it to [overlay.Forwarder.ObserveClaims]. It does not block.
-func (m *Monitor) Observe(c overlay.Claim) { m.takeovers.add(sighting{Claim: c, at: time.Now()}) }
+// Observe records a claim. Pass it to [vswitch.Forwarder.ObserveClaims]. It does not block.
+func (m *Monitor) Observe(c vswitch.Claim) { m.takeovers.add(sighting{Claim: c, at: time.Now()}) }
 
 func (t *takeovers) add(s sighting) {
 	t.mu.Lock()
@@ -91,7 +92,7 @@ func (t *takeovers) add(s sighting) {
 // noticed handles the claims in a notice that replaces the given previous claims of its sender.
 func (t *takeovers) noticed(from peer.Name, before, claims map[netip.Addr]claim) {
 	for addr, c := range claims {
-		t.add(sighting{overlay.Claim{Addr: addr, MAC: c.MAC, Peer: from, PreviousMAC: c.Previous}, time.Now(), true})
+		t.add(sighting{vswitch.Claim{Addr: addr, MAC: c.MAC, Peer: from, PreviousMAC: c.Previous}, time.Now(), true})
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/gossip/gossiptest"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 var contested = netip.MustParsePrefix("10.32.0.7/12")
@@ -25,7 +26,7 @@ var contested = netip.MustParsePrefix("10.32.0.7/12")
 type ethernet struct {
 	monitors [2]*Monitor
 	logs     [2]logBuffer
-	last     overlay.Claim
+	last     vswitch.Claim
 
 	mu         sync.Mutex
 	interfaces [2][]Interface
@@ -98,7 +99,7 @@ func (e *ethernet) set(host int, id, state string) {
 
 // claim has a container send a claim that the given hosts see.
 func (e *ethernet) claim(host int, id string, seenBy ...int) {
-	e.last = overlay.Claim{Addr: contested.Addr(), MAC: macOf(id), Peer: names[host], PreviousMAC: e.last.MAC, PreviousPeer: e.last.Peer}
+	e.last = vswitch.Claim{Addr: contested.Addr(), MAC: macOf(id), Peer: names[host], PreviousMAC: e.last.MAC, PreviousPeer: e.last.Peer}
 	for _, h := range seenBy {
 		e.monitors[h].Observe(e.last)
 	}

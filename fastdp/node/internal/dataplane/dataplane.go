@@ -24,6 +24,7 @@ import (
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // Config configures a Plane.
@@ -48,7 +49,7 @@ func (s Subnets) Contains(addr netip.Addr) bool {
 
 // Plane forwards frames in the kernel, as far as the host's mode allows.
 type Plane struct {
-	Forwarder *overlay.Forwarder // the switch must use it too
+	Forwarder *vswitch.Forwarder // the switch must use it too
 	Datapath  *fastdp.Datapath   // nil if the kernel does not forward frames
 	Protector *ipsec.Protector   // nil if the kernel does not encrypt
 	Shortcut  *shortcut.Shortcut // nil if it is off, or the mode has no use for it
@@ -60,7 +61,7 @@ type Plane struct {
 
 // Open builds the plane. If it fails, it closes the host.
 func Open(c Config) (*Plane, error) {
-	p := &Plane{cfg: c, Forwarder: overlay.NewForwarder(c.Self)}
+	p := &Plane{cfg: c, Forwarder: vswitch.NewForwarder(c.Self)}
 	if err := p.build(); err != nil {
 		return nil, errors.Join(err, p.Close())
 	}

@@ -29,6 +29,7 @@ import (
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // ErrUnsupported is node.ErrUnsupported.
@@ -61,7 +62,7 @@ type Host interface {
 
 	Port() overlay.Port
 	NewDatapath(fastdp.Config) (*fastdp.Datapath, error)
-	ObserveClaim(overlay.Claim)
+	ObserveClaim(vswitch.Claim)
 
 	Maintain(name string, task func(context.Context) (repairs []string, err error))
 	Wake()

@@ -22,8 +22,8 @@ import (
 	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/ipam/network"
-	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 const (
@@ -41,7 +41,7 @@ type Config struct {
 	Store        *store.Store
 	Restrictions *Restrictions
 	Registry     *network.Registry
-	Forwarder    *overlay.Forwarder
+	Forwarder    *vswitch.Forwarder
 	Pools        overlayip.Pools
 	HostAddrs    *hostaddr.Set
 	Attachments  *attach.Manager

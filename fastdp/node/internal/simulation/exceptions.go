@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp"
-	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // An exception is a case in which the documentation permits some symptoms.
@@ -77,7 +77,7 @@ var exceptions = []exception{
 		lost | late | duplicated, stopped,
 		func(i incident, d *disturbance) bool {
 			began, ended := i.outageAround(d)
-			return i.suffers(d) && ended.Sub(began)+i.resumeLimit() > overlay.RestartTimeout && !i.flow.wasInKernelAt(d.began)
+			return i.suffers(d) && ended.Sub(began)+i.resumeLimit() > vswitch.RestartTimeout && !i.flow.wasInKernelAt(d.began)
 		},
 	},
 	{

@@ -11,7 +11,7 @@ import (
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/fastdp/shortcut"
-	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // Daemon is the part of core.Daemon that this feature uses.
@@ -22,7 +22,7 @@ type Daemon interface {
 	Log() *slog.Logger
 	Mux() *http.ServeMux
 	Router() core.Router
-	Switch() *overlay.Switch
+	Switch() *vswitch.Switch
 	Host() *hostnet.Host
 	Shortcut() *shortcut.Shortcut
 	Names() *dns.Table

@@ -15,9 +15,9 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/topology"
 	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/mesh"
-	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/rpc"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/sleeve"
 )
 
@@ -36,7 +36,7 @@ type Config struct {
 // Observer is a peer that only queries other peers. It implements ui.Source.
 type Observer struct {
 	sleeve    *sleeve.Overlay
-	sw        *overlay.Switch
+	sw        *vswitch.Switch
 	router    *mesh.Router
 	rpc       *daemonrpc.Service
 	collector *topology.Collector
@@ -54,7 +54,7 @@ func New(c Config) (*Observer, error) {
 	if o.sleeve, err = sleeve.New(sleeve.Config{Self: name, Socket: socket, Log: c.Log}); err != nil {
 		return nil, err
 	}
-	if o.sw, err = overlay.NewSwitch(overlay.SwitchConfig{Self: name, Overlays: o.sleeve.Overlays(), Log: c.Log}); err != nil {
+	if o.sw, err = vswitch.NewSwitch(vswitch.SwitchConfig{Self: name, Overlays: o.sleeve.Overlays(), Log: c.Log}); err != nil {
 		return nil, err
 	}
 	host, _ := os.Hostname()

@@ -1,0 +1,60 @@
+package vswitch
+
+import (
+	"sync/atomic"
+
+	"github.com/overweave/overweave/internal/link/retained"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// retainedField gives a kernel datapath access to a Forwarder's tables without exporting a name.
+type retainedField = retained.Carrier
+
+// retainedTunnels implements [retained.Tables].
+type retainedTunnels struct {
+	forwarder *Forwarder
+	source    atomic.Pointer[retained.Source]
+	onChange  atomic.Pointer[func()]
+}
+
+func (r *retainedTunnels) Attach(s retained.Source) { r.source.Store(&s) }
+
+func (r *retainedTunnels) Entry(name peer.Name) (retained.Entry, bool) {
+	source := r.source.Load()
+	if source == nil {
+		return retained.Entry{}, false
+	}
+	return (*source).Entry(name)
+}
+
+func (r *retainedTunnels) Release(name peer.Name) { r.forwarder.forgetIfGone(name) }
+
+func (r *retainedTunnels) OnChange(f func()) { r.onChange.Store(&f) }
+
+func (r *retainedTunnels) Changed() {
+	if f := r.onChange.Load(); f != nil {
+		(*f)()
+	}
+}
+
+func (r *retainedTunnels) Route(name peer.Name) retained.Route {
+	return r.forwarder.tables.Load().Route(name)
+}
+
+func (r *retainedTunnels) Choose(name peer.Name, e retained.Entry) retained.Use {
+	return r.forwarder.tables.Load().ChooseRetained(name, e)
+}
+
+// hasRetained reports whether the kernel retains a tunnel for a peer's frames.
+func (f *Forwarder) hasRetained(name peer.Name) bool {
+	_, ok := retained.Of(f).Entry(name)
+	return ok
+}
+
+// forgetIfGone forgets a peer that is not a member, unless some path still leads to it.
+func (f *Forwarder) forgetIfGone(name peer.Name) {
+	_, member := f.Routes().ShortID(name)
+	if !member && f.tables.Load().Table(name).Best == nil {
+		f.ForgetPeer(name)
+	}
+}
