@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/base/backoff"
-	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
@@ -133,7 +132,7 @@ func (n *Node) waitRing(ctx context.Context) error {
 			return err
 		}
 		members := n.router.Members()
-		others := slices.ContainsFunc(members, func(m gossip.Member) bool { return !compose.IsStation(m.Name) || m.Name < n.peer })
+		others := slices.ContainsFunc(members, func(m gossip.Member) bool { return !m.Name.IsStation() || m.Name < n.peer })
 		if !others && len(members) > 1 {
 			return errNoRing
 		}

@@ -91,7 +91,7 @@ func (m machine) name(c *Config, port uint16) peer.Name {
 	case m.id == "" && c.Hostname != "":
 		own = " " + c.Hostname
 	}
-	return compose.StationName(peer.FromHardware(fmt.Appendf(nil, "%s\nstation %s %s %d%s", m.id, m.hostname, m.addr, port, own), nil))
+	return peer.StationName(peer.FromHardware(fmt.Appendf(nil, "%s\nstation %s %s %d%s", m.id, m.hostname, m.addr, port, own), nil))
 }
 
 // macOf returns the MAC address of the interface that has the given IP address, or nil.
@@ -151,6 +151,6 @@ func storedName(dir string) (peer.Name, error) {
 	if !errors.Is(err, os.ErrNotExist) {
 		return 0, err
 	}
-	name := compose.StationName(peer.Random())
+	name := peer.StationName(peer.Random())
 	return name, atomicfile.Write(path, []byte(name.String()+"\n"), 0o600)
 }

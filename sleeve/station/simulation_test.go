@@ -13,7 +13,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/overweave/overweave/dns"
-	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -106,7 +105,7 @@ func TestManyContainers(t *testing.T) {
 		require.NoError(t, host.Prime(ctx))
 		synctest.Wait()
 		for i := range 2 * spare {
-			a, kill := s.join(t, compose.StationName(peer.Name(i+1)))
+			a, kill := s.join(t, peer.StationName(peer.Name(i+1)))
 			require.NoError(t, a.Release(ctx))
 			time.Sleep(5 * time.Second) // until the host reports the address as free
 			kill()
@@ -130,14 +129,14 @@ func TestFounderGone(t *testing.T) {
 			s.running.Go(func() error { return s.bus.Run(ctx) })
 			require.NoError(t, founder.Prime(ctx))
 			synctest.Wait()
-			s.join(t, compose.StationName(1))
+			s.join(t, peer.StationName(1))
 			if end(); crash {
 				node.Crash()
 			}
-			late, a := s.add(t, compose.StationName(2), ipam.Observer())
+			late, a := s.add(t, peer.StationName(2), ipam.Observer())
 			s.running.Go(func() error { return a.Run(ctx) })
 			late.Start()
-			_, err := (&Node{cfg: s.c, peer: compose.StationName(2), ipam: a}).allocate(ctx)
+			_, err := (&Node{cfg: s.c, peer: peer.StationName(2), ipam: a}).allocate(ctx)
 			require.ErrorIs(t, err, ipam.ErrExhausted)
 			require.ErrorContains(t, err, want)
 			cancel()
@@ -188,12 +187,12 @@ func TestAddressLostDuringSleep(t *testing.T) {
 		s.running.Go(func() error { return s.bus.Run(ctx) })
 		require.NoError(t, host.Prime(ctx))
 		synctest.Wait()
-		laptop, _ := s.join(t, compose.StationName(2))
+		laptop, _ := s.join(t, peer.StationName(2))
 		n := &Node{ipam: laptop, addr: laptop.Lookup(owner, netip.Prefix{})[0]}
 
-		s.bus.Partition([]peer.Name{1}, []peer.Name{compose.StationName(2)})
+		s.bus.Partition([]peer.Name{1}, []peer.Name{peer.StationName(2)})
 		time.Sleep(time.Minute)
-		_, err := host.TakeOver(ctx, compose.StationName(2))
+		_, err := host.TakeOver(ctx, peer.StationName(2))
 		require.NoError(t, err)
 		require.NoError(t, host.Claim(ctx, "container", n.addr))
 		s.bus.Heal()

@@ -134,7 +134,7 @@ func (n *Node) open(ctx context.Context, a attempt) (err error) {
 	}()
 	n.peer = n.cfg.derivedName(ctx, n.listens.Port())
 	if a.random {
-		n.peer = compose.StationName(peer.Random())
+		n.peer = peer.StationName(peer.Random())
 	}
 	if n.cfg.Dir != "" {
 		if err := n.openStore(); err != nil {

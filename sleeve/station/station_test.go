@@ -14,7 +14,6 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -108,7 +107,7 @@ func TestNameOfMachine(t *testing.T) {
 	container.mac = net.HardwareAddr{0x5e, 6, 7, 8, 9, 0xa}
 	require.Equal(t, name, container.name(a, firstPort), "Docker has given it another one")
 
-	released := compose.StationName(peer.FromHardware([]byte("9f5c\n\nstation sensor 192.168.1.20 6783"), nil)) // as in the first release
+	released := peer.StationName(peer.FromHardware([]byte("9f5c\n\nstation sensor 192.168.1.20 6783"), nil)) // as in the first release
 	for _, founder := range []*Config{{Hostname: "a"}, {Hostname: "a", Listen: ":6783", Peers: []string{"10.0.0.5"}}} {
 		require.Equal(t, released, one.name(founder, 6783))
 	}

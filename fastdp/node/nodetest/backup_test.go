@@ -17,7 +17,6 @@ import (
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/backup"
 	"github.com/overweave/overweave/fastdp/node/nodetest"
-	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
@@ -293,7 +292,7 @@ func TestBackupOfManyWorkloads(t *testing.T) {
 // TestExportBesideOtherPeers adds two peers that ignore requests, as Weave Net and stations do.
 func TestExportBesideOtherPeers(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
-		for nickname, name := range map[string]peer.Name{"weave": 2 << 40, "laptop": compose.StationName(1)} {
+		for nickname, name := range map[string]peer.Name{"weave": 2 << 40, "laptop": peer.StationName(1)} {
 			router, err := mesh.New(mesh.Config{
 				Name: name, Nickname: nickname, Password: []byte("secret"), Targets: []string{"a"}, Network: c.Host(nickname).TCP(),
 			})

@@ -4,7 +4,6 @@ import (
 	"fmt"
 
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/peer"
@@ -26,7 +25,7 @@ func replacedPeers(m mesh.Status, ring *ipam.Status) (list []problem.Problem) {
 	var running map[string]peer.Name
 	for _, former := range ring.Peers {
 		// A laptop runs several stations under one nickname.
-		if former.Reachable || former.Nickname == "" || compose.IsStation(former.Peer) {
+		if former.Reachable || former.Nickname == "" || former.Peer.IsStation() {
 			continue
 		}
 
@@ -59,7 +58,7 @@ func runningHosts(m mesh.Status, ring *ipam.Status) map[string]peer.Name {
 
 	hosts := make(map[string]peer.Name)
 	for _, p := range m.Peers {
-		if reachable[p.Name] && !compose.IsStation(p.Name) {
+		if reachable[p.Name] && !p.Name.IsStation() {
 			hosts[p.Nickname] = p.Name
 		}
 	}

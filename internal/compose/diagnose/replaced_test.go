@@ -5,14 +5,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
 func TestReplacedPeers(t *testing.T) {
-	station := compose.StationName(1)
+	station := peer.StationName(1)
 	for name, tt := range map[string]struct {
 		former   ipam.PeerSpace
 		other    peer.Name // a peer in the topology with the nickname host2

@@ -11,7 +11,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/fastdp/node"
-	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -131,7 +130,7 @@ func absentStations(ring []ipam.Entry, nickname string) (list []peer.Name) {
 	for _, e := range ring {
 		switch {
 		case e.Nickname != nickname || e.IsKnownPeer || slices.Contains(list, e.Peer):
-		case !compose.IsStation(e.Peer):
+		case !e.Peer.IsStation():
 			return nil
 		default:
 			list = append(list, e.Peer)

@@ -11,7 +11,6 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/nodetest"
-	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh/peer"
@@ -20,7 +19,7 @@ import (
 // TestTakeOverSharedNickname removes a network after two members with one nickname have gone. The nickname
 // suffices for the stations of a laptop, but not for hosts.
 func TestTakeOverSharedNickname(t *testing.T) {
-	for _, gone := range [][]peer.Name{{compose.StationName(1), compose.StationName(2)}, {0x020000000001, compose.StationName(2)}} {
+	for _, gone := range [][]peer.Name{{peer.StationName(1), peer.StationName(2)}, {0x020000000001, peer.StationName(2)}} {
 		synctest.Test(t, func(t *testing.T) {
 			underlay := nodetest.NewNetwork(t, time.Millisecond)
 			open := func(host string, c Config) *Services {
@@ -47,7 +46,7 @@ func TestTakeOverSharedNickname(t *testing.T) {
 			require.ErrorContains(t, suggestRemoval(s.Networks.Remove(t.Context(), "shop")), fmt.Sprintf("run 'weaver rmpeer %s %s'", gone[0], gone[1]))
 
 			_, err = s.TakeOver(t.Context(), "laptop")
-			if !compose.IsStation(gone[0]) {
+			if !gone[0].IsStation() {
 				require.ErrorIs(t, err, ipam.ErrAmbiguous)
 				_, err = s.TakeOver(t.Context(), gone[0].String())
 				require.NoError(t, err)

@@ -24,7 +24,6 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
-	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -103,7 +102,7 @@ func New(c Config) *Manager {
 // hosts returns the members of the mesh, including this host. Stations declare nothing.
 func (m *Manager) hosts() []gossip.Member {
 	return slices.DeleteFunc(slices.Clone(m.cfg.Router.Members()), func(member gossip.Member) bool {
-		return compose.IsStation(member.Name) && member.Name != m.cfg.Router.Self().Name
+		return member.Name.IsStation() && member.Name != m.cfg.Router.Self().Name
 	})
 }
 

@@ -9,7 +9,6 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/backup"
 	"github.com/overweave/overweave/fastdp/node/internal/movable"
-	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/rpc"
@@ -177,7 +176,7 @@ func (m *Manager) addRangeOwners(all parts) {
 		return
 	}
 	for _, owner := range m.cfg.Pools.V4.Status().Peers {
-		if !compose.IsStation(owner.Peer) {
+		if !owner.Peer.IsStation() {
 			all.of(owner.Peer, owner.Nickname)
 		}
 	}

@@ -13,7 +13,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/internal/base/group"
-	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/meshtest"
 	"github.com/overweave/overweave/mesh/peer"
@@ -94,7 +93,7 @@ func TestAbsentHosts(t *testing.T) {
 		n := meshtest.NewNetwork(time.Millisecond)
 		a, b := addHost(t, n, 1, "a"), addHost(t, n, 2, "b")
 		laptop, leaver, dead := addHost(t, n, 3, "laptop"), addHost(t, n, 4, "leaver"), addHost(t, n, 5, "dead")
-		station := addHost(t, n, compose.StationName(6), "station")
+		station := addHost(t, n, peer.StationName(6), "station")
 		require.Empty(t, a.absent())
 
 		// b misses the departure, so it has only an older record of that host.

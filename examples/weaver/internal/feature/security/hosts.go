@@ -13,7 +13,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/base/chans"
-	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -75,7 +74,7 @@ func loadHostLog(self peer.Name, records core.Records, log *slog.Logger) *hostLo
 func (l *hostLog) follow(events iter.Seq[mesh.PeerEvent]) {
 	for e := range events {
 		// Stations are programs, which often get a new name for each run and never announce their end.
-		if e.Kind == mesh.PeerUpdated || e.Peer.Name == l.self || compose.IsStation(e.Peer.Name) {
+		if e.Kind == mesh.PeerUpdated || e.Peer.Name == l.self || e.Peer.Name.IsStation() {
 			continue
 		}
 

@@ -13,7 +13,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/daemonrpc"
 	"github.com/overweave/overweave/examples/weaver/internal/events"
 	"github.com/overweave/overweave/examples/weaver/internal/topology"
-	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/rpc"
@@ -45,7 +44,7 @@ type Observer struct {
 
 // New returns an observer with a random name. It connects to the given peers only.
 func New(c Config) (*Observer, error) {
-	name := compose.StationName(peer.Random()) // the other peers do not expect a station back
+	name := peer.StationName(peer.Random()) // the other peers do not expect a station back
 	socket, err := sleeve.Listen(mesh.Config{}.Listen)
 	if err != nil {
 		return nil, err
