@@ -3,7 +3,6 @@ package mesh
 import (
 	"time"
 
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/internal/link/paths"
 	"github.com/overweave/overweave/mesh/internal/loop"
 	"github.com/overweave/overweave/mesh/internal/transport"
@@ -73,7 +72,7 @@ func (r *routing) isCostly(n *neighbour) bool {
 	}
 
 	// An idle link mistakes a queue that other links have caused for a longer path.
-	length := path.Best.RTT - optional.QueueDelay(n.bundle)
+	length := path.Best.RTT - n.bundle.QueueDelay()
 	for _, other := range r.neighbours {
 		best := f.Path(other.name()).Best
 		if !other.leaf && best.Works && best.Via == 0 && best.RTT > 0 && length > 2*best.RTT+uplinkMargin {

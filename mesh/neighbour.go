@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/internal/auth"
 	"github.com/overweave/overweave/mesh/internal/dial"
 	"github.com/overweave/overweave/mesh/internal/plumtree"
@@ -68,7 +67,7 @@ func (n *neighbour) Congestion() time.Duration {
 	if n.bundle == nil {
 		return 0
 	}
-	if delay := optional.QueueDelay(n.bundle); delay >= minCongestion {
+	if delay := n.bundle.QueueDelay(); delay >= minCongestion {
 		return delay
 	}
 	return 0

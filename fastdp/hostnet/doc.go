@@ -1,6 +1,6 @@
 // Package hostnet connects network namespaces on a Linux host to an overlay network.
 //
-// A [Host] owns a bridge, the port through which an [vswitch.Switch] exchanges frames with that
+// A [Host] owns a bridge, the port through which a [vswitch.Switch] exchanges frames with that
 // bridge, and one veth pair for each container. If the kernel has Open vSwitch or VXLAN, the Host
 // also prepares a datapath, so that package fastdp can forward frames without copying them to user space.
 //

@@ -64,5 +64,5 @@ func (e *Engines) announceFilter() {
 	if e.leaf.exist {
 		filter = e.leaf.joined
 	}
-	floodfilter.Of(e.Switch.Forwarder()).Announce(filter)
+	e.Switch.Forwarder().Hooks().Filters.Announce(filter)
 }

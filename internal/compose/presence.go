@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/base/backoff"
-	"github.com/overweave/overweave/internal/link/retained"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/presence"
 	"github.com/overweave/overweave/mesh/vswitch"
@@ -80,7 +79,7 @@ func (e *Engines) isTooEarlyForReclaim(p presence.Presence) bool {
 // trackPresence runs the tracker until ctx is done. Watching the switch is enough, because the mesh gives
 // it new routes whenever a member comes or goes.
 func (e *Engines) trackPresence(ctx context.Context) error {
-	retained.Of(e.Switch.Forwarder()).OnChange(e.Presence.Notify)
+	e.Switch.Forwarder().Hooks().Retained.OnChange(e.Presence.Notify)
 	stop := e.Switch.Forwarder().Watch(func(c vswitch.Change) {
 		if c == (vswitch.Change{}) { // any other change concerns only one MAC address
 			e.Presence.Notify()

@@ -16,7 +16,7 @@ func Use(config carrying, t *Tracker) { config.trackerCarrier().tracker = t }
 // TrackerOf returns the Tracker of a configuration, which is nil unless [Use] was called.
 func TrackerOf(config carrying) *Tracker { return config.trackerCarrier().tracker }
 
-// A PathReader summarizes the table of paths to a peer, without taking a lock. An vswitch.Switch embeds
+// A PathReader summarizes the table of paths to a peer, without taking a lock. A vswitch.Switch embeds
 // a PathReader under an unexported name, so that it needs no exported method.
 type PathReader func(peer.Name) Paths
 

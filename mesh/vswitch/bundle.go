@@ -47,10 +47,7 @@ type Bundle struct {
 	sw     *Switch
 	remote peer.Name
 	links  *bundle.Bundle
-	queueField
 }
-
-type queueField = optional.Queue
 
 // Prepare creates the links for a mesh connection. They send nothing before [Bundle.Confirm]. The
 // switch fills in the function fields of p, except for the optional SendBulk and ReportLoss.
@@ -102,7 +99,7 @@ func (s *Switch) Prepare(p overlay.Params, send func(tag byte, payload []byte) e
 		b.Close()
 		return nil, err
 	}
-	return &Bundle{sw: s, remote: p.Remote, links: b, queueField: optional.NewQueue(b)}, nil
+	return &Bundle{sw: s, remote: p.Remote, links: b}, nil
 }
 
 func internalEvent(e overlay.Event) bundle.Event {
@@ -185,6 +182,10 @@ func (b *Bundle) Statuses() (list []overlay.LinkStatus) {
 	}
 	return list
 }
+
+// QueueDelay returns how long the probes of the link in use currently wait in queues. It is zero
+// unless the path to the neighbour is congested. It does not block.
+func (b *Bundle) QueueDelay() time.Duration { return b.links.QueueDelay() }
 
 // Close closes the bundle's links and waits for their goroutines to exit. It is idempotent. Calling
 // it from the report function would deadlock.

@@ -9,9 +9,6 @@ import (
 	"github.com/overweave/overweave/mesh/vswitch/internal/multicast"
 )
 
-// filtersField gives a Forwarder its floodfilter.Filters without exporting a name.
-type filtersField = floodfilter.Carrier
-
 // floodFilters implements [floodfilter.Filters]. A filter belongs to a connection and not to the gossip, because
 // only the neighbours of a leaf apply it, and because it must not outlive the run that has announced it.
 type floodFilters struct {

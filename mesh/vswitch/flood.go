@@ -10,14 +10,11 @@ import (
 	"github.com/overweave/overweave/mesh/vswitch/internal/table"
 )
 
-// floodsField gives a Forwarder its floodsplit.Table without exporting a name.
-type floodsField = floodsplit.Carrier
-
 // addFlooded adds a copy of a flooded frame to a batch for each next hop that a kernel datapath has
 // not served. It leaves out the leaves that have no member in the frame's network.
 func (s *Switch) addFlooded(b *batch, d Decision, f *overlay.Frame) {
 	if b.fromPort {
-		hops, claimed := floodsplit.Of(&s.forwarder.floodsField).Lookup(overlay.MAC(f.Data))
+		hops, claimed := s.forwarder.floods.Lookup(overlay.MAC(f.Data))
 		if claimed {
 			s.addForHops(b, d.Source, hops, f)
 			return

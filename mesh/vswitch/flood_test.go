@@ -16,7 +16,7 @@ import (
 func TestFloodFromPortGoesToClaimedHops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fast, second, _, port, sw := overDatapath(t, func(peer.Name, peer.Name) bool { return true })
-		claimed := floodsplit.Of(sw.Forwarder()).Claim(mac(all), floodsplit.NewHops(peerB), now)
+		claimed := sw.Forwarder().Hooks().Floods.Claim(mac(all), floodsplit.NewHops(peerB), now)
 		require.True(t, claimed)
 		fast.links[1].Report(overlay.Event{Kind: overlay.OnHold, Err: errTest})
 

@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/overweave/overweave/internal/link/floodfilter"
-	"github.com/overweave/overweave/internal/link/retained"
+	"github.com/overweave/overweave/internal/link/floodsplit"
+	"github.com/overweave/overweave/internal/link/hooks"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/vswitch/internal/detour"
@@ -103,22 +103,19 @@ type Forwarder struct {
 	sessions   atomic.Value // see sessionsOf
 	watchers   watcherList
 	filters    floodFilters
+	floods     floodsplit.Table
+	retained   retainedTunnels
 
 	observeClaims atomic.Pointer[func(Claim)]
 	floodRequests atomic.Bool // Resolve still learns and reports claims, but floods all requests
-
-	floodsField
-	filtersField
-	retainedField
 }
 
 // NewForwarder returns a Forwarder for the peer self, with no routes and an empty FDB.
 func NewForwarder(self peer.Name) *Forwarder {
 	f := &Forwarder{self: self}
 	f.tables = table.NewSet(self, func() { f.watchers.notify(Change{}) })
-	f.retainedField = retained.Carry(&retainedTunnels{forwarder: f})
+	f.retained.forwarder = f
 	f.filters.forwarder = f
-	f.filtersField = floodfilter.Carry(&f.filters)
 	f.detours = detour.New(f.tables)
 	f.fdb = fdb.New(self, func(m fdb.MAC) { f.watchers.notify(Change{Station: m}) })
 	f.snooper = multicast.New(f.tables, func(m multicast.MAC) { f.watchers.notify(Change{Station: overlay.MAC(m)}) })
@@ -127,6 +124,13 @@ func NewForwarder(self peer.Name) *Forwarder {
 
 // Self returns the name of the local peer.
 func (f *Forwarder) Self() peer.Name { return f.self }
+
+// Hooks connects the Forwarder to Overweave's own kernel datapath, and to the compositions node and
+// station. Other programs do not need it. Unlike the rest of the API, it returns an internal type,
+// which may change in any release.
+func (f *Forwarder) Hooks() hooks.Set {
+	return hooks.Set{Retained: &f.retained, Floods: &f.floods, Filters: &f.filters}
+}
 
 // Change identifies the forwarding decisions that may be outdated.
 type Change struct {

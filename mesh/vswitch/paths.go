@@ -72,7 +72,7 @@ func (f *Forwarder) Path(name peer.Name) PathStatus {
 
 // retainedPath returns the value of [PathStatus.Retained].
 func (f *Forwarder) retainedPath(tables *table.Snapshot, name peer.Name) Path {
-	e, ok := retained.Of(f).Entry(name)
+	e, ok := f.retained.Entry(name)
 	if !ok || tables.ChooseRetained(name, e) <= retained.Standby {
 		return Path{}
 	}

@@ -2,7 +2,6 @@ package vswitch
 
 import (
 	"github.com/overweave/overweave/internal/link/paths"
-	"github.com/overweave/overweave/internal/link/retained"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/presence"
 )
@@ -28,7 +27,7 @@ func (f *Forwarder) evidence(name peer.Name) presence.Paths {
 
 // echoVerdict returns the verdict on the retained tunnel to a peer.
 func (f *Forwarder) echoVerdict(name peer.Name) presence.Verdict {
-	entry, exists := retained.Of(f).Entry(name)
+	entry, exists := f.retained.Entry(name)
 	switch {
 	case !exists || entry.Blind || entry.Relayed: // no echo will ever come
 		return presence.NoPath

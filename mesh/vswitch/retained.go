@@ -7,9 +7,6 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// retainedField gives a kernel datapath access to a Forwarder's tables without exporting a name.
-type retainedField = retained.Carrier
-
 // retainedTunnels implements [retained.Tables].
 type retainedTunnels struct {
 	forwarder *Forwarder
@@ -47,7 +44,7 @@ func (r *retainedTunnels) Choose(name peer.Name, e retained.Entry) retained.Use 
 
 // hasRetained reports whether the kernel retains a tunnel for a peer's frames.
 func (f *Forwarder) hasRetained(name peer.Name) bool {
-	_, ok := retained.Of(f).Entry(name)
+	_, ok := f.retained.Entry(name)
 	return ok
 }
 

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/base/lifecycle"
-	"github.com/overweave/overweave/internal/link/floodsplit"
 	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -131,7 +130,7 @@ func NewSwitch(c SwitchConfig) (*Switch, error) {
 	s.limit.read(s.port)
 	s.requeuer, _ = c.Port.(optional.RequeuingPort)
 	s.scratch.New = func() any { return new(batch) }
-	floodsplit.Of(&s.forwarder.floodsField).SetSender(s.floodUpcall)
+	s.forwarder.floods.SetSender(s.floodUpcall)
 	return s, nil
 }
 

@@ -14,7 +14,7 @@ import (
 // This file handles the frames that flows leave to user space because a next hop uses another overlay.
 // Paths can change while such a frame is queued; package floodsplit explains the consequences.
 
-func (s *state) floods() *floodsplit.Table { return floodsplit.Of(s.cfg.Forwarder) }
+func (s *state) floods() *floodsplit.Table { return s.cfg.Forwarder.Hooks().Floods }
 
 // claimUserPort returns the actions to use for a translation. If the actions flood frames via the user
 // port, it tells the switch their hops. If the switch cannot be told yet, upcalls replace the port.

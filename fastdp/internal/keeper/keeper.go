@@ -61,7 +61,7 @@ type Keeper struct {
 
 // New returns a Keeper. It starts nothing.
 func New(t *translate.Translator, b Backend, c Config) *Keeper {
-	retained.Of(t.Forwarder).Attach(t)
+	t.Forwarder.Hooks().Retained.Attach(t)
 	return &Keeper{
 		cfg: c, translator: t, backend: b, set: retain.NewSet(t.Forwarder.Self(), c.Hold),
 		changed: make(chan struct{}, 1), received: make(chan [echo.FrameLen]byte, maxPendingEchoes),
@@ -194,11 +194,11 @@ func (k *Keeper) publish(after *retain.Snapshot) {
 	if before == after {
 		return
 	}
-	retained.Of(k.translator.Forwarder).Changed()
+	k.translator.Forwarder.Hooks().Retained.Changed()
 
 	for _, t := range before.Tunnels {
 		if _, stays := after.Entry(t.Peer); !stays && !t.Replaced && t.Peer != 0 {
-			retained.Of(k.translator.Forwarder).Release(t.Peer)
+			k.translator.Forwarder.Hooks().Retained.Release(t.Peer)
 		}
 	}
 

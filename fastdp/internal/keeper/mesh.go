@@ -8,7 +8,6 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/echo"
 	"github.com/overweave/overweave/fastdp/internal/retain"
 	"github.com/overweave/overweave/fastdp/internal/translate"
-	"github.com/overweave/overweave/internal/link/retained"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -36,7 +35,7 @@ func (m mesh) Route(name peer.Name) retain.Route {
 // routeVia returns the best path to a peer, and its first relay or zero.
 func (m mesh) routeVia(name peer.Name) (retain.Route, peer.Name) {
 	f := m.translator.Forwarder
-	best := retained.Of(f).Route(name)
+	best := f.Hooks().Retained.Route(name)
 	route := retain.Route{Works: best.Works, Direct: best.Via == 0, SetsUpTunnel: best.SetsUpTunnel}
 
 	tunnel := m.translator.Tunnels.Of(f.Link(cmp.Or(best.Via, name), f.Self(), name))

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/overweave/overweave/internal/link/floodfilter"
 	"github.com/overweave/overweave/internal/link/floodsplit"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -34,7 +33,7 @@ func (t *Translator) toNeighbours(d vswitch.Decision, dst overlay.MAC, f fallbac
 		}
 
 		// A flow for flooded frames does not match their source address, so it cannot tell their network.
-		if floodfilter.Of(t.Forwarder).LeavesToSwitch(hop, dst) {
+		if t.Forwarder.Hooks().Filters.LeavesToSwitch(hop, dst) {
 			a = t.toUserspace(f)
 		}
 

@@ -26,7 +26,7 @@ func (t *Translator) Choose(s retain.Status) retained.Use {
 	if name == 0 { // the routes may be ahead of the record
 		name, _ = t.Forwarder.Routes().Named(s.To)
 	}
-	return retained.Of(t.Forwarder).Choose(name, s.Entry)
+	return t.Forwarder.Hooks().Retained.Choose(name, s.Entry)
 }
 
 // UseOwn returns the use of a tunnel for this host's own frames to a MAC address.

@@ -20,7 +20,7 @@ import (
 // another continent, and the traffic then measures it.
 const assumed = 20 * time.Millisecond
 
-// Paths is the part of an vswitch.Forwarder that a Meter uses.
+// Paths is the part of a vswitch.Forwarder that a Meter uses.
 type Paths interface {
 	Path(peer.Name) vswitch.PathStatus
 	KeepBusy(peer.Name) bool

@@ -85,7 +85,7 @@ func Parse(b []byte) *Filter {
 	return &Filter{Range: prefixes[0], Default: b[0] == flagDefault, Subnets: prefixes[1:]}
 }
 
-// Filters is the part of an vswitch.Forwarder that handles filters. It is safe for concurrent use.
+// Filters is the part of a vswitch.Forwarder that handles filters. It is safe for concurrent use.
 type Filters interface {
 	// Announce sends the filter of this peer to its present and future neighbours. It does not block.
 	Announce(*Filter)
@@ -93,14 +93,3 @@ type Filters interface {
 	// for dst to a neighbour, because the neighbour's filter depends on each frame's source.
 	LeavesToSwitch(hop peer.Name, dst [6]byte) bool
 }
-
-// A Carrier gives an vswitch.Forwarder its Filters without exporting a name.
-type Carrier struct{ filters Filters }
-
-// Carry returns a Carrier for some Filters.
-func Carry(f Filters) Carrier { return Carrier{f} }
-
-func (c *Carrier) floodFilters() Filters { return c.filters }
-
-// Of returns the Filters of an vswitch.Forwarder.
-func Of(forwarder interface{ floodFilters() Filters }) Filters { return forwarder.floodFilters() }

@@ -52,15 +52,6 @@ type record struct {
 	outdated time.Time // when a claim for other hops was first refused; zero if the hops are current
 }
 
-// Of returns the Table that an vswitch.Forwarder embeds. The accessor is a function, so that it does
-// not become part of the Forwarder's public API.
-func Of(forwarder interface{ floodTable() *Table }) *Table { return forwarder.floodTable() }
-
-// A Carrier is embedded to give a type a Table; see [Of].
-type Carrier struct{ table Table }
-
-func (c *Carrier) floodTable() *Table { return &c.table }
-
 // SetSender registers the switch's function for [Table.Send].
 func (t *Table) SetSender(send SendFunc) { t.send.Store(&send) }
 

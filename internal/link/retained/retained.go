@@ -54,7 +54,7 @@ type Source interface {
 	Entry(peer.Name) (e Entry, ok bool)
 }
 
-// Tables are the tables of paths of an vswitch.Forwarder. No method blocks or sends a probe.
+// Tables are the tables of paths of a vswitch.Forwarder. No method blocks or sends a probe.
 type Tables interface {
 	Source
 
@@ -70,15 +70,3 @@ type Tables interface {
 	Route(peer.Name) Route
 	Choose(peer.Name, Entry) Use
 }
-
-// A Carrier is embedded in a Forwarder under an unexported name; see [Of].
-type Carrier struct{ tables Tables }
-
-// Carry returns a Carrier for some tables.
-func Carry(t Tables) Carrier { return Carrier{t} }
-
-func (c *Carrier) retainedTables() Tables { return c.tables }
-
-// Of returns the tables of an vswitch.Forwarder. It is a function, so that it does not become part of the
-// Forwarder's public API.
-func Of(forwarder interface{ retainedTables() Tables }) Tables { return forwarder.retainedTables() }
