@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 )
@@ -234,7 +233,7 @@ func (n *Node) Update(ctx context.Context, id string, edit func(*Workload) error
 				att.AllowFrom, att.AllowTo, err = checkLists(w.AllowFrom, w.AllowTo)
 			}
 			if err == nil {
-				err = acl.CheckNew(att.AllowFrom, att.AllowTo, known.AllowFrom, known.AllowTo)
+				err = allow.CheckNewLists(att.AllowFrom, att.AllowTo, known.AllowFrom, known.AllowTo)
 			}
 			att.Keep = w.Keep
 			att.Routes = string(w.Routes)

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 
-	"github.com/overweave/overweave/fastdp/allow/acl"
+	"github.com/overweave/overweave/internal/base/peerclass"
 )
 
 // attribute is a property of the pods at the other end of a connection on which a rule depends: that a peer of the rule matches
@@ -18,12 +18,12 @@ type attribute struct {
 }
 
 // of returns whether a pod has the attribute at one of its addresses.
-func (a *attribute) of(s *State, addr netip.Addr, pod *Pod) (acl.Feature, bool) {
+func (a *attribute) of(s *State, addr netip.Addr, pod *Pod) (peerclass.Feature, bool) {
 	if a.port.Name != "" {
 		n := pod.port(a.port.Name, a.port.Protocol)
-		return acl.Feature{ID: a.id, Value: n}, n != 0
+		return peerclass.Feature{ID: a.id, Value: n}, n != 0
 	}
-	return acl.Feature{ID: a.id}, a.peer.matches(s, a.namespace, addr, pod)
+	return peerclass.Feature{ID: a.id}, a.peer.matches(s, a.namespace, addr, pod)
 }
 
 // scope returns the only namespace whose pods can have the attribute, or "".

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/overweave/overweave/fastdp/allow/acl"
+	"github.com/overweave/overweave/internal/base/peerclass"
 )
 
 // chain is a compiled [Chain]: what a list of policies allows the pods that it isolates in one direction.
@@ -153,7 +154,7 @@ func (r *Rule) selectors(named bool) (list []Peer) {
 }
 
 // allowed returns the ports that the chain allows for the members of a class, apart from its blocks.
-func (c *chain) allowed(k *acl.Class) []PortRange {
+func (c *chain) allowed(k *peerclass.Class) []PortRange {
 	var list []PortRange
 	for _, f := range k.Features {
 		fixed, known := c.ports[f.ID]
@@ -171,7 +172,7 @@ func (c *chain) allowed(k *acl.Class) []PortRange {
 }
 
 // admit adds the entries for a class to an update.
-func (c *chain) admit(k *acl.Class, u *Update) {
+func (c *chain) admit(k *peerclass.Class, u *Update) {
 	for _, p := range c.allowed(k) {
 		u.AddedEntries = append(u.AddedEntries, Entry{c.ID, k.ID, p})
 	}

@@ -7,7 +7,7 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/overweave/overweave/fastdp/allow/acl"
+	"github.com/overweave/overweave/internal/base/peerclass"
 )
 
 // Compiler compiles a [State] into the rules for this host's endpoints. It works incrementally:
@@ -18,7 +18,7 @@ import (
 type Compiler struct {
 	state       *State
 	attributes  attributes
-	classes     [2]*acl.Classes[netip.Addr] // by Grouping
+	classes     [2]*peerclass.Classes[netip.Addr] // by Grouping
 	lastClass   uint32
 	chains      map[string]*chain
 	lastChain   uint32
@@ -46,7 +46,7 @@ func NewCompiler() *Compiler {
 func (c *Compiler) forget() {
 	c.attributes, c.lastClass, c.lastChain = newAttributes(), 0, 0
 	for g := range c.classes {
-		c.classes[g] = acl.NewClasses[netip.Addr](&c.lastClass)
+		c.classes[g] = peerclass.New[netip.Addr](&c.lastClass)
 	}
 	c.chains, c.subjects = map[string]*chain{}, map[Subject]*chain{}
 	c.lastPending = [2]*chain{}
@@ -326,7 +326,7 @@ func (c *Compiler) classify() {
 		}
 	}
 	for _, a := range c.attributes.added {
-		features := map[netip.Addr]acl.Feature{}
+		features := map[netip.Addr]peerclass.Feature{}
 		for addr := range c.state.owners {
 			if c.addrs[addr] {
 				continue
@@ -351,7 +351,7 @@ func (c *Compiler) classify() {
 }
 
 // features returns the features of an address by grouping, in order of their attributes.
-func (c *Compiler) features(addr netip.Addr) (list [2][]acl.Feature) {
+func (c *Compiler) features(addr netip.Addr) (list [2][]peerclass.Feature) {
 	pod := c.state.podAt(addr)
 	if pod == nil {
 		return list
@@ -364,7 +364,7 @@ func (c *Compiler) features(addr netip.Addr) (list [2][]acl.Feature) {
 		}
 	}
 	for _, features := range list {
-		slices.SortFunc(features, func(a, b acl.Feature) int { return cmp.Compare(a.ID, b.ID) })
+		slices.SortFunc(features, func(a, b peerclass.Feature) int { return cmp.Compare(a.ID, b.ID) })
 	}
 	return list
 }

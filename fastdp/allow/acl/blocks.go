@@ -14,6 +14,15 @@ type Block struct {
 // Span is a range of addresses of one family, both ends included.
 type Span struct{ First, Last netip.Addr }
 
+// Spans is a set of addresses. Its spans are in ascending order, and do not overlap.
+type Spans []Span
+
+// Contains reports whether an address is in the set.
+func (s Spans) Contains(addr netip.Addr) bool {
+	i, _ := slices.BinarySearchFunc(s, addr, func(span Span, addr netip.Addr) int { return span.Last.Compare(addr) })
+	return i < len(s) && s[i].First.Compare(addr) <= 0
+}
+
 // Everywhere holds all addresses.
 var Everywhere = []Span{
 	SpanOf(netip.PrefixFrom(netip.IPv4Unspecified(), 0)),

@@ -7,7 +7,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/format/input"
 )
 
@@ -34,9 +33,9 @@ func addAccessFlags(flags *userinput.FlagSet, r *api.AttachRequest) {
 			case !r.StoredLists:
 				return nil
 			case list == &r.AllowFrom:
-				return acl.CheckNew(parsed, nil, nil, nil)
+				return allow.CheckNewLists(parsed, nil, nil, nil)
 			}
-			return acl.CheckNew(nil, parsed, nil, nil)
+			return allow.CheckNewLists(nil, parsed, nil, nil)
 		})
 	}
 	define(&r.AllowFrom, "allow-from", "accept only the connections that match these rules, such as web:5432,10.0.0.0/8 or @host:80; none denies all, and any lifts the list")

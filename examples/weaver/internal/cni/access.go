@@ -12,7 +12,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/accesskey"
 	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/fastdp/allow/acl"
 )
 
 // The names of the lists in the configuration, and in CNI_ARGS.
@@ -28,7 +27,7 @@ func (c *config) accessRules(data []byte, args string) (from, to string, err err
 		return "", "", invalid("%v", err)
 	}
 	values := parseArgs(args)
-	if err := acl.CheckNewText(values[fromArg], values[toArg]); err != nil {
+	if err := allow.CheckNewText(values[fromArg], values[toArg]); err != nil {
 		return "", "", invalid("CNI_ARGS: %v", err)
 	}
 

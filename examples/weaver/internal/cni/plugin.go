@@ -28,7 +28,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/cninode"
-	"github.com/overweave/overweave/fastdp/allow/acl"
+	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/internal/format/textfile"
 )
@@ -146,7 +146,7 @@ func add(ctx context.Context, args *skel.CmdArgs) error {
 	}
 
 	// A runtime does not tell a first start from a restart, and an earlier release has accepted such a configuration.
-	r.StoredLists = acl.CheckNewText(r.AllowFrom, r.AllowTo) != nil
+	r.StoredLists = allow.CheckNewText(r.AllowFrom, r.AllowTo) != nil
 
 	exempt, err := exemptions(args.StdinData, args.Args)
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/accesslabel"
 	"github.com/overweave/overweave/examples/weaver/internal/container"
-	"github.com/overweave/overweave/fastdp/allow/acl"
+	"github.com/overweave/overweave/fastdp/allow"
 )
 
 // Engine finds the containers of a Docker engine.
@@ -81,7 +81,7 @@ func describe(c dockercontainer.InspectResponse) container.Container {
 
 		// Labels cannot change, so a container that has run before must be able to run again.
 		finished, _ := time.Parse(time.RFC3339Nano, c.State.FinishedAt) // an invalid time counts as never
-		out.StoredLists = !finished.IsZero() && acl.CheckNewText(out.AllowFrom, out.AllowTo) != nil
+		out.StoredLists = !finished.IsZero() && allow.CheckNewText(out.AllowFrom, out.AllowTo) != nil
 	}
 	if out.PID != 0 {
 		out.NetNS = fmt.Sprintf("/proc/%d/ns/net", out.PID)

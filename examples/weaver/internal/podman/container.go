@@ -20,7 +20,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/weave"
-	"github.com/overweave/overweave/fastdp/allow/acl"
+	"github.com/overweave/overweave/fastdp/allow"
 )
 
 // detachTimeout limits how long an unresponsive daemon delays a container that is stopping.
@@ -99,7 +99,7 @@ func (c container) request(path string) (r api.AttachRequest, err error) {
 	r.Service, r.AllowFrom, r.AllowTo = c.Endpoint.Options["service"], c.list(allowFrom), c.list(allowTo)
 
 	// Podman does not tell a first start from a restart, and the options of an existing container cannot change.
-	r.StoredLists = acl.CheckNewText(r.AllowFrom, r.AllowTo) != nil
+	r.StoredLists = allow.CheckNewText(r.AllowFrom, r.AllowTo) != nil
 
 	if restricts(r.AllowTo) && len(c.Ports) > 0 {
 		return r, fmt.Errorf("option %s excludes published ports, because they need a bridge network, which would bypass the rules", allowTo)

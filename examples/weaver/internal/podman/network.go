@@ -13,7 +13,6 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/format/input"
 	named "github.com/overweave/overweave/ipam/network"
 )
@@ -73,7 +72,7 @@ func (n network) request() (want named.Network, err error) {
 	if err := checkOptions(n.Options, "socket"); err != nil {
 		return want, err
 	}
-	if err := cmp.Or(checkMisplacedLists(n), acl.CheckNewText(n.Options[allowFrom], n.Options[allowTo])); err != nil {
+	if err := cmp.Or(checkMisplacedLists(n), allow.CheckNewText(n.Options[allowFrom], n.Options[allowTo])); err != nil {
 		return want, err
 	}
 	want.Name = n.overlayName()

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/overweave/overweave/fastdp/allow/acl"
+	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/nodeext"
@@ -67,7 +67,7 @@ func (m *Manager) attach(ctx context.Context, att workload.Record, req workload.
 		known = move.Source.Identity
 	}
 	if !req.StoredLists {
-		if err := acl.CheckNew(req.AllowFrom, req.AllowTo, known.AllowFrom, known.AllowTo); err != nil {
+		if err := allow.CheckNewLists(req.AllowFrom, req.AllowTo, known.AllowFrom, known.AllowTo); err != nil {
 			return att, err
 		}
 	}

@@ -12,8 +12,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
+	"github.com/overweave/overweave/fastdp/node/internal/publicaddr"
 	"github.com/overweave/overweave/fastdp/node/internal/settings"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/base/backoff"
@@ -226,9 +226,9 @@ func (t *Tracker) readLocal() error {
 // publicFirst orders the addresses so that the limit of an announcement affects the private addresses first.
 func publicFirst(a, b netip.Addr) int {
 	switch {
-	case acl.IsPublic(a) == acl.IsPublic(b):
+	case publicaddr.Contains(a) == publicaddr.Contains(b):
 		return a.Compare(b)
-	case acl.IsPublic(a):
+	case publicaddr.Contains(a):
 		return -1
 	}
 	return 1

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/fastdp/allow/acl"
+	"github.com/overweave/overweave/fastdp/node/internal/publicaddr"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 )
 
@@ -43,7 +43,7 @@ func (m *memory) note(current iter.Seq[netip.Addr]) (changed bool) {
 	now, absent := time.Now(), maps.Clone(m.lastSeen)
 	for addr := range current {
 		delete(absent, addr)
-		if acl.IsPublic(addr) && now.Sub(m.lastSeen[addr]).Abs() >= seenStep {
+		if publicaddr.Contains(addr) && now.Sub(m.lastSeen[addr]).Abs() >= seenStep {
 			m.lastSeen[addr] = now
 			changed = true
 		}

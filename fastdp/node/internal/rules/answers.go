@@ -11,6 +11,7 @@ import (
 	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/fastdp/node/internal/rules/answers"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
+	"github.com/overweave/overweave/internal/base/peerclass"
 )
 
 // Screen implements screen.Screener for the queries of an attachment.
@@ -161,12 +162,12 @@ func (w *restrictedWorkload) answered(r rule, addr netip.Addr, at time.Time) boo
 
 // classify puts an outside address into the class for the workload's names that resolve to that address now.
 func (m *Manager) classify(w *restrictedWorkload, addr netip.Addr) {
-	var features []acl.Feature
+	var features []peerclass.Feature
 	if l := w.lists[acl.Egress]; l != nil {
 		names := w.history.namesOf(addr, time.Now())
 		for _, r := range l.rules {
 			if r.isOutside() && slices.ContainsFunc(names, r.name.key.covers) {
-				features = append(features, acl.Feature{ID: r.name.id})
+				features = append(features, peerclass.Feature{ID: r.name.id})
 			}
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/allow/acl"
+	"github.com/overweave/overweave/internal/base/peerclass"
 	"github.com/overweave/overweave/internal/host/gate"
 )
 
@@ -23,20 +24,20 @@ type restrictedWorkload struct {
 // A pair is a workload's own address, and an outside address that the resolver has given to the workload.
 type pair struct{ subject, peer netip.Addr }
 
-// A classTable is an *acl.Classes. The interface keeps every package that uses a node from compiling
+// A classTable is a *peerclass.Classes. The interface keeps every package that uses a node from compiling
 // that generic type again.
 type classTable[K comparable] interface {
-	Set(peer K, features []acl.Feature)
-	With(feature uint32) []*acl.Class
-	Members() iter.Seq2[K, *acl.Class]
+	Set(peer K, features []peerclass.Feature)
+	With(feature uint32) []*peerclass.Class
+	Members() iter.Seq2[K, *peerclass.Class]
 	Len() int
 	Used() int
-	Added() []*acl.Class
+	Added() []*peerclass.Class
 	Settle(left, joined func(peer K, class uint32))
 }
 
 // compiler turns lists and names into changes of the kernel's rules. The cost of a change does not depend on the
-// lists that it leaves alone. Each name is a feature in the sense of package acl.
+// lists that it leaves alone. Each name is a feature in the sense of package peerclass.
 type compiler struct {
 	lists     map[listKey]*list
 	mentions  map[uint32]map[*list]bool // by the ID of a name
@@ -52,7 +53,7 @@ type compiler struct {
 
 // resetClasses forgets all classes. The caller must classify the peers again, and then replace the kernel's rules.
 func (c *compiler) resetClasses() {
-	c.byName, c.byAnswer = acl.NewClasses[netip.Addr](&c.lastClass), acl.NewClasses[pair](&c.lastClass)
+	c.byName, c.byAnswer = peerclass.New[netip.Addr](&c.lastClass), peerclass.New[pair](&c.lastClass)
 	c.pending.Reset = true
 }
 
@@ -184,7 +185,7 @@ func (c *compiler) take() gate.Change {
 }
 
 // addClasses adds the entries that the lists in the kernel need for new classes.
-func (c *compiler) addClasses(change *gate.Change, classes []*acl.Class) {
+func (c *compiler) addClasses(change *gate.Change, classes []*peerclass.Class) {
 	for _, k := range classes {
 		lists := map[*list]bool{}
 		for _, f := range k.Features {
@@ -205,7 +206,7 @@ func (c *compiler) addLists(change *gate.Change, lists []*list) {
 		change.AddedChains = append(change.AddedChains, l.chain)
 		change.AddedEntries = append(change.AddedEntries, l.entriesFor(acl.InternetClass, l.internetPorts)...)
 		change.AddedEntries = append(change.AddedEntries, l.entriesFor(acl.HostClass, l.hostPorts)...)
-		classes := map[*acl.Class]bool{}
+		classes := map[*peerclass.Class]bool{}
 		for name := range l.ports {
 			for _, k := range slices.Concat(c.byName.With(name), c.byAnswer.With(name)) {
 				classes[k] = true

@@ -7,6 +7,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/allow/acl"
+	"github.com/overweave/overweave/fastdp/node/internal/publicaddr"
 	"github.com/overweave/overweave/internal/base/chans"
 )
 
@@ -43,7 +44,7 @@ func (m *Manager) followCluster() {
 	if !m.internet.outdated.Swap(false) || m.internet.lists == 0 {
 		return
 	}
-	addrs := acl.Public(m.cfg.Cluster())
+	addrs := publicaddr.Except(m.cfg.Cluster())
 	if slices.Equal(addrs, m.internet.addrs) {
 		return
 	}
@@ -61,7 +62,7 @@ func (m *Manager) wasInternet(c allow.Connection) bool {
 	defer m.mu.Unlock()
 	for _, dir := range []acl.Direction{acl.Egress, acl.Ingress} {
 		_, peer := ends(c, dir)
-		if w := m.restricted(c, dir); w != nil && w.lists[dir].hasInternet() && acl.IsPublic(peer) && !m.internet.addrs.Contains(peer) {
+		if w := m.restricted(c, dir); w != nil && w.lists[dir].hasInternet() && publicaddr.Contains(peer) && !m.internet.addrs.Contains(peer) {
 			return true
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
+	"github.com/overweave/overweave/internal/base/peerclass"
 	"github.com/overweave/overweave/ipam/network"
 )
 
@@ -41,7 +42,7 @@ type nameKey struct {
 }
 
 func (s scope) key(name string) nameKey {
-	name, outside := acl.Qualify(name, s.domain, s.network)
+	name, outside := allow.Qualify(name, s.domain, s.network)
 	if outside || s.network == "" {
 		return nameKey{name: name, outside: outside}
 	}
@@ -169,7 +170,7 @@ func (r rule) isOutside() bool { return r.name != nil && r.name.key.outside }
 func (r rule) covers(query string) bool { return r.isOutside() && r.name.key.covers(query) }
 
 // entries returns the entries that the list's chain needs for a class.
-func (l *list) entries(k *acl.Class) []acl.Entry {
+func (l *list) entries(k *peerclass.Class) []acl.Entry {
 	var ports []acl.PortRange
 	for _, f := range k.Features {
 		ports = append(ports, l.ports[f.ID]...)

@@ -20,6 +20,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/base/chans"
+	"github.com/overweave/overweave/internal/base/peerclass"
 	"github.com/overweave/overweave/internal/base/ratelimit"
 	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -90,7 +91,7 @@ func New(c Config) *Manager {
 		byPort: map[string]*restrictedWorkload{}, byAddr: map[netip.Addr]*restrictedWorkload{}, lost: map[string]string{},
 		compiler: compiler{lists: map[listKey]*list{}, mentions: map[uint32]map[*list]bool{}},
 		names: names{
-			byKey: map[nameKey]*name{}, features: map[netip.Addr][]acl.Feature{}, departed: map[netip.Addr]bool{},
+			byKey: map[nameKey]*name{}, features: map[netip.Addr][]peerclass.Feature{}, departed: map[netip.Addr]bool{},
 			watched: map[string][]*name{}, changed: map[*name]bool{},
 		},
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
+	"github.com/overweave/overweave/fastdp/node/internal/publicaddr"
 	"github.com/overweave/overweave/fastdp/node/internal/rules/answers"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
@@ -316,7 +317,7 @@ func TestChangeOfInternetTouchesNoList(t *testing.T) {
 
 		excluded = []netip.Prefix{netip.MustParsePrefix("2a00:1::/64")}
 		require.NoError(t, r.Sync(t.Context(), false))
-		require.Equal(t, gate.Change{Update: acl.Update{Internet: new(acl.Public(excluded))}}, r.fake.applied)
+		require.Equal(t, gate.Change{Update: acl.Update{Internet: new(publicaddr.Except(excluded))}}, r.fake.applied)
 	})
 }
 

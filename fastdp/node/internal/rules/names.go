@@ -11,6 +11,7 @@ import (
 	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/internal/base/dnsstale"
+	"github.com/overweave/overweave/internal/base/peerclass"
 	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -34,8 +35,8 @@ func (n *name) grouping() acl.Grouping {
 type names struct {
 	byKey    map[nameKey]*name
 	lastName uint32
-	features map[netip.Addr][]acl.Feature // the names of each address, in the order of their IDs
-	departed map[netip.Addr]bool          // the addresses that have lost a name or the resolver since the last review
+	features map[netip.Addr][]peerclass.Feature // the names of each address, in the order of their IDs
+	departed map[netip.Addr]bool                // the addresses that have lost a name or the resolver since the last review
 
 	// The DNS table reports changes while it is locked, so these fields have a mutex of their own.
 	changesMu sync.Mutex
@@ -137,9 +138,9 @@ func (m *Manager) noteDeparture(addr netip.Addr, origin peer.Name) {
 }
 
 func (m *Manager) setFeature(addr netip.Addr, n *name, has bool) {
-	features := without(m.features[addr], []acl.Feature{{ID: n.id}}) // a copy, because the class keeps the slice
+	features := without(m.features[addr], []peerclass.Feature{{ID: n.id}}) // a copy, because the class keeps the slice
 	if has {
-		features = sortFeatures(append(features, acl.Feature{ID: n.id}))
+		features = sortFeatures(append(features, peerclass.Feature{ID: n.id}))
 	}
 	m.features[addr] = features
 	if len(features) == 0 {
@@ -148,7 +149,7 @@ func (m *Manager) setFeature(addr netip.Addr, n *name, has bool) {
 	m.byName.Set(addr, features)
 }
 
-func sortFeatures(list []acl.Feature) []acl.Feature {
-	slices.SortFunc(list, func(a, b acl.Feature) int { return cmp.Compare(a.ID, b.ID) })
+func sortFeatures(list []peerclass.Feature) []peerclass.Feature {
+	slices.SortFunc(list, func(a, b peerclass.Feature) int { return cmp.Compare(a.ID, b.ID) })
 	return slices.Compact(list)
 }

@@ -19,7 +19,6 @@ import (
 	engine "github.com/overweave/overweave/examples/weaver/internal/docker"
 	"github.com/overweave/overweave/examples/weaver/internal/docker/plugin"
 	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/kernel/namespace"
@@ -82,7 +81,7 @@ func (a *access) Restrict(ctx context.Context, j accesslabel.Join) (routing acce
 
 	// Labels cannot change, so a container that has run before must be able to run again.
 	if c.State == container.StateCreated {
-		if err := acl.CheckNew(lists.From, lists.To, nil, nil); err != nil {
+		if err := allow.CheckNewLists(lists.From, lists.To, nil, nil); err != nil {
 			return routing, fmt.Errorf("apply the container's access rules: %w", err)
 		}
 	}
@@ -149,7 +148,7 @@ func (a *access) leadsOutside(w node.Workload) bool {
 		if r.Prefix.IsValid() {
 			return !slices.ContainsFunc(inside, func(p netip.Prefix) bool { return p.Contains(r.Prefix.Addr()) && p.Bits() <= r.Prefix.Bits() })
 		}
-		_, outside := acl.Qualify(r.Name, strings.ToLower(strings.Trim(a.core.Config().DNSDomain, ".")), w.Network)
+		_, outside := allow.Qualify(r.Name, strings.ToLower(strings.Trim(a.core.Config().DNSDomain, ".")), w.Network)
 		return outside || r.IsInternet() || r.IsHost()
 	})
 }

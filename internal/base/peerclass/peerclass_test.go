@@ -1,4 +1,4 @@
-package acl
+package peerclass
 
 import (
 	"maps"
@@ -8,7 +8,7 @@ import (
 )
 
 func TestFeatureOfOnePeerSplitsItsClass(t *testing.T) {
-	classes := NewClasses[string](new(uint32))
+	classes := New[string](new(uint32))
 	inKernel := map[uint32]map[string]bool{1: {}, 2: {}}
 	settle := func() {
 		left := func(peer string, class uint32) { delete(inKernel[class], peer) }

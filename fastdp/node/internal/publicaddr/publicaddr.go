@@ -1,8 +1,11 @@
-package acl
+// Package publicaddr tells the addresses of the public internet from private and special-purpose addresses.
+package publicaddr
 
 import (
 	"net/netip"
 	"slices"
+
+	"github.com/overweave/overweave/fastdp/allow/acl"
 )
 
 // specialPurpose lists the addresses that are not part of the public internet. It covers every entry of IANA's two
@@ -45,34 +48,25 @@ func parsePrefixes(texts ...string) (list []netip.Prefix) {
 	return list
 }
 
-// IsPublic reports whether an address is outside all private and special-purpose ranges.
-func IsPublic(addr netip.Addr) bool { return public.Contains(addr) }
+// Contains reports whether an address is outside all private and special-purpose ranges.
+func Contains(addr netip.Addr) bool { return public.Contains(addr) }
 
-var public = Public(nil)
+var public = Except(nil)
 
-// Spans is a set of addresses. Its spans are in ascending order, and do not overlap.
-type Spans []Span
-
-// Contains reports whether an address is in the set.
-func (s Spans) Contains(addr netip.Addr) bool {
-	i, _ := slices.BinarySearchFunc(s, addr, func(span Span, addr netip.Addr) int { return span.Last.Compare(addr) })
-	return i < len(s) && s[i].First.Compare(addr) <= 0
-}
-
-// Public returns the addresses of the public internet that are in none of the excluded prefixes. It ignores invalid prefixes.
-func Public(excluded []netip.Prefix) (spans Spans) {
-	var holes []Span
+// Except returns the addresses of the public internet that are in none of the excluded prefixes. It ignores invalid prefixes.
+func Except(excluded []netip.Prefix) (spans acl.Spans) {
+	var holes []acl.Span
 	for _, p := range slices.Concat(specialPurpose, excluded) {
 		if p.IsValid() {
-			holes = append(holes, SpanOf(p))
+			holes = append(holes, acl.SpanOf(p))
 		}
 	}
-	slices.SortFunc(holes, func(a, b Span) int { return a.First.Compare(b.First) })
+	slices.SortFunc(holes, func(a, b acl.Span) int { return a.First.Compare(b.First) })
 	// Each family starts and ends with a special range, so the result consists of the gaps between the holes.
 	end := holes[0].Last
 	for _, hole := range holes[1:] {
 		if next := end.Next(); next.IsValid() && next.Less(hole.First) {
-			spans = append(spans, Span{next, hole.First.Prev()})
+			spans = append(spans, acl.Span{First: next, Last: hole.First.Prev()})
 		}
 		if end.Less(hole.Last) {
 			end = hole.Last

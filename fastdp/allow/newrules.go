@@ -1,16 +1,14 @@
-package acl
+package allow
 
 import (
 	"fmt"
 	"net/netip"
 	"slices"
-
-	"github.com/overweave/overweave/fastdp/allow"
 )
 
-// CheckNew refuses the rules of a workload's lists that can never match. It accepts the rules of the known lists,
+// CheckNewLists is like [List.CheckNew] for both lists of a workload. It accepts the rules of the known lists,
 // so that a start script keeps working with a list that is already stored. Any list may be nil.
-func CheckNew(from, to, knownFrom, knownTo *allow.List) error {
+func CheckNewLists(from, to, knownFrom, knownTo *List) error {
 	if err := from.CheckNew(knownFrom); err != nil {
 		return fmt.Errorf("allow-from: %w", err)
 	}
@@ -31,16 +29,16 @@ func CheckNew(from, to, knownFrom, knownTo *allow.List) error {
 	return nil
 }
 
-// CheckNewText is like [CheckNew] for the lists of a new workload in text form. It skips a list that
-// is empty or that [allow.Parse] refuses.
+// CheckNewText is like [CheckNewLists] for the lists of a new workload in text form. It skips a list that
+// is empty or that [Parse] refuses.
 func CheckNewText(from, to string) error {
-	inbound, _ := allow.Parse(from)
-	outbound, _ := allow.Parse(to)
-	return CheckNew(inbound, outbound, nil, nil)
+	inbound, _ := Parse(from)
+	outbound, _ := Parse(to)
+	return CheckNewLists(inbound, outbound, nil, nil)
 }
 
 // isForGroups reports whether all addresses of a rule are multicast groups.
-func isForGroups(r allow.Rule) bool {
+func isForGroups(r Rule) bool {
 	groups := netip.MustParsePrefix("224.0.0.0/4")
 	if r.Prefix.Addr().Is6() {
 		groups = netip.MustParsePrefix("ff00::/8")

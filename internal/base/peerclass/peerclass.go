@@ -1,4 +1,6 @@
-package acl
+// Package peerclass divides the peers of connections into classes, so that a compiler of connection
+// rules needs one entry for each class instead of one for each peer.
+package peerclass
 
 import (
 	"cmp"
@@ -42,7 +44,7 @@ func (k *Class) number() uint32 {
 // Classes divides peers, which have keys of type K, into classes. A peer without features has no class.
 //
 // A class gains only features that are new, and stays when its last member leaves. It therefore never loses an
-// [Entry], which matters because the kernel is slow to remove elements from sets with ranges.
+// entry in the rules, which matters because the kernel is slow to remove elements from sets with ranges.
 type Classes[K comparable] struct {
 	last  *uint32
 	byKey map[string]*Class
@@ -53,8 +55,8 @@ type Classes[K comparable] struct {
 	moved map[K]uint32 // the former class of the peers that have moved, or 0
 }
 
-// NewClasses returns an empty partition. last points to the highest class ID so far, which both groupings share.
-func NewClasses[K comparable](last *uint32) *Classes[K] {
+// New returns an empty partition. last points to the highest class ID so far, which both groupings share.
+func New[K comparable](last *uint32) *Classes[K] {
 	return &Classes[K]{last: last, byKey: map[string]*Class{}, of: map[K]*Class{}, with: map[uint32][]*Class{}, moved: map[K]uint32{}}
 }
 
