@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/fastdp"
+	"github.com/overweave/overweave/fastdp/hostnet/traffic"
 	"github.com/overweave/overweave/fastdp/ipsec"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/host/firewall"
@@ -97,9 +98,9 @@ func ofFirewall(code problem.Code, troubles []firewall.Trouble) (list []problem.
 }
 
 // FirewallSubject returns the subject of a problem with the firewall, or "" for any other problem.
-func FirewallSubject(p problem.Problem) firewall.Subject {
+func FirewallSubject(p problem.Problem) traffic.Subject {
 	if p.Code != problem.FirewallBlocks && p.Code != problem.FirewallMayBlock {
 		return ""
 	}
-	return firewall.Subject(p.Subject)
+	return traffic.Subject(p.Subject)
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/fastdp/hostnet/traffic"
 	"github.com/overweave/overweave/internal/host/ruleset"
 	"github.com/overweave/overweave/internal/kernel/device"
 )
@@ -17,7 +18,7 @@ var (
 	elsewhere6 = netip.MustParsePrefix("2001:db8:ffff::/48")
 )
 
-func (t Traffic) elsewhere() netip.Prefix {
+func (t trafficSpec) elsewhere() netip.Prefix {
 	if t.IPv6 {
 		return elsewhere6
 	}
@@ -25,7 +26,7 @@ func (t Traffic) elsewhere() netip.Prefix {
 }
 
 // classes returns the packets of which the traffic consists.
-func (t Traffic) classes() (list []ruleset.Class) {
+func (t trafficSpec) classes() (list []ruleset.Class) {
 	c := t.class()
 	with := func(protocol byte, port uint16) ruleset.Class {
 		c := c
@@ -33,21 +34,21 @@ func (t Traffic) classes() (list []ruleset.Class) {
 		return c
 	}
 	tcp, udp := with(unix.IPPROTO_TCP, t.Port), with(unix.IPPROTO_UDP, t.Port)
-	if t.Kind == FromPeers {
+	if t.Kind == traffic.FromPeers {
 		if list = []ruleset.Class{tcp, udp, with(unix.IPPROTO_UDP, t.Port+1)}; t.ESP {
 			list = append(list, with(unix.IPPROTO_ESP, 0))
 		}
 		return list
 	}
 	list = []ruleset.Class{tcp, udp, tcp.Reply(), udp.Reply()}
-	if t.Kind == ToDNS && t.IPv6 { // neighbour discovery
+	if t.Kind == traffic.ToDNS && t.IPv6 { // neighbour discovery
 		list = append(list, ruleset.Class{Path: c.Path, In: c.In, IPv6: true, Protocol: unix.IPPROTO_ICMPV6, Return: c.Return})
 	}
 	return list
 }
 
 // class returns the first packets of the traffic's connections, without a protocol and a port.
-func (t Traffic) class() ruleset.Class {
+func (t trafficSpec) class() ruleset.Class {
 	link, err := device.Lookup(t.device())
 	bridge := ruleset.Device{Name: t.device(), Index: link.Index}
 	// A bridge that does not exist yet is judged in advance. The ports of a datapath bypass netfilter.
@@ -57,7 +58,7 @@ func (t Traffic) class() ruleset.Class {
 	}
 	c := ruleset.Class{Path: ruleset.ToHost, In: bridge, IPv6: t.IPv6, Source: t.Subnet, State: ruleset.New, Return: ruleset.ViaInput}
 	switch t.Kind {
-	case Bridged:
+	case traffic.Bridged:
 		c.Path, c.Out, c.Destination = ruleset.Bridged, bridge, t.Subnet
 		c.BridgeNetfilter = isBridge && ruleset.CallsIPHooks(t.Bridge, t.IPv6)
 		if via := routeTo(t.Subnet); t.Subnet.IsValid() && via == 0 {
@@ -65,12 +66,12 @@ func (t Traffic) class() ruleset.Class {
 		} else if t.Subnet.IsValid() && via != link.Index {
 			c.Return = ruleset.ViaOther
 		}
-	case Routed:
+	case traffic.Routed:
 		uplink, _ := device.LookupIndex(t.uplink()) // without an uplink, the device stays unknown
 		c.Path, c.Out = ruleset.Routed, ruleset.Device{Name: uplink.Name, Index: uplink.Index}
-	case ToDNS:
+	case traffic.ToDNS:
 		c.Destination = t.Subnet
-	case FromPeers:
+	case traffic.FromPeers:
 		c.In, c.Source = ruleset.Device{}, netip.Prefix{}
 	}
 	return c
@@ -79,7 +80,7 @@ func (t Traffic) class() ruleset.Class {
 // uplink returns the index of the device that has the default route, or else of the oldest device with an
 // address, or 0. It returns neither the bridge nor the host's interface in the traffic's named network, and
 // never guesses a bridge of Docker.
-func (t Traffic) uplink() (index int) {
+func (t trafficSpec) uplink() (index int) {
 	bridge, _ := device.Lookup(t.Bridge) // a missing device has the index 0
 	own, _ := device.Lookup(t.device())
 	isOutside := func(index int) bool { return index != 0 && index != bridge.Index && index != own.Index }
@@ -131,14 +132,14 @@ func routeTo(subnet netip.Prefix) int {
 
 // control returns packets that differ from c only in the fields that identify the traffic: the port or protocol of a
 // service, or else the bridge and its subnet. A rule that applies to c but not to the control is meant for the traffic.
-func (t Traffic) control(c ruleset.Class) ruleset.Class {
+func (t trafficSpec) control(c ruleset.Class) ruleset.Class {
 	const otherPort, otherProtocol = 47, 253 // reserved, and for experiments
 	switch {
 	case c.DestinationPort != 0:
 		c.DestinationPort = otherPort
 	case c.SourcePort != 0:
 		c.SourcePort = otherPort
-	case t.Kind == ToDNS, t.Kind == FromPeers:
+	case t.Kind == traffic.ToDNS, t.Kind == traffic.FromPeers:
 		c.Protocol = otherProtocol
 	default:
 		for _, d := range []*ruleset.Device{&c.In, &c.Out} {

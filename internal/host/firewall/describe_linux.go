@@ -9,15 +9,16 @@ import (
 	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/fastdp/hostnet/traffic"
 	"github.com/overweave/overweave/internal/host/ruleset"
 )
 
-// describe turns the findings for one rule into an Obstacle. m manages their base chain.
-func (t Traffic) describe(findings []finding, m manager) Obstacle {
+// describe turns the findings for one rule into an obstacle. m manages their base chain.
+func (t trafficSpec) describe(findings []finding, m manager) traffic.Obstacle {
 	f := slices.MaxFunc(findings, func(a, b finding) int { return cmp.Compare(a.extent, b.extent) })
-	o := Obstacle{Extent: f.extent, Deliberate: f.deliberate}
-	forwarded := t.Kind == Bridged || t.Kind == Routed
-	o.cutsOff = forwarded && slices.ContainsFunc(findings, func(f finding) bool { return f.extent == All && f.class.Protocol == unix.IPPROTO_TCP })
+	o := traffic.Obstacle{Extent: f.extent, Deliberate: f.deliberate}
+	forwarded := t.Kind == traffic.Bridged || t.Kind == traffic.Routed
+	o.CutsOff = forwarded && slices.ContainsFunc(findings, func(f finding) bool { return f.extent == traffic.All && f.class.Protocol == unix.IPPROTO_TCP })
 	who := m.describe(f.base.Chain)
 	if f.rule.Number > 0 && (f.deliberate || m == byNft && f.rule.Chain != f.base.Chain || isForward(f.base)) {
 		who = fmt.Sprintf("rule %d of %s", f.rule.Number, m.describeChain(f.rule.Chain))
@@ -33,11 +34,11 @@ func (t Traffic) describe(findings []finding, m manager) Obstacle {
 		o.Cause = fmt.Sprintf("%s has a reverse path filter (rpfilter) that drops %s, because this host has no route to %s; "+
 			"an exposed host keeps such a route across reboots", m.describe(f.base.Chain), t.Kind, t.Subnet)
 		o.Fix = fmt.Sprintf("ip route add %s dev %s", t.Subnet, t.Bridge)
-	case f.deliberate && t.Kind == FromPeers:
+	case f.deliberate && t.Kind == traffic.FromPeers:
 		o.Cause = who + " blocks " + t.blocked(findings)
 	default:
 		does := map[bool]string{false: "drops", true: "rejects"}[f.rejects]
-		if f.extent == Some {
+		if f.extent == traffic.Some {
 			does = "may drop some"
 		}
 		o.Cause = fmt.Sprintf("%s %s %s%s", who, does, t.Kind, t.qualifier(findings, f.extent))
@@ -52,7 +53,7 @@ func (t Traffic) describe(findings []finding, m manager) Obstacle {
 }
 
 // blocked lists the peer ports that the findings are about.
-func (t Traffic) blocked(findings []finding) string {
+func (t trafficSpec) blocked(findings []finding) string {
 	var list []string
 	for _, f := range findings {
 		if f.class.Protocol == unix.IPPROTO_ESP {
@@ -65,7 +66,7 @@ func (t Traffic) blocked(findings []finding) string {
 }
 
 // qualifier names the kind of network, and the protocol or the direction if only that part of the traffic is dropped to an extent.
-func (t Traffic) qualifier(findings []finding, extent Extent) (text string) {
+func (t trafficSpec) qualifier(findings []finding, extent traffic.Extent) (text string) {
 	all := func(holds func(ruleset.Class) bool) bool {
 		return !slices.ContainsFunc(findings, func(f finding) bool { return f.extent == extent && !holds(f.class) })
 	}
@@ -84,7 +85,7 @@ func (t Traffic) qualifier(findings []finding, extent Extent) (text string) {
 
 // fix returns a command that makes a base chain accept the traffic, or "". The commands are written for the
 // input and forward chains of the IP families.
-func (t Traffic) fix(m manager, b ruleset.Base) string {
+func (t trafficSpec) fix(m manager, b ruleset.Base) string {
 	switch {
 	case b.Family == unix.NFPROTO_BRIDGE, b.Hook != unix.NF_INET_LOCAL_IN && b.Hook != unix.NF_INET_FORWARD:
 	case isForward(b): // the denial is above our rules, where it is meant to hold

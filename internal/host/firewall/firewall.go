@@ -160,13 +160,13 @@ type Result struct {
 	stranded string // likewise for traffic to other networks
 }
 
-// ForwardingDisabled is the obstacle of an exposed host with net.ipv4.ip_forward=0. Unlike the other
+// forwardingDisabled is the obstacle of an exposed host with net.ipv4.ip_forward=0. Unlike the other
 // obstacles, it only matters if the host is used as a router.
-const ForwardingDisabled = "the host does not forward IP packets, so containers and other networks cannot reach each other: " +
+const forwardingDisabled = "the host does not forward IP packets, so containers and other networks cannot reach each other: " +
 	"`sysctl -w net.ipv4.ip_forward=1` enables forwarding"
 
-// ForwardingDisabled6 is like [ForwardingDisabled] for IPv6.
-const ForwardingDisabled6 = "the host does not forward IPv6 packets, so containers and other networks cannot reach each other: " +
+// forwardingDisabled6 is like [forwardingDisabled] for IPv6.
+const forwardingDisabled6 = "the host does not forward IPv6 packets, so containers and other networks cannot reach each other: " +
 	"`sysctl -w net.ipv6.conf.all.forwarding=1` enables forwarding (an uplink that relies on router advertisements then needs accept_ra=2)"
 
 // WeaveNetRules is the result of [RemoveWeaveNetRules].

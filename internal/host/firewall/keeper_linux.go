@@ -17,6 +17,7 @@ import (
 	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/fastdp/hostnet/traffic"
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/host/tunnelguard"
 	"github.com/overweave/overweave/internal/kernel/conntrack"
@@ -235,13 +236,13 @@ func (k *Keeper) apply(want Rules) (done Result, err error) {
 	}
 	k.opened = k.opened || (err == nil && k.locked == nil)
 
-	var cutOff map[TrafficKind]string
+	var cutOff map[traffic.Kind]string
 	done.Obstacles, cutOff = hostObstacles(want)
 	if missing { // a command that opens FORWARD would not bring the missing rules
-		done.Obstacles = slices.DeleteFunc(done.Obstacles, func(t Trouble) bool { return t.Subject == SubjectRouted })
+		done.Obstacles = slices.DeleteFunc(done.Obstacles, func(t Trouble) bool { return t.Subject == traffic.SubjectRouted })
 	}
-	done.Blocked = cutOff[Bridged]
-	done.stranded = cutOff[Routed]
+	done.Blocked = cutOff[traffic.Bridged]
+	done.stranded = cutOff[traffic.Routed]
 
 	k.readingTime.Store(int64(time.Since(k.inspected)))
 	return done, privilege.Wrap(err, "the packet filter")
@@ -300,12 +301,12 @@ func (k *Keeper) report(done Result, err error) {
 	k.restored = false
 	trouble, subnets := done.Obstacles, k.rules.allSubnets()
 	if err != nil {
-		trouble = append(trouble, Trouble{Subject: SubjectOther, Text: err.Error()})
+		trouble = append(trouble, Trouble{Subject: traffic.SubjectOther, Text: err.Error()})
 	} else if k.rules.Bridge == weaveNetBridge {
 		trouble = append(trouble, k.replaceWeaveNet(subnets)...)
 	}
 	if k.locked != nil {
-		trouble = append(trouble, Trouble{Subject: SubjectUndecided, Text: fmt.Sprintf("%s%s: %v", Undecided, Bridged, k.locked)})
+		trouble = append(trouble, Trouble{Subject: traffic.SubjectUndecided, Text: fmt.Sprintf("%s%s: %v", Undecided, traffic.Bridged, k.locked)})
 	}
 
 	refused := k.refusedClients()
@@ -326,7 +327,7 @@ func (k *Keeper) report(done Result, err error) {
 	if k.migrated {
 		k.status.Blocked = cmp.Or(done.Blocked, done.stranded)
 	}
-	k.status.WeaveNetPolicy = slices.Contains(trouble, Trouble{Subject: SubjectOther, Text: leftoverPolicy})
+	k.status.WeaveNetPolicy = slices.Contains(trouble, Trouble{Subject: traffic.SubjectOther, Text: leftoverPolicy})
 	k.status.Inspected = true
 	k.status.PeersUnguarded = k.cannotGuardPeers
 	if err != nil {
@@ -355,13 +356,13 @@ func (k *Keeper) replaceWeaveNet(subnets []netip.Prefix) (trouble []Trouble) {
 	k.migrated = k.migrated || found.Policy || len(found.Removed) > 0
 	err = k.unlessLocked(err)
 	if err != nil {
-		trouble = append(trouble, Trouble{Subject: SubjectOther, Text: err.Error()})
+		trouble = append(trouble, Trouble{Subject: traffic.SubjectOther, Text: err.Error()})
 	}
 	if len(found.Removed) > 0 {
 		k.log.Info("firewall rules of Weave Net removed", "chains", found.Removed)
 	}
 	if found.Policy {
-		trouble = append(trouble, Trouble{Subject: SubjectOther, Text: leftoverPolicy})
+		trouble = append(trouble, Trouble{Subject: traffic.SubjectOther, Text: leftoverPolicy})
 	}
 	return trouble
 }

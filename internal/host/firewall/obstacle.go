@@ -2,33 +2,22 @@ package firewall
 
 import (
 	"fmt"
-	"net/netip"
 	"regexp"
 	"strings"
 
+	"github.com/overweave/overweave/fastdp/hostnet/traffic"
 	"github.com/overweave/overweave/internal/packet/netmac"
 )
 
-// Traffic describes packets that a host's firewall has to accept.
-type Traffic struct {
-	Kind   TrafficKind
-	Bridge string
-	IPv6   bool
-	Subnet netip.Prefix // of the containers; zero if it is not known
-	Port   uint16       // for ToDNS and FromPeers
-	ESP    bool         // for FromPeers: tunnels are encrypted in the kernel
-
-	// Interface is the host's interface in the containers' named network. It is empty for the default
-	// network, and if the host has no such interface.
-	Interface string `json:",omitempty"`
-}
+// A trafficSpec is a [traffic.Spec] with the methods that evaluate rules and write commands.
+type trafficSpec traffic.Spec
 
 // viaInterface reports whether the packets reach the host on its interface in a named network.
 // Traffic between the containers stays on the bridge.
-func (t Traffic) viaInterface() bool { return t.Interface != "" && t.Kind != Bridged }
+func (t trafficSpec) viaInterface() bool { return t.Interface != "" && t.Kind != traffic.Bridged }
 
 // device returns the name of the device on which the IP hooks see the containers' packets.
-func (t Traffic) device() string {
+func (t trafficSpec) device() string {
 	if t.viaInterface() {
 		return t.Interface
 	}
@@ -38,7 +27,7 @@ func (t Traffic) device() string {
 // devices returns the device for a command. In a named network, that is a pattern which ends in
 // the firewall's wildcard, so that the command also serves the networks that are created later.
 // Accepting their traffic does not connect them, because our own table still drops those packets.
-func (t Traffic) devices(wildcard string) string {
+func (t trafficSpec) devices(wildcard string) string {
 	if t.viaInterface() {
 		return netmac.HostPrefix + wildcard
 	}
@@ -47,53 +36,12 @@ func (t Traffic) devices(wildcard string) string {
 
 const dnsPort = 53
 
-// A TrafficKind says where packets come from and where they go.
-type TrafficKind string
-
-// The kinds of traffic. Their values are used in messages.
-const (
-	Bridged   TrafficKind = "traffic between containers"
-	Routed    TrafficKind = "traffic from containers to other networks"
-	ToDNS     TrafficKind = "DNS queries from containers"
-	FromPeers TrafficKind = "traffic from peers"
-)
-
-// An Obstacle is a part of the host's firewall that can drop some Traffic.
-type Obstacle struct {
-	Cause string
-	// Fix is a shell command that accepts the traffic. It is empty if there is no safe command.
-	Fix    string
-	Extent Extent
-	// Deliberate is set for a rule that singles the traffic out, as on a host that is meant only to dial out.
-	Deliberate bool
-
-	cutsOff bool // the traffic is forwarded, and none of its TCP connections can be established
-}
-
-// An Extent says how much of some Traffic an Obstacle drops.
-type Extent uint8
-
-const (
-	// Some means that a rule drops only a part of the traffic, such as the packets of one container.
-	Some Extent = iota
-	// Excepted means that the traffic is dropped by default, but that a rule for just this traffic may accept it.
-	Excepted
-	// Likely means that the traffic is dropped by default, and that only unrelated rules may accept it.
-	Likely
-	// All means that no packet passes.
-	All
-)
-
-const (
-	// Suspected starts the description of an Obstacle that is [Likely].
-	Suspected = "unless a rule accepts it, "
-	// Undecided starts the text of a [Trouble] with [SubjectUndecided].
-	Undecided = "cannot tell whether the firewall accepts "
-)
+// Undecided starts the text of a [Trouble] with [traffic.SubjectUndecided].
+const Undecided = "cannot tell whether the firewall accepts "
 
 // qualified returns the text that follows the kind of the traffic in a message. It does not name a
 // network, so that a rule which drops the traffic of many networks is reported once.
-func (t Traffic) qualified(parts ...string) string {
+func (t trafficSpec) qualified(parts ...string) string {
 	if t.viaInterface() {
 		parts = append([]string{"in named networks"}, parts...)
 	}
@@ -101,14 +49,6 @@ func (t Traffic) qualified(parts ...string) string {
 		return ""
 	}
 	return " (" + strings.Join(parts, ", ") + ")"
-}
-
-// String returns the cause, and the command in backquotes.
-func (o Obstacle) String() string {
-	if o.Fix == "" {
-		return o.Cause
-	}
-	return o.Cause + ": `" + o.Fix + "` accepts it"
 }
 
 // plainName matches the names that need no quoting in a shell or in nft.
@@ -125,7 +65,7 @@ func commands(format string, args ...string) string {
 
 // forPeers fills in a format with each protocol and port range that peers use. Firewalls differ in
 // the character between the ends of a range.
-func (t Traffic) forPeers(format, through, esp string) []string {
+func (t trafficSpec) forPeers(format, through, esp string) []string {
 	list := []string{fmt.Sprintf(format, "tcp", fmt.Sprint(t.Port)), fmt.Sprintf(format, "udp", fmt.Sprint(t.Port, through, t.Port+1))}
 	if t.ESP {
 		list = append(list, esp)
@@ -134,27 +74,27 @@ func (t Traffic) forPeers(format, through, esp string) []string {
 }
 
 // forDNS fills in a format with each protocol and port of the DNS server.
-func (t Traffic) forDNS(format string) []string {
+func (t trafficSpec) forDNS(format string) []string {
 	return []string{fmt.Sprintf(format, "udp", t.Port), fmt.Sprintf(format, "tcp", t.Port)}
 }
 
 // firewalldFix changes both the running and the permanent configuration. Reloading instead would
 // discard the runtime settings of the administrator and of other programs.
-func (t Traffic) firewalldFix() string {
+func (t trafficSpec) firewalldFix() string {
 	if t.viaInterface() {
 		return t.firewalldZoneFix()
 	}
 
 	change := "--zone=trusted --change-interface=" + t.Bridge
 	switch {
-	case t.Kind == FromPeers:
+	case t.Kind == traffic.FromPeers:
 		change = strings.Join(t.forPeers("--add-port=%[2]s/%[1]s", "-", ""), " ")
-	case t.Kind == ToDNS: // Docker fails to start if its bridge was moved to another zone
+	case t.Kind == traffic.ToDNS: // Docker fails to start if its bridge was moved to another zone
 		family := map[bool]string{false: "ipv4", true: "ipv6"}[t.IPv6]
 		change = strings.Join(t.forDNS("--add-rich-rule='rule family="+family+" source address="+t.Subnet.Masked().String()+" port protocol=%s port=%d accept'"), " ")
 	}
 	changes := []string{strings.TrimSpace(change)}
-	if t.Kind == FromPeers && t.ESP {
+	if t.Kind == traffic.FromPeers && t.ESP {
 		changes = append(changes, "--add-protocol=esp")
 	}
 	return commands("firewall-cmd %[1]s && firewall-cmd --permanent %[1]s", changes...)
@@ -163,11 +103,11 @@ func (t Traffic) firewalldFix() string {
 // firewalldZoneFix creates a zone for the host's interfaces in named networks, because the zone "trusted"
 // would open all of the host's ports to them. The target accepts forwarded packets, and the rich rule
 // applies only to packets for the host. firewalld cannot create a zone without a reload.
-func (t Traffic) firewalldZoneFix() string {
+func (t trafficSpec) firewalldZoneFix() string {
 	const create = "(firewall-cmd -q --permanent --new-zone=weaver || true)" // the zone may exist
 
 	changes := []string{"--add-rich-rule='rule priority=32767 reject'", "--add-service=dns"}
-	if t.Kind == ToDNS && t.Port != dnsPort {
+	if t.Kind == traffic.ToDNS && t.Port != dnsPort {
 		changes = append(changes, strings.Join(t.forDNS("--add-port=%[2]d/%[1]s"), " "))
 	}
 	changes = append(changes, "--set-target=ACCEPT", "--change-interface="+t.devices("+"))
@@ -176,8 +116,8 @@ func (t Traffic) firewalldZoneFix() string {
 }
 
 // ufwFix is only needed for input, because Ensure accepts forwarded traffic in ufw's table.
-func (t Traffic) ufwFix() string {
-	if t.Kind == ToDNS {
+func (t trafficSpec) ufwFix() string {
+	if t.Kind == traffic.ToDNS {
 		return fmt.Sprintf("ufw allow in on %s to any port %d", t.devices("+"), t.Port)
 	}
 	return commands("ufw allow %s", t.forPeers("%[2]s/%[1]s", ":", "proto esp from any to any")...)
@@ -185,17 +125,17 @@ func (t Traffic) ufwFix() string {
 
 // iptablesFix returns commands for one of the iptables programs. Their tables must not be changed with
 // nft, because iptables refuses to list rules that it cannot parse.
-func (t Traffic) iptablesFix(program string) string {
+func (t trafficSpec) iptablesFix(program string) string {
 	// Without the comment, these rules would be taken for Weave Net's, and removed with them.
 	forward := program + " -I FORWARD %s -m comment --comment allow-" + t.Bridge + " -j ACCEPT"
 
 	in, out := "-i "+t.devices("+"), "-o "+t.devices("+")
 	switch t.Kind {
-	case Bridged:
+	case traffic.Bridged:
 		return commands(forward, in+" "+out)
-	case Routed:
+	case traffic.Routed:
 		return commands(forward, in, out+" -m conntrack --ctstate RELATED,ESTABLISHED")
-	case ToDNS:
+	case traffic.ToDNS:
 		matches := t.forDNS(in + " -p %s --dport %d")
 		if t.IPv6 {
 			matches = append(matches, in+" -p icmpv6 --icmpv6-type 135", in+" -p icmpv6 --icmpv6-type 136")
@@ -206,19 +146,19 @@ func (t Traffic) iptablesFix(program string) string {
 }
 
 // nftFix returns commands for a chain, which is given as "family table chain".
-func (t Traffic) nftFix(chain string) string {
+func (t trafficSpec) nftFix(chain string) string {
 	in, out := `iifname "`+t.devices("*")+`"`, `oifname "`+t.devices("*")+`"`
 	var matches []string
 	switch t.Kind {
-	case Bridged:
+	case traffic.Bridged:
 		matches = []string{in + " " + out}
-	case Routed:
+	case traffic.Routed:
 		matches = []string{in, out + " ct state established,related"}
-	case ToDNS:
+	case traffic.ToDNS:
 		if matches = t.forDNS(in + " %s dport %d"); t.IPv6 {
 			matches = append(matches, in+" icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert }")
 		}
-	case FromPeers:
+	case traffic.FromPeers:
 		matches = t.forPeers("%s dport %s", "-", "meta l4proto 50") // the name "esp" needs /etc/protocols
 	}
 	return commands("nft 'insert rule "+chain+" %s accept'", matches...)

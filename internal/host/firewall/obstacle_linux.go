@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/nftables"
 
+	"github.com/overweave/overweave/fastdp/hostnet/traffic"
 	"github.com/overweave/overweave/internal/host/ruleset"
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/internal/kernel/nft"
@@ -19,7 +20,8 @@ import (
 // Obstacles evaluates the host's firewall, and returns the rules and policies that drop the traffic by
 // default or that single out a part of it. It disregards our own tables, and assumes that [Ensure] has run.
 // It changes nothing.
-func Obstacles(t Traffic) (list []Obstacle, err error) {
+func Obstacles(spec traffic.Spec) (list []traffic.Obstacle, err error) {
+	t := trafficSpec(spec)
 	list = legacyObstacles(t, readFilterAsEnsured(t))
 	err = inspect(func(in *inspection) { list = append(list, in.obstacles(t)...) })
 	return list, err
@@ -28,30 +30,30 @@ func Obstacles(t Traffic) (list []Obstacle, err error) {
 // hostObstacles describes the rules of other programs that drop the traffic of containers, and the kernel
 // settings that keep an exposed host from routing. cutOff describes an obstacle for each kind of traffic that has
 // lost all of its TCP connections over IPv4 in the default network.
-func hostObstacles(f Rules) (list []Trouble, cutOff map[TrafficKind]string) {
-	cutOff = map[TrafficKind]string{}
-	traffic := f.traffic()
-	add := func(t Traffic, found []Obstacle) {
+func hostObstacles(f Rules) (list []Trouble, cutOff map[traffic.Kind]string) {
+	cutOff = map[traffic.Kind]string{}
+	specs := f.traffic()
+	add := func(t trafficSpec, found []traffic.Obstacle) {
 		for _, o := range found {
-			if trouble, ok := o.summary(t); ok && !slices.Contains(list, trouble) {
+			if trouble, ok := t.summary(o); ok && !slices.Contains(list, trouble) {
 				list = append(list, trouble)
 			}
-			if o.cutsOff && !t.IPv6 && t.Interface == "" {
+			if o.CutsOff && !t.IPv6 && t.Interface == "" {
 				cutOff[t.Kind] = cmp.Or(cutOff[t.Kind], o.String())
 			}
 		}
 	}
 	legacy := map[bool]*xtTable{false: readFilter(f.Bridge, false), true: readFilter(f.Bridge, true)}
-	for _, t := range traffic {
+	for _, t := range specs {
 		add(t, legacyObstacles(t, legacy[t.IPv6]))
 	}
 	err := inspect(func(in *inspection) {
-		for _, t := range traffic {
+		for _, t := range specs {
 			add(t, in.obstacles(t))
 		}
 	})
 	if err != nil {
-		list = append(list, Trouble{Subject: SubjectUndecided, Text: fmt.Sprintf("%s%s: %v", Undecided, Bridged, err)})
+		list = append(list, Trouble{Subject: traffic.SubjectUndecided, Text: fmt.Sprintf("%s%s: %v", Undecided, traffic.Bridged, err)})
 	}
 
 	return append(list, f.forwardingTrouble()...), cutOff
@@ -60,9 +62,9 @@ func hostObstacles(f Rules) (list []Trouble, cutOff map[TrafficKind]string) {
 // forwardingTrouble describes the kernel settings that keep an exposed host from routing.
 func (f Rules) forwardingTrouble() (list []Trouble) {
 	for _, v6 := range []bool{false, true} {
-		t, setting := Trouble{Subject: SubjectForwarding4, Text: ForwardingDisabled}, "ipv4/ip_forward"
+		t, setting := Trouble{Subject: traffic.SubjectForwarding4, Text: forwardingDisabled}, "ipv4/ip_forward"
 		if v6 {
-			t, setting = Trouble{Subject: SubjectForwarding6, Text: ForwardingDisabled6}, "ipv6/conf/all/forwarding"
+			t, setting = Trouble{Subject: traffic.SubjectForwarding6, Text: forwardingDisabled6}, "ipv6/conf/all/forwarding"
 		}
 
 		ofVersion := func(p netip.Prefix) bool { return is6(p) == v6 }
@@ -81,10 +83,10 @@ func (f Rules) forwardingTrouble() (list []Trouble) {
 const maxNetworks = 4
 
 // traffic returns the traffic that a host with these rules has to accept from its containers.
-func (f Rules) traffic() (list []Traffic) {
-	add := func(kind TrafficKind, subnet netip.Prefix, iface string) {
-		t := Traffic{Kind: kind, Bridge: f.Bridge, Interface: iface, IPv6: is6(subnet), Subnet: subnet.Masked()}
-		if kind == ToDNS {
+func (f Rules) traffic() (list []trafficSpec) {
+	add := func(kind traffic.Kind, subnet netip.Prefix, iface string) {
+		t := trafficSpec{Kind: kind, Bridge: f.Bridge, Interface: iface, IPv6: is6(subnet), Subnet: subnet.Masked()}
+		if kind == traffic.ToDNS {
 			t.Port = dnsPort
 		}
 		if !slices.Contains(list, t) {
@@ -93,37 +95,37 @@ func (f Rules) traffic() (list []Traffic) {
 	}
 
 	for _, subnet := range f.allSubnets() {
-		add(Bridged, subnet, "")
+		add(traffic.Bridged, subnet, "")
 	}
 	for _, v6 := range []bool{false, f.IPv6} {
-		if !slices.ContainsFunc(list, func(t Traffic) bool { return t.IPv6 == v6 }) {
-			list = append(list, Traffic{Kind: Bridged, Bridge: f.Bridge, IPv6: v6})
+		if !slices.ContainsFunc(list, func(t trafficSpec) bool { return t.IPv6 == v6 }) {
+			list = append(list, trafficSpec{Kind: traffic.Bridged, Bridge: f.Bridge, IPv6: v6})
 		}
 	}
 	for _, subnet := range f.Exposed {
-		add(Routed, subnet, "")
-		add(ToDNS, subnet, "")
+		add(traffic.Routed, subnet, "")
+		add(traffic.ToDNS, subnet, "")
 	}
 
 	for _, n := range f.Networks[:min(len(f.Networks), maxNetworks)] {
 		for _, subnet := range n.Addresses {
-			add(Bridged, subnet, n.Interface)
-			add(Routed, subnet, n.Interface)
-			add(ToDNS, subnet, n.Interface)
+			add(traffic.Bridged, subnet, n.Interface)
+			add(traffic.Routed, subnet, n.Interface)
+			add(traffic.ToDNS, subnet, n.Interface)
 		}
 	}
 	return list
 }
 
 // summary describes an obstacle for the status. It returns false if the obstacle can only explain a loss.
-func (o Obstacle) summary(t Traffic) (Trouble, bool) {
+func (t trafficSpec) summary(o traffic.Obstacle) (Trouble, bool) {
 	switch {
-	case o.Extent == All:
-		return Trouble{Subject: t.Kind.subject(), Text: o.String(), Named: t.viaInterface()}, true
-	case o.Extent == Likely:
-		return Trouble{Subject: t.Kind.subject(), Text: Suspected + o.String(), Named: t.viaInterface()}, true
-	case o.Extent == Excepted && t.Kind == Bridged: // other traffic is commonly limited to some networks
-		return Trouble{Subject: SubjectUndecided, Text: fmt.Sprintf("%sall %s: %s, with exceptions", Undecided, t.Kind, o.Cause)}, true
+	case o.Extent == traffic.All:
+		return Trouble{Subject: subjectOf(t.Kind), Text: o.String(), Named: t.viaInterface()}, true
+	case o.Extent == traffic.Likely:
+		return Trouble{Subject: subjectOf(t.Kind), Text: traffic.Suspected + o.String(), Named: t.viaInterface()}, true
+	case o.Extent == traffic.Excepted && t.Kind == traffic.Bridged: // other traffic is commonly limited to some networks
+		return Trouble{Subject: traffic.SubjectUndecided, Text: fmt.Sprintf("%sall %s: %s, with exceptions", Undecided, t.Kind, o.Cause)}, true
 	}
 	return Trouble{}, false
 }
@@ -192,14 +194,14 @@ type finding struct {
 	base   ruleset.Base
 	rule   ruleset.Rule
 	class  ruleset.Class
-	extent Extent
+	extent traffic.Extent
 
 	rejects     bool
 	deliberate  bool
 	reversePath bool // a route to the packets' source would avoid the rule
 }
 
-func (in *inspection) obstacles(t Traffic) (list []Obstacle) {
+func (in *inspection) obstacles(t trafficSpec) (list []traffic.Obstacle) {
 	var rules []ruleset.Rule
 	byRule := map[ruleset.Rule][]finding{}
 	for _, c := range t.classes() {
@@ -228,7 +230,7 @@ func (in *inspection) obstacles(t Traffic) (list []Obstacle) {
 //
 // It evaluates the chain for the class, and again for control packets that differ only in their port,
 // protocol or bridge. A rule that applies to the class but not to the control was written for this traffic.
-func (in *inspection) judge(t Traffic, b ruleset.Base, c ruleset.Class) []finding {
+func (in *inspection) judge(t trafficSpec, b ruleset.Base, c ruleset.Class) []finding {
 	if strings.HasPrefix(b.Table, tablePrefix) {
 		return nil
 	}
@@ -248,7 +250,7 @@ func (in *inspection) judge(t Traffic, b ruleset.Base, c ruleset.Class) []findin
 	var list []finding
 	for _, rule := range only(fate.Drops, control.Drops) {
 		if !dropsByDefault(fate, rule) {
-			list = append(list, finding{base: b, rule: rule, class: c, extent: Some, deliberate: true})
+			list = append(list, finding{base: b, rule: rule, class: c, extent: traffic.Some, deliberate: true})
 		}
 	}
 	if fate.Default == nil {
@@ -281,16 +283,16 @@ func dropsByDefault(fate ruleset.Fate, rule ruleset.Rule) bool {
 }
 
 // defaultExtent returns how much of a class is lost in a chain that drops the class by default.
-func defaultExtent(c ruleset.Class, fate, control ruleset.Fate) Extent {
+func defaultExtent(c ruleset.Class, fate, control ruleset.Fate) traffic.Extent {
 	switch {
 	case len(fate.Accepts) == 0:
-		return All
+		return traffic.All
 	case len(only(fate.Accepts, control.Accepts)) > 0:
-		return Excepted // an accepting rule was written for this traffic
+		return traffic.Excepted // an accepting rule was written for this traffic
 	case c.State == 0:
-		return Excepted // without a conntrack state, too little is known to raise an alarm
+		return traffic.Excepted // without a conntrack state, too little is known to raise an alarm
 	}
-	return Likely
+	return traffic.Likely
 }
 
 // only returns the rules of a list that are missing in another list.

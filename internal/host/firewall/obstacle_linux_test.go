@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/vishvananda/netlink"
 
+	"github.com/overweave/overweave/fastdp/hostnet/traffic"
 	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/kernel/nft/nfttest"
 	"github.com/overweave/overweave/internal/lab"
@@ -39,7 +40,7 @@ func addresses(n int) string {
 }
 
 // reported returns the obstacles that the status shows for a kind of traffic.
-func reported(t *testing.T, h *lab.Host, f firewall.Rules, kind firewall.TrafficKind) (text string) {
+func reported(t *testing.T, h *lab.Host, f firewall.Rules, kind traffic.Kind) (text string) {
 	t.Helper()
 	within(t, h, func() {
 		for _, o := range ensure(t, f).Obstacles {
@@ -98,7 +99,7 @@ func TestBridgedObstacles(t *testing.T) {
 		{forward(`policy drop; ct state established accept`), drops + ": "},
 		{forward(`policy drop; iifname "weave" ct state new accept`), drops + " (the replies): "},
 		{forward(`policy drop; iifname "weave" counter`), drops + ": "},
-		{forward(`policy drop; tcp dport 1 accept; udp dport 1 accept`), firewall.Suspected + drops},
+		{forward(`policy drop; tcp dport 1 accept; udp dport 1 accept`), traffic.Suspected + drops},
 		{table("ip", "prerouting", `iifname "weave" drop`), first},
 		{table("ip", "postrouting", `oifname "weave" drop`), first},
 		{table("bridge", "forward", `policy drop`), drops + "\n"},
@@ -118,7 +119,7 @@ func TestBridgedObstacles(t *testing.T) {
 		{table("bridge", "forward", `iifname "eth*" drop; ether type ip6 drop`), ""},
 	} {
 		nfttest.Run(t, h.Namespace, "flush ruleset\n"+tt.rules)
-		requireReport(t, tt.want, reported(t, h, firewall.Rules{Bridge: "weave", Subnets: containerSubnets}, firewall.Bridged), tt.rules)
+		requireReport(t, tt.want, reported(t, h, firewall.Rules{Bridge: "weave", Subnets: containerSubnets}, traffic.Bridged), tt.rules)
 		if tt.want == "" || tt.want == firewall.Undecided {
 			requireCaller(t, "10.32.0.1", c[0], c[1], "10.32.0.2")
 		} else if !strings.Contains(tt.want, "rejects") {
@@ -136,21 +137,21 @@ func TestObstaclesDependOnBridgeNetfilter(t *testing.T) {
 		setSetting(t, "bridge/bridge-nf-call-ip6tables", "0")
 	})
 	nfttest.Run(t, h.Namespace, table("ip6", "forward", "drop"))
-	require.Empty(t, reported(t, h, f, firewall.Bridged))
+	require.Empty(t, reported(t, h, f, traffic.Bridged))
 	within(t, h, func() { setSetting(t, "bridge/bridge-nf-call-ip6tables", "1") })
-	require.Contains(t, reported(t, h, f, firewall.Bridged), "insert rule ip6 t c")
+	require.Contains(t, reported(t, h, f, traffic.Bridged), "insert rule ip6 t c")
 	nfttest.Run(t, h.Namespace, "flush ruleset\n"+table("bridge", "forward", "ether type ip drop"))
-	require.Contains(t, reported(t, h, f, firewall.Bridged), "drops traffic between containers")
+	require.Contains(t, reported(t, h, f, traffic.Bridged), "drops traffic between containers")
 
 	nfttest.Run(t, h.Namespace, "flush ruleset\n"+strings.Replace(forward("drop"), " t ", " overweave-policy ", 1))
-	require.Empty(t, reported(t, h, f, firewall.Bridged), "our own tables drop on purpose")
+	require.Empty(t, reported(t, h, f, traffic.Bridged), "our own tables drop on purpose")
 }
 
 func TestObstaclesOfExposedHost(t *testing.T) {
 	h, _, _ := outside(t)
 	addRoute(t, h, "0.0.0.0/0", "192.0.2.2")
 	const chain = "the chain c of the nftables table t drops "
-	const routed, dns = chain + string(firewall.Routed), chain + string(firewall.ToDNS)
+	const routed, dns = chain + string(traffic.Routed), chain + string(traffic.ToDNS)
 	for _, tt := range []struct{ rules, routed, dns string }{
 		{forward(`iifname "weave" oifname != "weave" drop`), "rule 1 of " + routed + "\n", ""},
 		{forward(`policy drop; iifname "weave" accept`), routed + " (the replies): ", ""},
@@ -167,8 +168,8 @@ func TestObstaclesOfExposedHost(t *testing.T) {
 	} {
 		nfttest.Run(t, h.Namespace, "flush ruleset\n"+tt.rules)
 		f := firewall.Rules{Bridge: "weave", Exposed: []netip.Prefix{prefix(9)}}
-		requireReport(t, tt.routed, reported(t, h, f, firewall.Routed), tt.rules)
-		requireReport(t, tt.dns, reported(t, h, f, firewall.ToDNS), tt.rules)
+		requireReport(t, tt.routed, reported(t, h, f, traffic.Routed), tt.rules)
+		requireReport(t, tt.dns, reported(t, h, f, traffic.ToDNS), tt.rules)
 	}
 }
 
@@ -183,7 +184,7 @@ func TestObstaclesInNamedNetworks(t *testing.T) {
 		f.Networks = append(f.Networks, firewall.Network{Interface: iface, Addresses: []netip.Prefix{addr}})
 	}
 
-	for hook, kind := range map[string]firewall.TrafficKind{"input": firewall.ToDNS, "forward": firewall.Routed} {
+	for hook, kind := range map[string]traffic.Kind{"input": traffic.ToDNS, "forward": traffic.Routed} {
 		rules := table("inet", hook, `policy drop; iifname "weave" accept`)
 		nfttest.Run(t, h.Namespace, "flush ruleset\n"+rules)
 		report := reported(t, h, f, kind)
@@ -236,15 +237,15 @@ func TestIptablesObstacles(t *testing.T) {
 		run(usual)
 		f := firewall.Rules{Bridge: "weave", Exposed: []netip.Prefix{prefix(9)}}
 		within(t, h, func() {
-			list, err := firewall.Obstacles(firewall.Traffic{Kind: firewall.Bridged, Bridge: "weave", Subnet: prefix(0)})
+			list, err := firewall.Obstacles(traffic.Spec{Kind: traffic.Bridged, Bridge: "weave", Subnet: prefix(0)})
 			require.NoError(t, err)
 			require.Empty(t, list, "the daemon will override the policy")
 			ensure(t, f)
 		})
 		run(tt.rule)
-		requireReport(t, tt.bridged, reported(t, h, f, firewall.Bridged), tt.rule)
-		requireReport(t, tt.routed, reported(t, h, f, firewall.Routed), tt.rule)
-		require.NotContains(t, reported(t, h, f, firewall.Bridged), "`", "no command overrides an explicit denial")
+		requireReport(t, tt.bridged, reported(t, h, f, traffic.Bridged), tt.rule)
+		requireReport(t, tt.routed, reported(t, h, f, traffic.Routed), tt.rule)
+		require.NotContains(t, reported(t, h, f, traffic.Bridged), "`", "no command overrides an explicit denial")
 	}
 }
 
@@ -264,37 +265,37 @@ func TestDockerBridgeIsNoUplink(t *testing.T) {
 	f := firewall.Rules{Bridge: "weave", Exposed: []netip.Prefix{prefix(9)}}
 
 	nfttest.Run(t, h.Namespace, forward(`oifname docker0 drop; oifname "br-*" drop`))
-	require.Empty(t, reported(t, h, f, firewall.Routed))
+	require.Empty(t, reported(t, h, f, traffic.Routed))
 
 	nfttest.Run(t, h.Namespace, "flush ruleset\n"+forward("oifname lan drop"))
-	require.NotEmpty(t, reported(t, h, f, firewall.Routed))
+	require.NotEmpty(t, reported(t, h, f, traffic.Routed))
 }
 
 func TestPeerObstacles(t *testing.T) {
 	h, err := labtest.New(t).Host("host")
 	require.NoError(t, err)
 	const chain, open = "the chain c of the nftables table t ", "tcp dport 6783 accept; udp dport 6783-6784 accept"
-	denied := func(e firewall.Extent, cause string) []firewall.Obstacle {
-		return []firewall.Obstacle{{Cause: cause, Extent: e, Deliberate: true}}
+	denied := func(e traffic.Extent, cause string) []traffic.Obstacle {
+		return []traffic.Obstacle{{Cause: cause, Extent: e, Deliberate: true}}
 	}
-	closed := func(e firewall.Extent, part string) []firewall.Obstacle {
-		return []firewall.Obstacle{{Cause: chain + "drops traffic from peers" + part, Extent: e}}
+	closed := func(e traffic.Extent, part string) []traffic.Obstacle {
+		return []traffic.Obstacle{{Cause: chain + "drops traffic from peers" + part, Extent: e}}
 	}
-	for rules, want := range map[string][]firewall.Obstacle{
+	for rules, want := range map[string][]traffic.Obstacle{
 		"tcp dport 22 drop; ip saddr 192.0.2.7 drop":  nil,
 		"tcp dport 6783 accept; tcp dport 6783 drop":  nil,
-		"tcp dport 6783 drop":                         denied(firewall.All, "rule 1 of "+chain+"blocks port 6783"),
-		"counter; udp dport { 53, 6784 } reject":      denied(firewall.All, "rule 2 of "+chain+"blocks port 6784"),
-		"iifname eth0 udp dport 6783-6784 drop":       denied(firewall.Some, "rule 1 of "+chain+"blocks port 6783 and port 6784"),
+		"tcp dport 6783 drop":                         denied(traffic.All, "rule 1 of "+chain+"blocks port 6783"),
+		"counter; udp dport { 53, 6784 } reject":      denied(traffic.All, "rule 2 of "+chain+"blocks port 6784"),
+		"iifname eth0 udp dport 6783-6784 drop":       denied(traffic.Some, "rule 1 of "+chain+"blocks port 6783 and port 6784"),
 		"policy drop; " + open:                        nil,
-		"policy drop; iif lo accept":                  closed(firewall.Likely, ""),
-		"policy drop; tcp dport 6783 accept":          closed(firewall.All, " (UDP)"),
-		"policy drop; ip saddr 192.0.2.7 jump open":   closed(firewall.Excepted, ""),
-		"policy drop; iifname vmap { a : jump open }": closed(firewall.Excepted, ""),
+		"policy drop; iif lo accept":                  closed(traffic.Likely, ""),
+		"policy drop; tcp dport 6783 accept":          closed(traffic.All, " (UDP)"),
+		"policy drop; ip saddr 192.0.2.7 jump open":   closed(traffic.Excepted, ""),
+		"policy drop; iifname vmap { a : jump open }": closed(traffic.Excepted, ""),
 	} {
 		nfttest.Run(t, h.Namespace, "flush ruleset\n"+table("inet", "input", rules, "chain open { "+open+"; }"))
 		within(t, h, func() {
-			got, err := firewall.Obstacles(firewall.Traffic{Kind: firewall.FromPeers, Bridge: "weave", Port: 6783})
+			got, err := firewall.Obstacles(traffic.Spec{Kind: traffic.FromPeers, Bridge: "weave", Port: 6783})
 			require.NoError(t, err)
 			for i, o := range got {
 				require.Equal(t, o.Deliberate, o.Fix == "", rules)
@@ -310,9 +311,9 @@ func TestReversePathFilter(t *testing.T) {
 	within(t, h, func() { filterBridges(t) })
 	nfttest.Run(t, h.Namespace, table("inet", "prerouting", "fib saddr . iif oif missing drop"))
 	f := firewall.Rules{Bridge: "weave", Subnets: containerSubnets}
-	require.Regexp(t, "reverse path filter.*`ip route add 10.32.0.0/12 dev weave`", reported(t, h, f, firewall.Bridged))
+	require.Regexp(t, "reverse path filter.*`ip route add 10.32.0.0/12 dev weave`", reported(t, h, f, traffic.Bridged))
 	require.NoError(t, h.Command(t.Context(), labtest.RequireTool(t, "ip", "iproute2"), "route", "add", "10.32.0.0/12", "dev", "weave").Run())
-	require.Empty(t, reported(t, h, f, firewall.Bridged))
+	require.Empty(t, reported(t, h, f, traffic.Bridged))
 }
 
 func TestOverridden(t *testing.T) {
@@ -355,9 +356,9 @@ func TestHugeRulesets(t *testing.T) {
 	f := firewall.Rules{Bridge: "weave", Subnets: containerSubnets}
 	nfttest.Run(t, h.Namespace, "table ip nat { chain c { type nat hook prerouting priority -100; }; }\n"+forward("iifname weave drop"))
 	nfttest.Run(t, h.Namespace, manyRules("ip nat", 4100))
-	requireReport(t, "rule 1 of the chain c", reported(t, h, f, firewall.Bridged), "services")
+	requireReport(t, "rule 1 of the chain c", reported(t, h, f, traffic.Bridged), "services")
 	nfttest.Run(t, h.Namespace, "flush chain inet t c\n"+manyRules("inet t", 4100))
-	requireReport(t, firewall.Undecided, reported(t, h, f, firewall.Bridged), "a long chain")
+	requireReport(t, firewall.Undecided, reported(t, h, f, traffic.Bridged), "a long chain")
 }
 
 // BenchmarkObstacles measures one evaluation beside 20,000 chains of services, and beside a chain at the limit.
@@ -377,7 +378,7 @@ func BenchmarkObstacles(b *testing.B) {
 			nfttest.Run(b, h.Namespace, rules)
 			require.NoError(b, h.Do(func() (err error) {
 				for err == nil && b.Loop() {
-					_, err = firewall.Obstacles(firewall.Traffic{Kind: firewall.Bridged, Bridge: "weave", Subnet: prefix(0)})
+					_, err = firewall.Obstacles(traffic.Spec{Kind: traffic.Bridged, Bridge: "weave", Subnet: prefix(0)})
 				}
 				return err
 			}))

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/netip"
 
+	"github.com/overweave/overweave/fastdp/hostnet/traffic"
 	"github.com/overweave/overweave/internal/host/tunnelguard"
 	"github.com/overweave/overweave/internal/kernel/repair"
 )
@@ -29,6 +30,6 @@ func RemoveWeaveNetRules(string) (WeaveNetRules, error) {
 	return WeaveNetRules{}, errors.ErrUnsupported
 }
 
-func Obstacles(Traffic) ([]Obstacle, error) { return nil, errors.ErrUnsupported }
+func Obstacles(traffic.Spec) ([]traffic.Obstacle, error) { return nil, errors.ErrUnsupported }
 
 func Overridden(string, netip.Prefix, bool) ([]string, error) { return nil, errors.ErrUnsupported }

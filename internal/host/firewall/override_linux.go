@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/overweave/overweave/fastdp/hostnet/traffic"
 	"github.com/overweave/overweave/internal/host/ruleset"
 )
 
@@ -13,10 +14,10 @@ import (
 // traffic of the overlay's range but comes after a rule of [Ensure] that accepts this traffic.
 // Routed traffic is considered only if exposed is set.
 func Overridden(bridge string, overlay netip.Prefix, exposed bool) (names []string, err error) {
-	t := Traffic{Kind: Bridged, Bridge: bridge, IPv6: is6(overlay), Subnet: overlay}
+	t := trafficSpec{Kind: traffic.Bridged, Bridge: bridge, IPv6: is6(overlay), Subnet: overlay}
 	classes := t.classes()
 	if exposed {
-		t.Kind = Routed
+		t.Kind = traffic.Routed
 		classes = append(classes, t.classes()...)
 	}
 	err = inspect(func(in *inspection) {
@@ -36,7 +37,7 @@ func Overridden(bridge string, overlay netip.Prefix, exposed bool) (names []stri
 
 // overridden returns the rules that single out and drop some packets of a class if our rules do not accept
 // the packets first.
-func (in *inspection) overridden(t Traffic, b ruleset.Base, c ruleset.Class) []ruleset.Rule {
+func (in *inspection) overridden(t trafficSpec, b ruleset.Base, c ruleset.Class) []ruleset.Rule {
 	if !isForward(b) {
 		return nil
 	}

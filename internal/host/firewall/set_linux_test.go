@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/fastdp/hostnet/traffic"
 	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
@@ -395,7 +396,7 @@ func TestLegacyObstacles(t *testing.T) {
 					labtest.Unavailable(t, fmt.Errorf("the kernel has no filter of iptables-legacy: %w", err))
 				}
 				require.NoError(t, firewall.SetLegacyForward(tt.policy, tt.rules...))
-				list, err := firewall.Obstacles(firewall.Traffic{Kind: firewall.Bridged, Bridge: "weave"})
+				list, err := firewall.Obstacles(traffic.Spec{Kind: traffic.Bridged, Bridge: "weave"})
 				require.NoError(t, err)
 				require.Equal(t, tt.blocked, strings.Contains(fmt.Sprint(list), "iptables-legacy -I FORWARD -i weave"), list)
 			})

@@ -1,43 +1,25 @@
 package firewall
 
+import "github.com/overweave/overweave/fastdp/hostnet/traffic"
+
 // Trouble is a rule, a setting or an error that may block the overlay's traffic.
 type Trouble struct {
-	Subject Subject
+	Subject traffic.Subject
 	Text    string // says how to remove the cause, if that is known
 	Named   bool   // it concerns the host's interfaces in named networks, and not the default network
 }
 
-// A Subject says what a [Trouble] is about. It becomes the subject of a node's problem, and other
-// releases read it there, so the values must not change.
-type Subject string
-
-// The subjects of a Trouble.
-const (
-	SubjectBridged     Subject = "bridged traffic" // another program's rule drops traffic of that kind
-	SubjectRouted      Subject = "routed traffic"
-	SubjectDNS         Subject = "DNS traffic"
-	SubjectUndecided   Subject = "unevaluated rules"   // the effect of another program's rules is unknown
-	SubjectForwarding4 Subject = "net.ipv4.ip_forward" // the setting is 0
-	SubjectForwarding6 Subject = "net.ipv6.conf.all.forwarding"
-	SubjectOther       Subject = "firewall"
-)
-
-// DropsTraffic reports whether the evaluation of the rules has found a rule that drops traffic.
-func (s Subject) DropsTraffic() bool {
-	return s == SubjectBridged || s == SubjectRouted || s == SubjectDNS
-}
-
-// subject returns the subject of a rule that drops traffic of kind k.
-func (k TrafficKind) subject() Subject {
+// subjectOf returns the subject of a rule that drops traffic of kind k.
+func subjectOf(k traffic.Kind) traffic.Subject {
 	switch k {
-	case Bridged:
-		return SubjectBridged
-	case Routed:
-		return SubjectRouted
-	case ToDNS:
-		return SubjectDNS
+	case traffic.Bridged:
+		return traffic.SubjectBridged
+	case traffic.Routed:
+		return traffic.SubjectRouted
+	case traffic.ToDNS:
+		return traffic.SubjectDNS
 	}
-	return SubjectOther
+	return traffic.SubjectOther
 }
 
 // Texts returns the text of each Trouble.
@@ -61,13 +43,13 @@ type Routing struct{ IPv4, IPv6 bool }
 // only to serve DNS or to reach its containers, and then need not route.
 func Triage(list []Trouble, needs Needs) (problems, warnings []Trouble) {
 	for _, t := range list {
-		if t.Subject == SubjectDNS && !needs.DNS {
+		if t.Subject == traffic.SubjectDNS && !needs.DNS {
 			continue
 		}
 
 		// Hosts join named networks just to serve DNS, and the members often have a default route
 		// just to reach the host. Disabled forwarding is therefore at most a warning there.
-		if t.Named && (t.Subject == SubjectForwarding4 || t.Subject == SubjectForwarding6) {
+		if t.Named && (t.Subject == traffic.SubjectForwarding4 || t.Subject == traffic.SubjectForwarding6) {
 			if needs.affectedBy(t) {
 				warnings = append(warnings, t)
 			}
@@ -86,18 +68,18 @@ func Triage(list []Trouble, needs Needs) (problems, warnings []Trouble) {
 // affectedBy reports whether trouble is known to affect containers.
 func (n Needs) affectedBy(t Trouble) bool {
 	switch t.Subject {
-	case SubjectUndecided:
+	case traffic.SubjectUndecided:
 		return false
-	case SubjectDNS: // the containers may query the server at another address
+	case traffic.SubjectDNS: // the containers may query the server at another address
 		return false
-	case SubjectRouted:
+	case traffic.SubjectRouted:
 		if t.Named {
 			return n.Named != Routing{}
 		}
 		return n.Default != Routing{}
-	case SubjectForwarding4:
+	case traffic.SubjectForwarding4:
 		return n.Default.IPv4 || n.Named.IPv4
-	case SubjectForwarding6:
+	case traffic.SubjectForwarding6:
 		return n.Default.IPv6 || n.Named.IPv6
 	}
 	return true

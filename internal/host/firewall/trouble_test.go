@@ -4,16 +4,18 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/fastdp/hostnet/traffic"
 )
 
 func TestTriage(t *testing.T) {
-	bridged := Trouble{Subject: SubjectBridged}
-	routed := Trouble{Subject: SubjectRouted}
-	dns := Trouble{Subject: SubjectDNS}
-	undecided := Trouble{Subject: SubjectUndecided}
-	forwarding4 := Trouble{Subject: SubjectForwarding4}
-	forwarding6 := Trouble{Subject: SubjectForwarding6}
-	failure := Trouble{Subject: SubjectOther, Text: "an error that mentions " + string(ToDNS)}
+	bridged := Trouble{Subject: traffic.SubjectBridged}
+	routed := Trouble{Subject: traffic.SubjectRouted}
+	dns := Trouble{Subject: traffic.SubjectDNS}
+	undecided := Trouble{Subject: traffic.SubjectUndecided}
+	forwarding4 := Trouble{Subject: traffic.SubjectForwarding4}
+	forwarding6 := Trouble{Subject: traffic.SubjectForwarding6}
+	failure := Trouble{Subject: traffic.SubjectOther, Text: "an error that mentions " + string(traffic.ToDNS)}
 	all := []Trouble{bridged, routed, dns, undecided, forwarding4, forwarding6, failure}
 
 	problems, warnings := Triage(all, Needs{})
@@ -25,7 +27,7 @@ func TestTriage(t *testing.T) {
 	require.Equal(t, []Trouble{dns, undecided, forwarding6}, warnings)
 
 	// A rule for one kind of network does not affect the containers in the other kind.
-	named := Trouble{Subject: SubjectRouted, Named: true}
+	named := Trouble{Subject: traffic.SubjectRouted, Named: true}
 	all = []Trouble{routed, named, forwarding6}
 	problems, _ = Triage(all, Needs{Default: Routing{IPv4: true}})
 	require.Equal(t, []Trouble{routed}, problems)
@@ -33,7 +35,7 @@ func TestTriage(t *testing.T) {
 	require.Equal(t, []Trouble{named, forwarding6}, problems)
 
 	// A host that is exposed only in named networks need not forward.
-	all = []Trouble{{Subject: SubjectForwarding4, Named: true}, {Subject: SubjectForwarding6, Named: true}}
+	all = []Trouble{{Subject: traffic.SubjectForwarding4, Named: true}, {Subject: traffic.SubjectForwarding6, Named: true}}
 	problems, warnings = Triage(all, Needs{Named: Routing{IPv4: true}})
 	require.Empty(t, problems)
 	require.Equal(t, all[:1], warnings)

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/overweave/overweave/fastdp/hostnet/traffic"
 )
 
 // Our rules have the same places in iptables-legacy as in iptables-nft; see planForward. The
@@ -145,7 +147,7 @@ var typicalRange = netip.MustParsePrefix("10.32.0.0/12")
 // cut them off. A rule that would, such as a denial of 10.0.0.0/8, was written for routed traffic.
 func (t *xtTable) singlesOut(r xtRule, bridge string) bool {
 	judge := func(p protocol, subnet netip.Prefix) (some, all bool) {
-		w := xtWalk{Traffic: Traffic{Kind: Bridged, Bridge: bridge, Subnet: subnet}, protocol: p, chains: map[*xtChain]xtFate{}}
+		w := xtWalk{trafficSpec: trafficSpec{Kind: traffic.Bridged, Bridge: bridge, Subnet: subnet}, protocol: p, chains: map[*xtChain]xtFate{}}
 		applies := w.applies(r.xtEntry)
 		fate, continues := w.apply(r)
 

@@ -8,6 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/fastdp/hostnet/traffic"
 )
 
 // FuzzLegacyTable checks that a table which parses is encoded unchanged, and can be judged and edited.
@@ -36,7 +38,7 @@ func FuzzLegacyTable(f *testing.F) {
 		_, encoded, _ := table.encode()
 		require.Equal(t, data, encoded)
 
-		table.forwardObstacle(Traffic{Kind: Bridged, Bridge: "weave", Subnet: netip.MustParsePrefix("10.32.0.0/12")})
+		table.forwardObstacle(trafficSpec{Kind: traffic.Bridged, Bridge: "weave", Subnet: netip.MustParsePrefix("10.32.0.0/12")})
 		(&WeaveNetRules{controller: true}).removeFrom(table, "filter", "weave")
 		wanted := Rules{Bridge: "weave"}.forwarding()
 		table.openForward("weave", wanted, false)

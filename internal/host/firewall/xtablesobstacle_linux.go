@@ -12,6 +12,8 @@ import (
 
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/fastdp/hostnet/traffic"
 )
 
 // readFilter returns the filter table of iptables-legacy without the rules of Weave Net, so that an
@@ -25,29 +27,29 @@ func readFilter(bridge string, v6 bool) *xtTable {
 }
 
 // readFilterAsEnsured is like readFilter, but adds our rules, as [Ensure] would.
-func readFilterAsEnsured(traffic Traffic) *xtTable {
-	t := readFilter(traffic.Bridge, traffic.IPv6)
-	if t == nil || max(len(traffic.Bridge), len(traffic.Interface)) >= unix.IFNAMSIZ {
+func readFilterAsEnsured(spec trafficSpec) *xtTable {
+	t := readFilter(spec.Bridge, spec.IPv6)
+	if t == nil || max(len(spec.Bridge), len(spec.Interface)) >= unix.IFNAMSIZ {
 		return t
 	}
 
-	rules := Rules{Bridge: traffic.Bridge}
-	if traffic.Interface != "" {
-		rules.Networks = []Network{{Interface: traffic.Interface}}
+	rules := Rules{Bridge: spec.Bridge}
+	if spec.Interface != "" {
+		rules.Networks = []Network{{Interface: spec.Interface}}
 	}
-	t.openForward(traffic.Bridge, rules.forwarding(), false)
+	t.openForward(spec.Bridge, rules.forwarding(), false)
 	return t
 }
 
 // legacyObstacles describes a filter table of iptables-legacy, if it may drop the traffic. The table
 // may be nil.
-func legacyObstacles(t Traffic, table *xtTable) []Obstacle {
-	if table == nil || (t.Kind == Bridged && !t.class().BridgeNetfilter) {
+func legacyObstacles(t trafficSpec, table *xtTable) []traffic.Obstacle {
+	if table == nil || (t.Kind == traffic.Bridged && !t.class().BridgeNetfilter) {
 		return nil
 	}
 
 	judge := table.forwardObstacle
-	if t.Kind == ToDNS || t.Kind == FromPeers {
+	if t.Kind == traffic.ToDNS || t.Kind == traffic.FromPeers {
 		judge = table.inputObstacle
 	}
 	o, drops := judge(t)
@@ -56,47 +58,47 @@ func legacyObstacles(t Traffic, table *xtTable) []Obstacle {
 	}
 
 	program := table.version.program
-	if o.Extent != All {
+	if o.Extent != traffic.All {
 		o.Cause = fmt.Sprintf("%s has rules that may drop %s%s", program, t.Kind, t.qualified())
 	}
 	if plainName.MatchString(t.Bridge) {
 		o.Fix = t.iptablesFix(program)
 	}
-	return []Obstacle{o}
+	return []traffic.Obstacle{o}
 }
 
 // inputObstacle judges traffic to the host. It does not follow jumps, and takes any rule that mentions
 // the port for an exception, unless that rule is for another device.
-func (t *xtTable) inputObstacle(traffic Traffic) (o Obstacle, drops bool) {
+func (t *xtTable) inputObstacle(spec trafficSpec) (o traffic.Obstacle, drops bool) {
 	dropsAll := func(r xtRule) bool { return r.drops() && r.unconditional() }
 	if !slices.ContainsFunc(t.builtIn(unix.NF_INET_LOCAL_IN).all(), dropsAll) {
 		return o, false
 	}
 
-	port := binary.NativeEndian.AppendUint16(nil, traffic.Port) // as the matches tcp, udp and multiport store it
+	port := binary.NativeEndian.AppendUint16(nil, spec.Port) // as the matches tcp, udp and multiport store it
 	for _, c := range t.chains {
 		for _, r := range c.rules {
-			if traffic.Kind == ToDNS && !r.link(xtIn).matches(traffic.device()) {
+			if spec.Kind == traffic.ToDNS && !r.link(xtIn).matches(spec.device()) {
 				continue
 			}
 
 			matches, _ := r.matches()
 			if slices.ContainsFunc(matches, func(m xtExtension) bool { return bytes.Contains(m.options(), port) }) {
-				return Obstacle{Extent: Some}, true
+				return traffic.Obstacle{Extent: traffic.Some}, true
 			}
 		}
 	}
-	return Obstacle{Extent: Likely}, true
+	return traffic.Obstacle{Extent: traffic.Likely}, true
 }
 
 // forwardObstacle judges the first packets of forwarded TCP and UDP connections.
-func (t *xtTable) forwardObstacle(traffic Traffic) (o Obstacle, drops bool) {
-	ofTCP, ofUDP := t.fate(traffic, tcp), t.fate(traffic, udp)
-	all := func(f xtFate, qualifiers ...string) Obstacle {
-		return Obstacle{
-			Cause:   fmt.Sprintf("%s drops %s%s", f.culprit, traffic.Kind, traffic.qualified(qualifiers...)),
-			Extent:  All,
-			cutsOff: !ofTCP.accepted,
+func (t *xtTable) forwardObstacle(spec trafficSpec) (o traffic.Obstacle, drops bool) {
+	ofTCP, ofUDP := t.fate(spec, tcp), t.fate(spec, udp)
+	all := func(f xtFate, qualifiers ...string) traffic.Obstacle {
+		return traffic.Obstacle{
+			Cause:   fmt.Sprintf("%s drops %s%s", f.culprit, spec.Kind, spec.qualified(qualifiers...)),
+			Extent:  traffic.All,
+			CutsOff: !ofTCP.accepted,
 		}
 	}
 
@@ -108,14 +110,14 @@ func (t *xtTable) forwardObstacle(traffic Traffic) (o Obstacle, drops bool) {
 	case !ofUDP.accepted:
 		return all(ofUDP, "UDP"), ofUDP.dropped
 	case ofTCP.droppedByDefault || ofUDP.droppedByDefault:
-		return Obstacle{Extent: Likely}, true
+		return traffic.Obstacle{Extent: traffic.Likely}, true
 	}
-	return Obstacle{Extent: Some}, ofTCP.dropped || ofUDP.dropped
+	return traffic.Obstacle{Extent: traffic.Some}, ofTCP.dropped || ofUDP.dropped
 }
 
 // fate follows the first packets of forwarded connections through FORWARD.
-func (t *xtTable) fate(traffic Traffic, p protocol) xtFate {
-	return xtWalk{Traffic: traffic, protocol: p, chains: map[*xtChain]xtFate{}}.through(t.forward())
+func (t *xtTable) fate(spec trafficSpec, p protocol) xtFate {
+	return xtWalk{trafficSpec: spec, protocol: p, chains: map[*xtChain]xtFate{}}.through(t.forward())
 }
 
 // describe names a rule of FORWARD or of a user-defined chain.
@@ -136,7 +138,7 @@ type xtFate struct {
 
 // An xtWalk follows the packets of some traffic through the chains of a table.
 type xtWalk struct {
-	Traffic
+	trafficSpec
 	protocol protocol
 	chains   map[*xtChain]xtFate // each chain is evaluated once
 }
@@ -223,7 +225,7 @@ func (w xtWalk) applies(e xtEntry) coverage {
 
 	// Routed traffic leaves by an unknown device other than the bridge, for an unknown address.
 	switch out := e.link(xtOut); {
-	case w.Kind == Bridged:
+	case w.Kind == traffic.Bridged:
 		result = min(result, coverageOf(out.matches(w.Bridge)), e.covers(xtOut, w.Subnet))
 	case out == named(w.Bridge), out == named(w.device()):
 		result = never

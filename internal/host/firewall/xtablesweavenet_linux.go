@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"github.com/overweave/overweave/fastdp/hostnet/traffic"
 )
 
 var errStillNeeded = errors.New("the rules of Weave Net stay in iptables-legacy, because its chain FORWARD would drop the containers' traffic without them")
@@ -42,11 +44,11 @@ func (w *WeaveNetRules) removeLegacy(table, bridge string) error {
 // containers' traffic because our rules are still missing.
 func (t *xtTable) endangers(bridge string, subnets []netip.Prefix) bool {
 	if !t.hasRulesFor(bridge) {
-		return t.deniesByDefault() || t.fate(Traffic{Kind: Bridged, Bridge: bridge}, tcp).dropped
+		return t.deniesByDefault() || t.fate(trafficSpec{Kind: traffic.Bridged, Bridge: bridge}, tcp).dropped
 	}
 
-	for _, traffic := range (Rules{Bridge: bridge, Exposed: subnets}).traffic() {
-		if traffic.Kind == Bridged && !traffic.IPv6 && slices.ContainsFunc(legacyObstacles(traffic, t), func(o Obstacle) bool { return o.cutsOff }) {
+	for _, spec := range (Rules{Bridge: bridge, Exposed: subnets}).traffic() {
+		if spec.Kind == traffic.Bridged && !spec.IPv6 && slices.ContainsFunc(legacyObstacles(spec, t), func(o traffic.Obstacle) bool { return o.CutsOff }) {
 			return true
 		}
 	}

@@ -8,9 +8,8 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/fastdp"
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/ipsec"
-	"github.com/overweave/overweave/internal/host/firewall"
-	"github.com/overweave/overweave/internal/host/tunnelguard"
 	"github.com/overweave/overweave/mesh"
 )
 
@@ -32,13 +31,12 @@ func checkESP(c *Config, first api.Report, settled func() observation) []Result 
 	if first.Encryption == nil {
 		return nil
 	}
-	table := firewall.Table(c.Bridge)
-	blocked := tunnelguard.Blocked(table)
+	blocked := hostnet.UnencryptedDrops(c.Bridge)
 	o := settled()
 	if o.Encryption == nil { // the daemon was restarted meanwhile
 		return nil
 	}
-	return judgeESP(c, first.Encryption, o, tunnelguard.Blocked(table) > blocked)
+	return judgeESP(c, first.Encryption, o, hostnet.UnencryptedDrops(c.Bridge) > blocked)
 }
 
 // judgeESP implements checkESP. bypassed is true if the firewall has had to drop unencrypted packets.

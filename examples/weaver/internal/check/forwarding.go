@@ -11,9 +11,9 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
+	"github.com/overweave/overweave/fastdp/hostnet/traffic"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/diagnose"
-	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/kernel/device"
 )
 
@@ -25,9 +25,9 @@ var plainName = regexp.MustCompile(`^\w[\w.-]*$`)
 func outdated(p problem.Problem) bool {
 	var setting string
 	switch diagnose.FirewallSubject(p) {
-	case firewall.SubjectForwarding4:
+	case traffic.SubjectForwarding4:
 		setting = "ipv4/ip_forward"
-	case firewall.SubjectForwarding6:
+	case traffic.SubjectForwarding6:
 		setting = "ipv6/conf/all/forwarding"
 	default:
 		return false
@@ -38,9 +38,9 @@ func outdated(p problem.Problem) bool {
 
 // reportsNoForwarding reports whether the daemon says that forwarding is disabled for an IP family.
 func reportsNoForwarding(r api.Report, ipv6 bool) bool {
-	subject := firewall.SubjectForwarding4
+	subject := traffic.SubjectForwarding4
 	if ipv6 {
-		subject = firewall.SubjectForwarding6
+		subject = traffic.SubjectForwarding6
 	}
 
 	return slices.ContainsFunc(problems.Of(r), func(p problem.Problem) bool { return diagnose.FirewallSubject(p) == subject })
@@ -50,8 +50,8 @@ func reportsNoForwarding(r api.Report, ipv6 bool) bool {
 //
 // Enabling IPv6 forwarding makes the kernel ignore router advertisements, which would take the default
 // route away from most hosts. The command therefore first sets accept_ra=2 where that matters.
-func firewallFix(subject firewall.Subject, text string) string {
-	if subject != firewall.SubjectForwarding6 {
+func firewallFix(subject traffic.Subject, text string) string {
+	if subject != traffic.SubjectForwarding6 {
 		return commandsIn(text)
 	}
 	routes, err := netlink.RouteListFiltered(netlink.FAMILY_V6, &netlink.Route{Protocol: unix.RTPROT_RA}, netlink.RT_FILTER_PROTOCOL)

@@ -16,8 +16,8 @@ import (
 
 	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/examples/weaver/internal/listeners"
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
-	"github.com/overweave/overweave/internal/host/dnshold"
 	"github.com/overweave/overweave/internal/kernel/device"
 )
 
@@ -63,7 +63,7 @@ func checkPorts(_ context.Context, c *Config) (list []Result) {
 		dns = ""
 	}
 	if resolver == eachAddress || resolver == overlayip.ResolverOnBridges || resolver == overlayip.ResolverWildcard {
-		shares := resolver != overlayip.ResolverWildcard && dnshold.CheckSharing() == nil
+		shares := resolver != overlayip.ResolverWildcard && hostnet.CheckDNSSharing() == nil
 		resolver = eachAddress
 		if shares || canBindNewAddress() {
 			resolver = "" // the daemon leaves the addresses that are in use to their servers

@@ -12,7 +12,8 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/probe"
-	"github.com/overweave/overweave/internal/host/firewall"
+	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/fastdp/hostnet/traffic"
 	"github.com/overweave/overweave/mesh"
 )
 
@@ -20,8 +21,8 @@ import (
 // sent, so it only warns.
 func checkFirewall(_ context.Context, c *Config) []Result {
 	list := slices.Concat(
-		suspect(firewall.Traffic{Kind: firewall.Bridged, Bridge: c.Bridge}),
-		suspect(firewall.Traffic{Kind: firewall.FromPeers, Bridge: c.Bridge, IPv6: c.Host.Is6(), Port: c.Port, ESP: c.Protection != nil && c.Protection.Password}))
+		suspect(traffic.Spec{Kind: traffic.Bridged, Bridge: c.Bridge}),
+		suspect(traffic.Spec{Kind: traffic.FromPeers, Bridge: c.Bridge, IPv6: c.Host.Is6(), Port: c.Port, ESP: c.Protection != nil && c.Protection.Password}))
 	if len(list) == 0 {
 		return []Result{{Check: "firewall", State: OK, Text: "no rule is known to block the overlay; check again while the daemon runs to send test packets"}}
 	}
@@ -40,7 +41,7 @@ func checkTraffic(ctx context.Context, c *Config, r api.Report) (list []Result) 
 	}
 	list = judgeTests(c, r, tests)
 	for _, subnet := range r.Bridge.Firewall.Exposed {
-		routed := firewall.Traffic{Kind: firewall.Routed, Bridge: c.Bridge, IPv6: subnet.Addr().Is6(), Subnet: subnet.Masked()}
+		routed := traffic.Spec{Kind: traffic.Routed, Bridge: c.Bridge, IPv6: subnet.Addr().Is6(), Subnet: subnet.Masked()}
 		if !slices.ContainsFunc(tests, func(t probe.Result) bool { return t.Traffic == routed }) {
 			list = append(list, suspect(routed)...)
 		}
@@ -57,14 +58,14 @@ func checkTraffic(ctx context.Context, c *Config, r api.Report) (list []Result) 
 func suspectNetworks(c *Config, r api.Report, tests []probe.Result) (list []Result) {
 	covered := map[bool]bool{} // the key is true for IPv6
 	for _, t := range tests {
-		if t.Network != "" && t.Traffic.Kind == firewall.Routed {
+		if t.Network != "" && t.Traffic.Kind == traffic.Routed {
 			covered[t.Traffic.IPv6] = true
 		}
 	}
 
 	for _, host := range probe.Exposures(r) {
 		for _, addr := range host.Addresses {
-			t := firewall.Traffic{Kind: firewall.Routed, Bridge: c.Bridge, Interface: host.Interface, IPv6: addr.Addr().Is6(), Subnet: addr.Masked()}
+			t := traffic.Spec{Kind: traffic.Routed, Bridge: c.Bridge, Interface: host.Interface, IPv6: addr.Addr().Is6(), Subnet: addr.Masked()}
 			if !covered[t.IPv6] {
 				covered[t.IPv6] = true
 				list = append(list, suspect(t)...)
@@ -77,9 +78,9 @@ func suspectNetworks(c *Config, r api.Report, tests []probe.Result) (list []Resu
 // suspectIPv6 warns about firewalls that seem to drop IPv6, and only IPv6, between containers. It is for
 // hosts that allocate no IPv6 addresses: containers still have link-local addresses, and may add others.
 func suspectIPv6(bridge string) []Result {
-	both, _ := firewall.Obstacles(firewall.Traffic{Kind: firewall.Bridged, Bridge: bridge}) // checkPeerPorts reports unreadable rules
-	list := slices.DeleteFunc(suspect(firewall.Traffic{Kind: firewall.Bridged, Bridge: bridge, IPv6: true}), func(r Result) bool {
-		return r.Fix == "" || slices.ContainsFunc(both, func(o firewall.Obstacle) bool { return o.Fix == r.Fix })
+	both, _ := hostnet.Obstacles(traffic.Spec{Kind: traffic.Bridged, Bridge: bridge}) // checkPeerPorts reports unreadable rules
+	list := slices.DeleteFunc(suspect(traffic.Spec{Kind: traffic.Bridged, Bridge: bridge, IPv6: true}), func(r Result) bool {
+		return r.Fix == "" || slices.ContainsFunc(both, func(o traffic.Obstacle) bool { return o.Fix == r.Fix })
 	})
 	for i := range list {
 		list[i].Text += " that use IPv6"
@@ -90,7 +91,7 @@ func suspectIPv6(bridge string) []Result {
 // checkOverrides names the administrator's denials that the daemon's rules keep from taking effect.
 func checkOverrides(_ context.Context, c *Config, r api.Report) (list []Result) {
 	for _, overlay := range c.ranges() {
-		chains, _ := firewall.Overridden(c.Bridge, overlay, len(r.Bridge.Firewall.Exposed) > 0) // checkPeerPorts reports unreadable rules
+		chains, _ := hostnet.OverriddenChains(c.Bridge, overlay, len(r.Bridge.Firewall.Exposed) > 0) // checkPeerPorts reports unreadable rules
 		for _, chain := range chains {
 			list = append(list, Result{Check: "firewall", State: Warning, Text: fmt.Sprintf(
 				"the daemon's ACCEPT rules override a denial for %s in the chain %s; use a network policy, or deny the traffic in an nftables table of your own", overlay, chain)})
@@ -116,7 +117,7 @@ func judgeTests(c *Config, r api.Report, tests []probe.Result) (list []Result) {
 
 	// One command serves all named networks, so it is printed once for each kind of traffic.
 	type remedy struct {
-		kind firewall.TrafficKind
+		kind traffic.Kind
 		fix  string
 	}
 	printed := map[remedy]bool{}
@@ -129,7 +130,7 @@ func judgeTests(c *Config, r api.Report, tests []probe.Result) (list []Result) {
 		}
 
 		lostOnBridge := t.Outcome == probe.Lost && blocked[scope{t.Network, t.Traffic.IPv6}]
-		if t.Traffic.Kind == firewall.Bridged && t.Outcome == probe.Lost {
+		if t.Traffic.Kind == traffic.Bridged && t.Outcome == probe.Lost {
 			repeatsDefault := t.Network != "" && blocked[scope{"", t.Traffic.IPv6}]
 			if repeatsDefault || (lostOnBridge && t.Target != "") {
 				continue
@@ -137,7 +138,7 @@ func judgeTests(c *Config, r api.Report, tests []probe.Result) (list []Result) {
 		}
 
 		for _, found := range judgeTest(c, r, t) {
-			if t.Network != "" && t.Traffic.Kind != firewall.Bridged {
+			if t.Network != "" && t.Traffic.Kind != traffic.Bridged {
 				// In a named network, packets cross the bridge on their way to the host. If the bridge
 				// loses them, only a further rule is worth a finding.
 				key := remedy{t.Traffic.Kind, found.Fix}
@@ -157,13 +158,13 @@ func judgeTest(c *Config, r api.Report, t probe.Result) []Result {
 	version := map[bool]string{false: "IPv4", true: "IPv6"}[t.Traffic.IPv6]
 	what := fmt.Sprintf("%s packets to a container on %s", version, cmp.Or(t.Target, "this host"))
 	switch {
-	case t.Traffic.Kind == firewall.ToDNS && t.Network != "":
+	case t.Traffic.Kind == traffic.ToDNS && t.Network != "":
 		what = "DNS queries from a container to " + t.Target
-	case t.Traffic.Kind == firewall.ToDNS:
+	case t.Traffic.Kind == traffic.ToDNS:
 		what = fmt.Sprintf("DNS queries from a container on %s to %s", t.Traffic.Bridge, t.Target)
-	case t.Traffic.Kind == firewall.Routed && t.Network != "":
+	case t.Traffic.Kind == traffic.Routed && t.Network != "":
 		what = fmt.Sprintf("connections via this host to %s from a container", t.Target)
-	case t.Traffic.Kind == firewall.Routed:
+	case t.Traffic.Kind == traffic.Routed:
 		what = "connections from a container via this host to " + t.Target
 	}
 	if t.Service != "" {
@@ -183,7 +184,7 @@ func judgeTest(c *Config, r api.Report, t probe.Result) []Result {
 		result.Text = what + " cannot be translated: " + t.Reason
 	case t.Service != "": // unlike a probe, a backend may drop packets for unknown ports
 		result.State, result.Text = Warning, what+" get no response; a backend is unreachable, or has a firewall of its own"
-	case t.Outcome == probe.Passed && t.Traffic.Kind == firewall.Bridged:
+	case t.Outcome == probe.Passed && t.Traffic.Kind == traffic.Bridged:
 		result.State, result.Text = OK, fmt.Sprintf("%s arrive, up to %d bytes", what, r.Bridge.MTU)
 	case t.Outcome == probe.Passed:
 		result.State, result.Text = OK, what+" succeed"
@@ -195,12 +196,12 @@ func judgeTest(c *Config, r api.Report, t probe.Result) []Result {
 		result.Text += fmt.Sprintf(" at full size: the MTU is %d here and %d there; launch all hosts with the same --mtu", r.Bridge.MTU, t.PeerMTU)
 	case t.Outcome == probe.LargeLost:
 		result.Text += fmt.Sprintf(" at the MTU of %d bytes, but small packets arrive; launch all hosts with a lower --mtu", r.Bridge.MTU)
-	case t.Traffic.Kind == firewall.Bridged && t.Target != "":
+	case t.Traffic.Kind == traffic.Bridged && t.Target != "":
 		if result.Text += "; run this check there too"; t.StandIn {
 			result.State = Warning
 			result.Text += " (the test used addresses in 198.18.0.0/15, because the hosts have no free addresses in a common subnet)"
 		}
-	case t.Traffic.Kind == firewall.Routed:
+	case t.Traffic.Kind == traffic.Routed:
 		return judgeRoute(r, t, result)
 	default:
 		if found := explain(t.Traffic, result); len(found) > 0 {
@@ -234,7 +235,7 @@ func judgeRoute(r api.Report, t probe.Result, result Result) []Result {
 // dials all its peers works without them, so the verdict is left to checkLinks.
 func checkPeerPorts(c *Config, o observation) []Result {
 	r := o.Report
-	t := firewall.Traffic{Kind: firewall.FromPeers, Bridge: c.Bridge, Port: c.Port, ESP: r.Encryption != nil}
+	t := traffic.Spec{Kind: traffic.FromPeers, Bridge: c.Bridge, Port: c.Port, ESP: r.Encryption != nil}
 	t.IPv6 = r.Router.Listen.Addr().Is6() && r.Router.Listen.Addr() != netip.IPv6Unspecified()
 	var list []Result
 	for _, conn := range r.Router.Connections {
@@ -257,14 +258,14 @@ func degraded(conn mesh.ConnStatus) bool {
 }
 
 // explain returns a copy of a finding for each part of the firewall that can have caused it.
-func explain(t firewall.Traffic, finding Result) (list []Result) {
-	obstacles, err := firewall.Obstacles(t)
+func explain(t traffic.Spec, finding Result) (list []Result) {
+	obstacles, err := hostnet.Obstacles(t)
 	if err != nil {
-		obstacles = []firewall.Obstacle{{Cause: "cannot read the firewall rules: " + err.Error()}}
+		obstacles = []traffic.Obstacle{{Cause: "cannot read the firewall rules: " + err.Error()}}
 	}
 	for _, o := range obstacles {
 		r := Result{Check: "firewall", State: finding.State, Text: finding.Text + ": " + o.Cause, Fix: o.Fix}
-		if o.Deliberate && t.Kind == firewall.Routed { // a host need not route everything for its containers
+		if o.Deliberate && t.Kind == traffic.Routed { // a host need not route everything for its containers
 			r.State = Warning
 		}
 		list = append(list, r)
@@ -273,19 +274,19 @@ func explain(t firewall.Traffic, finding Result) (list []Result) {
 }
 
 // suspect warns about rules that drop traffic which could not be tested.
-func suspect(t firewall.Traffic) (list []Result) {
-	obstacles, err := firewall.Obstacles(t)
+func suspect(t traffic.Spec) (list []Result) {
+	obstacles, err := hostnet.Obstacles(t)
 	if err != nil {
 		return []Result{{Check: "firewall", State: Warning, Text: "cannot read the rules: " + strings.ReplaceAll(err.Error(), "\n", "; ")}}
 	}
 	for _, o := range obstacles {
 		switch {
-		case o.Deliberate && t.Kind == firewall.FromPeers:
+		case o.Deliberate && t.Kind == traffic.FromPeers:
 			list = append(list, note("firewall", o.Cause+"; review that rule if other hosts cannot connect to this host"))
-		case o.Extent == firewall.All:
+		case o.Extent == traffic.All:
 			list = append(list, Result{Check: "firewall", State: Warning, Text: o.Cause, Fix: o.Fix})
-		case o.Extent == firewall.Likely:
-			list = append(list, Result{Check: "firewall", State: Warning, Text: firewall.Suspected + o.Cause, Fix: o.Fix})
+		case o.Extent == traffic.Likely:
+			list = append(list, Result{Check: "firewall", State: Warning, Text: traffic.Suspected + o.Cause, Fix: o.Fix})
 		}
 	}
 	return list

@@ -2,7 +2,7 @@ package clusterstate
 
 import (
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
-	"github.com/overweave/overweave/internal/host/wiring"
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/internal/solo"
 	"github.com/overweave/overweave/ipam"
@@ -56,16 +56,6 @@ func bridgePeer(bridge string) peer.Name {
 // HasPods reports whether a pod is attached to the bridge. It also reports true if the host's devices
 // cannot be listed, because a wrong false would disconnect the pods.
 func HasPods(bridge string) bool {
-	links, err := wiring.ReadLinks()
-	if err != nil || len(links.Containers(bridge)) > 0 {
-		return true
-	}
-
-	// Weave Net does not mark its ports.
-	for _, port := range links.Ports(bridge) {
-		if port.Kind == "veth" && port.PeerNetNS >= 0 {
-			return true
-		}
-	}
-	return false
+	attached, err := hostnet.HasWorkloads(bridge)
+	return attached || err != nil
 }

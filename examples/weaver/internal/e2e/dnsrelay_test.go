@@ -16,7 +16,6 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/internal/host/dnshold"
 	"github.com/overweave/overweave/internal/kernel/nft"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
@@ -137,7 +136,10 @@ func TestDNSFallback(t *testing.T) {
 	t.Log("queries fail when the daemon has been down for longer than the lease of the relays")
 	require.NoError(t, daemon.Process.Kill())
 	<-h.ended
-	require.NoError(t, h.Do(func() error { return dnshold.Remove("weave") })) // as if a minute had passed
+	require.NoError(t, h.Do(func() error { // as if a minute had passed
+		_, err := nft.NewTable(nftables.TableFamilyINet, "overweave-hold-weave", 0).Remove()
+		return err
+	}))
 	for _, ns := range []*lab.Namespace{c, plain, exit} {
 		endRelayLease(t, ns)
 	}

@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"fmt"
 	"net"
 	"net/netip"
 	"os"
@@ -15,8 +14,8 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/daemontest"
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/host/dnshold"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
@@ -30,7 +29,7 @@ var (
 // newSharingHost returns a host without a resolver of its own, which has a LAN address and Docker's bridge.
 func newSharingHost(t *testing.T) *host {
 	h := newDNSHost(t)
-	if err := h.Do(dnshold.CheckSharing); err != nil {
+	if err := h.Do(hostnet.CheckDNSSharing); err != nil {
 		labtest.Unavailable(t, err)
 	}
 	h.setResolvConf("")
@@ -208,7 +207,7 @@ func TestDNSReportsSilentServer(t *testing.T) {
 func TestDNSWithoutSharing(t *testing.T) {
 	t.Parallel()
 	h := newSharingHost(t)
-	other, err := h.ListenPacket("udp4", fmt.Sprint(":", dnshold.SocketPort))
+	other, err := h.ListenPacket("udp4", ":253")
 	require.NoError(t, err)
 	defer other.Close()
 

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/vishvananda/netlink"
 
-	"github.com/overweave/overweave/internal/host/tunnelguard"
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/kernel/nft/nfttest"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
@@ -97,7 +97,7 @@ func (g guardTest) outrankPolicies() {
 		used, err := netlink.XfrmStateGet(vpn)
 		require.NoError(g.t, err)
 		require.Zero(g.t, used.Statistics.Packets)
-		require.Positive(g.t, tunnelguard.Blocked("overweave-weave"))
+		require.Positive(g.t, hostnet.UnencryptedDrops(hostnet.DefaultBridge))
 		return netlink.XfrmPolicyDel(policy)
 	}))
 	g.stream.GoOn()

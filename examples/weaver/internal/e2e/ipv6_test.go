@@ -18,7 +18,6 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/status"
-	hostfirewall "github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
@@ -301,7 +300,9 @@ func TestIPv6Gateway(t *testing.T) {
 		return response != nil && response.Rcode == dns.RcodeNameError
 	})
 
-	require.Contains(t, status.Problems(h.report()), hostfirewall.ForwardingDisabled6)
+	const noForwarding = "the host does not forward IPv6 packets, so containers and other networks cannot reach each other: " +
+		"`sysctl -w net.ipv6.conf.all.forwarding=1` enables forwarding (an uplink that relies on router advertisements then needs accept_ra=2)"
+	require.Contains(t, status.Problems(h.report()), noForwarding)
 	h.sysctl("ipv6/conf/all/forwarding", "1")
 	requireTransfer(t, pod, server.Namespace, far.Addr())
 	requireCaller(t, uplink.Addr(), pod, server.Namespace, far.Addr())

@@ -16,7 +16,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/internal/host/dhcp"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
@@ -64,9 +63,10 @@ func TestStockGuest(t *testing.T) {
 	requireTransfer(t, guest, dbGuest, db.Addresses[0].Addr())
 
 	t.Log("the next daemon answers a missed renewal, which the guest would not repeat for minutes")
+	const serverAddr, serverMAC = "169.254.0.67", "fe:ff:a9:fe:00:43" // the same in every run
 	// Without a neighbour entry, the request would wait for ARP, and so reach the next daemon.
 	require.NoError(t, guest.Command(t.Context(), labtest.RequireTool(t, "ip", "iproute2"),
-		"neighbour", "replace", dhcp.ServerAddr().String(), "lladdr", dhcp.ServerMAC().String(), "dev", "eth0").Run())
+		"neighbour", "replace", serverAddr, "lladdr", serverMAC, "dev", "eth0").Run())
 	vm.must("networkctl renew eth0")
 	const renewal = "REQUEST (renewing)"
 	vm.awaitText("cat /run/log", renewal)

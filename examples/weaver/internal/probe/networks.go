@@ -11,8 +11,8 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/fastdp/balancer"
+	"github.com/overweave/overweave/fastdp/hostnet/traffic"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
-	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/kernel/prereq"
 	"github.com/overweave/overweave/internal/packet/netmac"
 	"github.com/overweave/overweave/ipam/network"
@@ -95,7 +95,7 @@ func (r run) testNetwork(ctx context.Context, n network.Network, host Exposure, 
 	r.network, r.host = n, host
 	p, e, err := r.openProbe(ctx, r.probeConfig(), n, r.patience)
 	if err != nil {
-		r.add(Result{Traffic: firewall.Traffic{Kind: firewall.Bridged}, Outcome: verdict(ctx, Skipped), Reason: err.Error()})
+		r.add(Result{Traffic: traffic.Spec{Kind: traffic.Bridged}, Outcome: verdict(ctx, Skipped), Reason: err.Error()})
 		return
 	}
 	defer r.closeProbe(e.ID)
@@ -123,7 +123,7 @@ func (r *run) testServices(ctx context.Context) {
 	for _, s := range services {
 		wg.Go(func() {
 			result := Result{Service: s.Name, Target: s.Addrs[0].String(), Outcome: Lost}
-			result.Traffic = firewall.Traffic{Kind: firewall.Bridged, Bridge: r.report.Bridge.Name, IPv6: s.Addrs[0].Is6(), Subnet: s.Subnet}
+			result.Traffic = traffic.Spec{Kind: traffic.Bridged, Bridge: r.report.Bridge.Name, IPv6: s.Addrs[0].Is6(), Subnet: s.Subnet}
 			if err != nil {
 				result.Reason = err.Error()
 			} else {

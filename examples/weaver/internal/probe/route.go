@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/examples/weaver/internal/stall"
-	"github.com/overweave/overweave/internal/host/firewall"
+	"github.com/overweave/overweave/fastdp/hostnet/traffic"
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/mesh"
 )
@@ -50,7 +50,7 @@ func (r *run) testRoute(ctx context.Context, conn mesh.ConnStatus) {
 	ctx, cancel := stall.WithTimeout(ctx, testTime, nil)
 	defer cancel()
 	result := Result{Target: to.String()}
-	result.Traffic = firewall.Traffic{Kind: firewall.Routed, Bridge: r.report.Bridge.Name, IPv6: to.Addr().Is6(), Subnet: subnets[i].Masked()}
+	result.Traffic = traffic.Spec{Kind: traffic.Routed, Bridge: r.report.Bridge.Name, IPv6: to.Addr().Is6(), Subnet: subnets[i].Masked()}
 	if routed, err := r.probe.Dial(ctx, "tcp", to); err == nil {
 		_ = routed.Close()
 		result.Outcome = Passed

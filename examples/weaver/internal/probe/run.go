@@ -19,7 +19,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/daemonrpc"
 	"github.com/overweave/overweave/examples/weaver/internal/stall"
 	"github.com/overweave/overweave/fastdp/hostnet"
-	"github.com/overweave/overweave/internal/host/firewall"
+	"github.com/overweave/overweave/fastdp/hostnet/traffic"
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
@@ -53,13 +53,13 @@ const (
 
 // Result is the result of one test.
 type Result struct {
-	Traffic firewall.Traffic `json:"traffic"`
-	Target  string           `json:"target,omitempty"` // a host's name or an address; empty for this host's bridge
-	Outcome Outcome          `json:"outcome"`
-	Reason  string           `json:"reason,omitempty"`  // why the test was skipped
-	PeerMTU int              `json:"peerMTU,omitempty"` // of the target's containers, if known
-	Network string           `json:"network,omitempty"` // the name of a named network; empty for the default network
-	Service string           `json:"service,omitempty"` // the service's name if Target is a virtual address
+	Traffic traffic.Spec `json:"traffic"`
+	Target  string       `json:"target,omitempty"` // a host's name or an address; empty for this host's bridge
+	Outcome Outcome      `json:"outcome"`
+	Reason  string       `json:"reason,omitempty"`  // why the test was skipped
+	PeerMTU int          `json:"peerMTU,omitempty"` // of the target's containers, if known
+	Network string       `json:"network,omitempty"` // the name of a named network; empty for the default network
+	Service string       `json:"service,omitempty"` // the service's name if Target is a virtual address
 	// Late is set if the test was skipped because the time ran out before it had a verdict.
 	Late bool `json:"late,omitempty"`
 	// Restricted is set if packets to a service were lost, and a backend has access rules for inbound connections.
@@ -178,7 +178,7 @@ func (r *run) choosePeers() []mesh.ConnStatus {
 
 // testPeer exchanges packets with a probe on a neighbour, or with a second probe on this host.
 func (r *run) testPeer(ctx context.Context, conn mesh.ConnStatus) {
-	result := Result{Traffic: firewall.Traffic{Kind: firewall.Bridged, Bridge: r.report.Bridge.Name}}
+	result := Result{Traffic: traffic.Spec{Kind: traffic.Bridged, Bridge: r.report.Bridge.Name}}
 	if conn.Name != r.report.Router.Name {
 		result.Target = cmp.Or(conn.Nickname, conn.Name.String())
 	}
@@ -343,7 +343,7 @@ func (r *run) testDNS(ctx context.Context, p *hostnet.Probe, bridge string, host
 		return QueryDNS(ctx, conn, new(dns.Msg).SetQuestion(r.report.DNS.Domain, dns.TypeSOA)) == nil
 	}
 	result := Result{Target: server.String(), Outcome: Passed}
-	result.Traffic = firewall.Traffic{Kind: firewall.ToDNS, Bridge: bridge, IPv6: host.Addr().Is6(), Subnet: host.Masked(), Port: server.Port()}
+	result.Traffic = traffic.Spec{Kind: traffic.ToDNS, Bridge: bridge, IPv6: host.Addr().Is6(), Subnet: host.Masked(), Port: server.Port()}
 	if !answers("udp") || !answers("tcp") {
 		result.Outcome = verdict(ctx, Lost)
 	}
@@ -384,7 +384,7 @@ func (r *run) testDockerDNS(ctx context.Context) {
 	}
 	p, e, err := r.openProbe(ctx, hostnet.ProbeConfig{Bridge: bridge, Addresses: []netip.Prefix{netip.PrefixFrom(addr, host.Bits())}}, network.Network{}, 0)
 	if err != nil {
-		r.add(Result{Traffic: firewall.Traffic{Kind: firewall.ToDNS}, Target: bridge, Outcome: verdict(ctx, Skipped), Reason: err.Error()})
+		r.add(Result{Traffic: traffic.Spec{Kind: traffic.ToDNS}, Target: bridge, Outcome: verdict(ctx, Skipped), Reason: err.Error()})
 		return
 	}
 	defer r.closeProbe(e.ID)

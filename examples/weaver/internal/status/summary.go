@@ -11,9 +11,9 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/match"
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
+	"github.com/overweave/overweave/fastdp/hostnet/traffic"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/diagnose"
-	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/mesh"
 )
 
@@ -122,7 +122,7 @@ func attachedSummary(r api.Report) string {
 // blamesRules reports whether a problem says that the rules of another program may drop traffic.
 func blamesRules(p problem.Problem) bool {
 	subject := diagnose.FirewallSubject(p)
-	return subject.DropsTraffic() || subject == firewall.SubjectUndecided
+	return subject.DropsTraffic() || subject == traffic.SubjectUndecided
 }
 
 func firewallSummary(r api.Report) (text string) {

@@ -11,7 +11,6 @@ import (
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
-	"github.com/overweave/overweave/internal/host/wiring"
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
@@ -53,13 +52,11 @@ func downgrade(c core.Config, st nodeext.State, file string) (d Downgraded, err 
 		d.Range = w.Range.String()
 	}
 
-	mode, err := wiring.PrepareDatapaths(c.Bridge)
-	if err != nil {
+	d.Mode, err = hostnet.PrepareForWeaveNet(c.Bridge)
+	if d.Mode == "" { // the devices are still ours
 		return d, err
 	}
-	d.Mode = hostnet.Mode(mode)
-
-	return d, errors.Join(wiring.PrepareBridge(c.Bridge, mode), wiring.RemoveRules(c.Bridge), st.ForgetDevices())
+	return d, errors.Join(err, st.ForgetDevices())
 }
 
 // exportWeaveNet converts the allocator's file to the data file of Weave Net, and then removes it. If this daemon is started
