@@ -71,7 +71,9 @@ func newRun(entries []Entry) []Entry {
 // Encode implements [gossip.Data].
 func (d *delta) Encode() [][]byte { return d.encoded() }
 
-// CanWait implements optional.DeferrableData.
+var _ gossip.DeferrableData = (*delta)(nil)
+
+// CanWait implements [gossip.DeferrableData].
 func (d *delta) CanWait() bool { return d.canWait }
 
 // Merge implements [gossip.Data].

@@ -5,7 +5,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -61,7 +60,7 @@ func TestWhichUpdatesCanWait(t *testing.T) {
 			forward, err := receive(newDelta(vectorClock, test.update).Encode()[0])
 			require.NoError(t, err)
 			require.NotNil(t, forward, what)
-			require.Equal(t, test.canWait, optional.CanWait(forward), what)
+			require.Equal(t, test.canWait, gossip.CanWait(forward), what)
 		}
 	}
 }
@@ -74,10 +73,10 @@ func TestMergedUpdatesCanWaitOnlyIfBothCan(t *testing.T) {
 
 	sent := bus.take()
 	first, second, removal := sent[0], sent[1], sent[2]
-	require.True(t, optional.CanWait(first.Merge(second)))
-	require.False(t, optional.CanWait(second.Merge(removal)))
-	require.False(t, optional.CanWait(removal.Merge(second)))
-	require.False(t, optional.CanWait(first.Merge(table.state)))
+	require.True(t, gossip.CanWait(first.Merge(second)))
+	require.False(t, gossip.CanWait(second.Merge(removal)))
+	require.False(t, gossip.CanWait(removal.Merge(second)))
+	require.False(t, gossip.CanWait(first.Merge(table.state)))
 
 	table.expire(vectorClock + 2*ownTombstoneAge)
 	require.Empty(t, table.recs.tombstones)

@@ -11,8 +11,6 @@ import (
 
 	"github.com/overweave/overweave/internal/base/dnsstale"
 	"github.com/overweave/overweave/internal/base/lifecycle"
-	"github.com/overweave/overweave/internal/link/optional"
-	"github.com/overweave/overweave/internal/solo"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/presence"
@@ -162,7 +160,7 @@ func New(c Config) (*Table, error) {
 	// not replace them, because the next run may have a bus again.
 	alone := c.Bus == nil
 	if alone {
-		c.Bus = solo.Bus(soloName)
+		c.Bus = gossip.SoloBus(soloName)
 		c.Memory.File = ""
 	}
 
@@ -192,7 +190,7 @@ func New(c Config) (*Table, error) {
 	t.state.sender = sender
 	if c.IPv6 {
 		if t.state6.sender, err = c.Bus.Join(channel6, receiver6{t}); err != nil {
-			_ = optional.LeaveChannel(sender) // so that the caller can try again
+			_ = gossip.LeaveChannel(sender) // so that the caller can try again
 			return nil, fmt.Errorf("dns: %w", err)
 		}
 	}
@@ -223,9 +221,9 @@ func (t *Table) Run(ctx context.Context) error {
 func (t *Table) Close() error {
 	t.stopper.Stop()
 
-	err := optional.DrainAndLeave(t.state.sender)
+	err := gossip.DrainAndLeave(t.state.sender)
 	if t.cfg.IPv6 {
-		err = cmp.Or(err, optional.DrainAndLeave(t.state6.sender))
+		err = cmp.Or(err, gossip.DrainAndLeave(t.state6.sender))
 	}
 	if err != nil {
 		return fmt.Errorf("dns: leave channel: %w", err)

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/ipam/internal/block"
 	"github.com/overweave/overweave/ipam/internal/space"
@@ -84,10 +83,9 @@ func NewBlockAllocator(c BlockConfig) (*BlockAllocator, error) {
 		return nil, fmt.Errorf("ipam: %w", err)
 	}
 	a := &BlockAllocator{cfg: c, self: c.Bus.Self().Name}
-	if a.notices, err = gossip.NewMap(gossip.MapConfig{Bus: c.Bus, Channel: blockChannel}); err != nil {
+	if a.notices, err = gossip.NewMap(gossip.MapConfig{Bus: c.Bus, Channel: blockChannel, CanWait: isRangeNotice}); err != nil {
 		return nil, fmt.Errorf("ipam: %w", err)
 	}
-	optional.SetRoutine(a.notices, isRangeNotice)
 	if err := a.load(); err != nil {
 		_ = a.Close() // so that the caller can try again
 		return nil, err

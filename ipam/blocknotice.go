@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/ipam/internal/block"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
@@ -77,7 +76,7 @@ func (a *BlockAllocator) notify(n block.Notice, on bool) {
 
 // isRangeNotice selects the notice that each peer publishes when it starts. The notice of a single address is
 // urgent, because it keeps other peers from choosing that address.
-func isRangeNotice(c optional.Change) bool {
+func isRangeNotice(c gossip.MapWrite) bool {
 	n, ok := block.ParseNotice(c.Key)
 	return ok && !n.Prefix.IsSingleIP()
 }

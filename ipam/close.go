@@ -3,7 +3,7 @@ package ipam
 import (
 	"fmt"
 
-	"github.com/overweave/overweave/internal/link/optional"
+	"github.com/overweave/overweave/mesh/gossip"
 )
 
 // Close stops the allocator and leaves its channel, so that a new Allocator can use the channel. It waits
@@ -19,7 +19,7 @@ func (a *Allocator) Close() error {
 	a.stopper.Stop()
 	a.ending.Do(a.end) // Run may not have been called
 
-	if err := optional.DrainAndLeave(a.sender); err != nil {
+	if err := gossip.DrainAndLeave(a.sender); err != nil {
 		return fmt.Errorf("ipam: leave channel: %w", err)
 	}
 	return nil

@@ -9,7 +9,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
@@ -234,7 +233,7 @@ func TestWhichBroadcastsCanWait(t *testing.T) {
 				list := sent[i].take()
 				require.NotEmpty(t, list, what)
 				for _, data := range list {
-					require.Equal(t, canWait, optional.CanWait(data), "%s on host %d", what, i+1)
+					require.Equal(t, canWait, gossip.CanWait(data), "%s on host %d", what, i+1)
 				}
 				example = list[0]
 			}
@@ -249,10 +248,10 @@ func TestWhichBroadcastsCanWait(t *testing.T) {
 		require.NoError(t, first.Claim(w.within(time.Minute), "job", netip.MustParsePrefix("10.47.255.10/12")))
 		routine := check("a grant", true)
 
-		require.True(t, optional.CanWait(routine.Merge(routine)))
-		require.False(t, optional.CanWait(routine.Merge(urgent)))
-		require.False(t, optional.CanWait(urgent.Merge(routine)))
-		require.False(t, optional.CanWait(routine.Merge(first.Receiver().State())))
+		require.True(t, gossip.CanWait(routine.Merge(routine)))
+		require.False(t, gossip.CanWait(routine.Merge(urgent)))
+		require.False(t, gossip.CanWait(urgent.Merge(routine)))
+		require.False(t, gossip.CanWait(routine.Merge(first.Receiver().State())))
 
 		// A patch is examined only if the bus asks, which it never does in a cluster without leaves.
 		patch := routine.Encode()[0]
@@ -262,7 +261,7 @@ func TestWhichBroadcastsCanWait(t *testing.T) {
 			return data
 		}
 		unasked := testing.AllocsPerRun(100, func() { receive() })
-		require.Less(t, unasked, testing.AllocsPerRun(100, func() { optional.CanWait(receive()) }))
+		require.Less(t, unasked, testing.AllocsPerRun(100, func() { gossip.CanWait(receive()) }))
 
 		subnet := netip.MustParsePrefix("10.32.5.0/24")
 		for _, n := range w.sorted() {

@@ -4,19 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-)
 
-// A peerWaiter is a bus that can say which hosts it has failed to reach, as mesh.Router does.
-type peerWaiter interface {
-	// WaitPeers returns nil if n other peers are reachable. If ctx is done, it does not block.
-	WaitPeers(ctx context.Context, n int) error
-}
+	"github.com/overweave/overweave/mesh/gossip"
+)
 
 // missingPeers returns the error of ctx, which must be done. If the allocator needs peers that the bus
 // cannot reach, the error also names their addresses and says why the connections have failed. The
 // caller must not hold a.mu, because the bus may be delivering a message to the allocator.
 func (a *Allocator) missingPeers(ctx context.Context) error {
-	bus, ok := a.bus.(peerWaiter)
+	bus, ok := a.bus.(gossip.ConnectingBus)
 	if !ok {
 		return ctx.Err()
 	}

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/overweave/overweave/internal/solo"
 	"github.com/overweave/overweave/ipam/internal/ring"
 	"github.com/overweave/overweave/ipam/internal/wire"
+	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -31,7 +31,7 @@ func (c *Config) useSoloBus(s *stored) error {
 		return fmt.Errorf("ipam: the store belongs to peer %v of a cluster; set Config.Bus, or use another store", s.Peer)
 	}
 
-	c.Bus = solo.Bus(cmp.Or(s.Peer, peer.Random()))
+	c.Bus = gossip.SoloBus(cmp.Or(s.Peer, peer.Random()))
 	c.Targets = func() int { return 0 }
 	s.Unnamed = true
 	return nil

@@ -47,7 +47,9 @@ func (u update) Encode() [][]byte {
 	return append([][]byte{u.a.encoded()}, u.patches...) // our snapshot may lack the patches that we relay
 }
 
-// CanWait implements optional.DeferrableData.
+var _ gossip.DeferrableData = update{}
+
+// CanWait implements [gossip.DeferrableData].
 func (u update) CanWait() bool { return u.canWait != nil && u.canWait() }
 
 // Merge implements [gossip.Data].

@@ -29,6 +29,8 @@ type restartBus struct {
 	stopping *sync.Map
 }
 
+var _ gossip.RestartBus = restartBus{}
+
 func (b restartBus) Restarting(p peer.Name) bool {
 	_, found := b.stopping.Load(p)
 	return found

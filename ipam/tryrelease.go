@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -87,7 +88,7 @@ func (a *Allocator) isStopping(p peer.Name) bool {
 		return true
 	}
 
-	bus, ok := a.bus.(interface{ Restarting(peer.Name) bool })
+	bus, ok := a.bus.(gossip.RestartBus)
 	return ok && bus.Restarting(p)
 }
 

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/base/chans"
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/internal/loop"
 	"github.com/overweave/overweave/mesh/internal/reason"
@@ -60,7 +59,14 @@ type channel struct {
 	lastFault atomic.Pointer[string]
 }
 
-var _ optional.ChannelSender = (*channel)(nil)
+var (
+	_ gossip.SubscriberSender = (*channel)(nil)
+	_ gossip.TargetSender     = (*channel)(nil)
+	_ gossip.QueuedSender     = (*channel)(nil)
+
+	_ gossip.ConnectingBus = (*Router)(nil)
+	_ gossip.RestartBus    = (*Router)(nil)
+)
 
 func newChannel(co *core, set *channelSet, name string, recv gossip.Receiver) (_ *channel, err error) {
 	c := &channel{core: co, name: name, set: set, receiver: recv, closed: make(chan struct{}), ended: make(chan struct{})}
@@ -96,10 +102,10 @@ func (c *channel) Close() error {
 
 func (c *channel) isClosed() bool { return chans.IsClosed(c.closed) }
 
-// Stopped implements optional.ChannelSender.
+// Stopped implements [gossip.QueuedSender].
 func (c *channel) Stopped() <-chan struct{} { return c.stopped }
 
-// CountDropped implements optional.ChannelSender.
+// CountDropped implements [gossip.QueuedSender].
 func (c *channel) CountDropped(n uint64) { c.counters.Dropped.Add(n) }
 
 // Unicast implements gossip.Sender.
@@ -200,7 +206,7 @@ func (c *channel) push(v *view, hops []peer.Name, src peer.Name, data gossip.Dat
 			continue
 		}
 
-		if n.leaf && optional.CanWait(data) {
+		if n.leaf && gossip.CanWait(data) {
 			c.sendLater(n, src, it)
 			continue
 		}

@@ -32,7 +32,7 @@ const (
 
 var errMayHaveJoined = errors.New("the peer may have joined the channel")
 
-// NobodyJoined implements optional.ChannelSender.
+// NobodyJoined implements [gossip.SubscriberSender].
 //
 // The filters are not enough. They lag behind, they sometimes match falsely, and Weave Net publishes no
 // filter. Each peer is therefore asked, and its filter counts only if it does not respond.
@@ -77,13 +77,13 @@ func (c *channel) NobodyJoined(ctx context.Context, except []peer.Name) bool {
 	return len(c.view.Load().graph.Added(g)) == 0 // or else a peer has not been asked
 }
 
-// MissingTargets implements optional.ChannelSender.
+// MissingTargets implements [gossip.TargetSender].
 func (c *channel) MissingTargets() (err error) {
 	<-c.loop.Do(func() { err = c.planner.MissingTargets(c.key) })
 	return err
 }
 
-// LegacyPeers implements optional.ChannelSender. Only a handshake is proof, because Weave Net
+// LegacyPeers implements [gossip.TargetSender]. Only a handshake is proof, because Weave Net
 // strips the details from the entries that it relays.
 func (c *channel) LegacyPeers() (names []peer.Name) {
 	for name, n := range c.view.Load().neighbours {
@@ -99,7 +99,7 @@ func (c *channel) cannotBeAsked(name peer.Name) bool {
 	return c.streamPeer(name).Support != stream.Supported
 }
 
-// MayHaveJoined implements optional.ChannelSender.
+// MayHaveJoined implements [gossip.SubscriberSender].
 func (c *channel) MayHaveJoined(ctx context.Context, name peer.Name) bool {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()

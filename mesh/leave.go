@@ -158,7 +158,7 @@ func (r *Router) confirmNeighbours(ctx context.Context) error {
 	return errors.New("no neighbour is connected, so recent gossip may be lost")
 }
 
-// Drain implements optional.ChannelSender.
+// Drain implements [gossip.QueuedSender].
 func (c *channel) Drain() {
 	neighbours := c.view.Load().neighbours
 	if len(neighbours) == 0 || c.isClosed() || c.hasStopped() {

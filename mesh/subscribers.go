@@ -120,5 +120,5 @@ func (c *channel) supplyMissed(prev *topology.Graph) {
 	})
 }
 
-// Subscribers implements optional.ChannelSender.
+// Subscribers implements [gossip.SubscriberSender].
 func (c *channel) Subscribers() []peer.Name { return c.view.Load().graph.Subscribers(c.key) }

@@ -137,14 +137,10 @@ func (e *Engines) buildMesh(c Config) (err error) {
 	}
 	e.groupsChanged = make(chan struct{}, 1)
 	changed := func(vswitch.Memberships) { chans.Wake(e.groupsChanged) }
-	groups, err := gossip.NewState(e.Router, vswitch.MulticastChannel, nil, vswitch.ParseMemberships, changed)
-	if err != nil {
-		return err
-	}
 
-	optional.SetRoutine(groups, optional.AnyChange) // memberships only save copies, and protect nothing
-	e.groups = groups
-	return nil
+	// Memberships only save copies, and protect nothing, so a leaf may learn of them late.
+	e.groups, err = gossip.NewState(e.Router, vswitch.MulticastChannel, nil, vswitch.ParseMemberships, changed, gossip.Deferrable())
+	return err
 }
 
 func (e *Engines) buildAllocators(c Config) (err error) {

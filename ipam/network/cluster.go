@@ -92,7 +92,7 @@ func (c *cluster) isMember(name peer.Name) bool {
 // isRestarting reports whether the bus knows that a peer's program has ended, as mesh.Router does. Such a peer
 // can remain a member for another second.
 func (c *cluster) isRestarting(name peer.Name) bool {
-	bus, ok := c.bus.(interface{ Restarting(peer.Name) bool })
+	bus, ok := c.bus.(gossip.RestartBus)
 	return ok && bus.Restarting(name)
 }
 

@@ -9,10 +9,10 @@ import (
 	"log/slog"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/overweave/overweave/internal/base/lifecycle"
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/internal/inspect"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -165,7 +165,14 @@ func New(c Config) (*Registry, error) {
 	cluster.presence = presence.SourceOf(&c.presenceField, presence.Callbacks{
 		Self: cluster.self(), IsMember: cluster.isMember, Suspect: c.Suspect, Forwards: c.Forwards,
 	})
-	if cluster.records, err = gossip.NewMap(gossip.MapConfig{Bus: c.Bus, Channel: mapChannel}); err != nil {
+
+	// A running bus may ask about a write before the Registry has been assembled.
+	var assembled atomic.Pointer[Registry]
+	canWait := func(w gossip.MapWrite) bool {
+		r := assembled.Load()
+		return r != nil && r.services.table().isRoutine(w)
+	}
+	if cluster.records, err = gossip.NewMap(gossip.MapConfig{Bus: c.Bus, Channel: mapChannel, CanWait: canWait}); err != nil {
 		return nil, fmt.Errorf("network: %w", err)
 	}
 
@@ -174,7 +181,10 @@ func New(c Config) (*Registry, error) {
 		_ = cluster.records.Close() // so that the caller can try again
 		return nil, fmt.Errorf("network: %w", err)
 	}
-	return assemble(c, cluster, stored), nil
+
+	r := assemble(c, cluster, stored)
+	assembled.Store(r)
+	return r, nil
 }
 
 // assemble creates the parts of a Registry from the stored state, and connects them.
@@ -213,7 +223,6 @@ func assemble(c Config, cluster *cluster, stored state) *Registry {
 		updating: make(chan struct{}, 1), changed: make(chan struct{}),
 		held: heldBy(c.IPAM.Owners(), stored.Expiring), wanted: map[serviceKey]time.Time{}, retiring: map[serviceKey]bool{},
 	}
-	optional.SetRoutine(cluster.records, func(c optional.Change) bool { return services.table().isRoutine(c) })
 	evictor := &evictor{cluster: cluster, catalog: catalog, roster: roster, own: own, services: services, ipam: c.IPAM, log: log}
 	allocator := &serviceAllocator{
 		cluster: cluster, catalog: catalog, services: services, leases: leases, evictor: evictor,

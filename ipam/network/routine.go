@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/overweave/overweave/internal/link/optional"
+	"github.com/overweave/overweave/mesh/gossip"
 )
 
 // maxRoutineRecord limits the records that isRoutine decodes, because the broadcast waits meanwhile.
@@ -16,7 +16,7 @@ const maxRoutineRecord = 16 << 10
 // isRoutine reports whether a write to the map can reach a leaf late. That is the case only for new backends
 // of services that work without them. Networks, removals and routes decide who may talk to whom. A peer that was
 // refused a lease waits only briefly for the virtual address, and then allocates a second address.
-func (t serviceTable) isRoutine(c optional.Change) bool {
+func (t serviceTable) isRoutine(c gossip.MapWrite) bool {
 	name, ok := strings.CutPrefix(c.Key, peerKey)
 	if !ok || strings.Contains(name, "/") {
 		return false

@@ -7,7 +7,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/gossip/gossiptest"
 	"github.com/overweave/overweave/mesh/peer"
@@ -19,12 +18,12 @@ func TestWhichWritesCanWait(t *testing.T) {
 	first := Backend{Service: "web", Addr: netip.MustParsePrefix("10.32.0.1/12")}
 	second := Backend{Service: "web", Addr: netip.MustParsePrefix("10.32.0.2/12")}
 
-	edited := func(edit func(*peerRecord)) optional.Change {
+	edited := func(edit func(*peerRecord)) gossip.MapWrite {
 		record := peerRecord{Run: "m1", Backends: []Backend{first}}
 		old, _ := json.Marshal(record)
 		edit(&record)
 		value, _ := json.Marshal(record)
-		return optional.Change{Key: key, Value: string(value), Replaces: true, Old: string(old)}
+		return gossip.MapWrite{Key: key, Value: string(value), Replaces: true, Old: string(old)}
 	}
 	add := func(r *peerRecord) { r.Backends = append(r.Backends, second) }
 
@@ -55,7 +54,7 @@ func TestWhichWritesCanWait(t *testing.T) {
 		require.False(t, table.isRoutine(addNext), what)
 	}
 
-	for what, change := range map[string]optional.Change{
+	for what, change := range map[string]gossip.MapWrite{
 		"a removed backend":         edited(func(r *peerRecord) { r.Backends = nil }),
 		"a replaced backend":        edited(func(r *peerRecord) { r.Backends[0] = second }),
 		"an unhealthy backend":      edited(func(r *peerRecord) { r.Backends[0].NotReady = true }),

@@ -2,37 +2,72 @@ package gossip
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
 
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// routineField lets Map and State embed an [optional.Routine] without exporting it.
-type routineField = optional.Routine
+// LeaveChannel closes a sender, which discards its queued messages; see [Sender]. It returns
+// [errors.ErrUnsupported] if the bus cannot leave channels.
+func LeaveChannel(sender Sender) error {
+	closer, ok := sender.(io.Closer)
+	if !ok {
+		return errors.ErrUnsupported
+	}
+	return closer.Close()
+}
 
-// leaveChannel closes a channel's sender. The error wraps errors.ErrUnsupported if the bus cannot leave channels.
-func leaveChannel(sender Sender, channel string) error {
-	if err := optional.LeaveChannel(sender); err != nil {
+// DrainAndLeave is like [LeaveChannel], but first waits for the queued messages of a [QueuedSender].
+func DrainAndLeave(sender Sender) error {
+	if queued, ok := sender.(QueuedSender); ok {
+		queued.Drain()
+	}
+	return LeaveChannel(sender)
+}
+
+// leaveNamed is like LeaveChannel, but its error names the channel.
+func leaveNamed(sender Sender, channel string) error {
+	if err := LeaveChannel(sender); err != nil {
 		return fmt.Errorf("gossip: leave channel %s: %w", channel, err)
 	}
 	return nil
 }
 
-// channelOf returns the optional methods of a sender, or defaults if the bus lacks them.
-func channelOf(bus Bus, sender Sender) optional.ChannelSender {
-	if channel, ok := sender.(optional.ChannelSender); ok {
-		return channel
-	}
-	return plainChannel{bus}
+// A fullChannel has the optional methods of a Sender.
+type fullChannel struct {
+	SubscriberSender
+	TargetSender
+	QueuedSender
 }
 
-// A plainChannel is a channel that any member of its bus may have joined.
-type plainChannel struct{ bus Bus }
+// channelOf returns the optional methods of a sender, with defaults for the methods that it lacks.
+func channelOf(bus Bus, sender Sender) fullChannel {
+	plain := &plainSender{sender, bus}
+	c := fullChannel{plain, plain, plain}
 
-func (c plainChannel) Subscribers() (names []peer.Name) {
-	self := c.bus.Self().Name
-	for _, m := range c.bus.Members() {
+	if s, ok := sender.(SubscriberSender); ok {
+		c.SubscriberSender = s
+	}
+	if s, ok := sender.(TargetSender); ok {
+		c.TargetSender = s
+	}
+	if s, ok := sender.(QueuedSender); ok {
+		c.QueuedSender = s
+	}
+	return c
+}
+
+// A plainSender belongs to a channel that any member of its bus may have joined.
+type plainSender struct {
+	Sender
+	bus Bus
+}
+
+func (s plainSender) Subscribers() (names []peer.Name) {
+	self := s.bus.Self().Name
+	for _, m := range s.bus.Members() {
 		if m.Name != self {
 			names = append(names, m.Name)
 		}
@@ -40,10 +75,10 @@ func (c plainChannel) Subscribers() (names []peer.Name) {
 	return names
 }
 
-func (plainChannel) MayHaveJoined(context.Context, peer.Name) bool  { return true }
-func (plainChannel) NobodyJoined(context.Context, []peer.Name) bool { return false }
-func (plainChannel) MissingTargets() error                          { return nil }
-func (plainChannel) LegacyPeers() []peer.Name                       { return nil }
-func (plainChannel) CountDropped(uint64)                            {}
-func (plainChannel) Drain()                                         {}
-func (plainChannel) Stopped() <-chan struct{}                       { return nil }
+func (plainSender) MayHaveJoined(context.Context, peer.Name) bool  { return true }
+func (plainSender) NobodyJoined(context.Context, []peer.Name) bool { return false }
+func (plainSender) MissingTargets() error                          { return nil }
+func (plainSender) LegacyPeers() []peer.Name                       { return nil }
+func (plainSender) CountDropped(uint64)                            {}
+func (plainSender) Drain()                                         {}
+func (plainSender) Stopped() <-chan struct{}                       { return nil }

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/base/chans"
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -86,7 +85,7 @@ func (f *firstSync) doWithoutTargets() {
 
 // missingTargets returns an error that names the targets for which the synchronization has to wait, or nil.
 // It may block until the bus responds.
-func (f *firstSync) missingTargets(channel optional.ChannelSender) error {
+func (f *firstSync) missingTargets(channel fullChannel) error {
 	f.mu.Lock()
 	ignore := f.ignoreTargets
 	f.mu.Unlock()
@@ -98,7 +97,7 @@ func (f *firstSync) missingTargets(channel optional.ChannelSender) error {
 }
 
 // checkTargets records whether a target is missing, if that matters. It may block until the bus responds.
-func (f *firstSync) checkTargets(channel optional.ChannelSender) {
+func (f *firstSync) checkTargets(channel fullChannel) {
 	if !f.fresh() || !f.heard() {
 		return
 	}

@@ -30,9 +30,9 @@
 // A component that needs more control, such as an address allocator, implements [Receiver] and
 // joins a named channel of a [Bus], which returns a [Sender] for that channel.
 //
-// In production the bus is usually a mesh.Router. Package gossiptest provides a deterministic
-// in-memory bus for tests, and a conformance suite for your own bus implementations. [The transport
-// guide] explains how to write one.
+// In production the bus is usually a mesh.Router, or [SoloBus] on a single host. Package gossiptest
+// provides a deterministic in-memory bus for tests, and a conformance suite for your own bus
+// implementations. [The transport guide] explains how to write one.
 //
 // # Delivery guarantees
 //
@@ -101,6 +101,9 @@ type Data interface {
 // Close leaves the channel, which can then be joined again. It discards the queued messages in both
 // directions, and does not wait for a Receiver method that is running, so such a method may call it.
 // Afterwards Unicast fails with [net.ErrClosed], and the other methods do nothing.
+//
+// The other optional interfaces are [SubscriberSender], [TargetSender] and [QueuedSender]. A type that wraps
+// a Sender must forward their methods, because embedding the Sender interface hides them.
 type Sender interface {
 	// Unicast sends a copy of msg to the OnUnicast method of one peer, via other peers if
 	// necessary. It fails with [ErrUnreachable] if the destination is the local peer, is not a

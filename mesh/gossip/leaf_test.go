@@ -7,7 +7,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/gossip/gossiptest"
 	"github.com/overweave/overweave/mesh/peer"
@@ -60,12 +59,19 @@ func requireNoGossip(t *testing.T, spies []*spy) {
 	}
 }
 
+func isNewKey(w gossip.MapWrite) bool { return !w.Replaces }
+
 func TestMapOnALeaf(t *testing.T) {
 	simulate(t, gossiptest.Config{Seed: 1}, func(t *testing.T, c *cluster) {
 		spies := c.spies()
-		var maps []*gossip.Map
+		var maps, withoutRule []*gossip.Map
 		for _, s := range spies {
-			m, err := gossip.NewMap(gossip.MapConfig{Bus: s, Channel: "kv"})
+			plain, err := gossip.NewMap(gossip.MapConfig{Bus: s.Node, Channel: "plain"})
+			require.NoError(t, err)
+			c.running.Go(func() { _ = plain.Run(t.Context()) })
+			withoutRule = append(withoutRule, plain)
+
+			m, err := gossip.NewMap(gossip.MapConfig{Bus: s, Channel: "kv", CanWait: isNewKey})
 			require.NoError(t, err)
 			c.running.Go(func() { _ = m.Run(t.Context()) })
 			s.Start()
@@ -92,23 +98,23 @@ func TestMapOnALeaf(t *testing.T) {
 			require.Equal(t, value, string(got))
 
 			forwarded := *spies[1].forwarded.Load()
-			require.Equal(t, canWait, optional.CanWait(forwarded))
+			require.Equal(t, canWait, gossip.CanWait(forwarded))
 			return forwarded
 		}
 
-		write("users", "have no rule", false)
+		require.NoError(t, withoutRule[0].Set("a", []byte("new")))
+		time.Sleep(time.Second)
+		_, arrived := withoutRule[2].Get("a")
+		require.True(t, arrived, "without a rule, no write waits")
 
-		for _, m := range maps {
-			optional.SetRoutine(m, optional.NewKey)
-		}
 		added := write("a", "new", true)
 		replaced := write("a", "replaced", false)
 		write("a", "", false)
 
-		require.True(t, optional.CanWait(added.Merge(added)))
-		require.False(t, optional.CanWait(added.Merge(replaced)))
-		require.False(t, optional.CanWait(replaced.Merge(added)))
-		require.False(t, optional.CanWait(spies[1].State()))
+		require.True(t, gossip.CanWait(added.Merge(added)))
+		require.False(t, gossip.CanWait(added.Merge(replaced)))
+		require.False(t, gossip.CanWait(replaced.Merge(added)))
+		require.False(t, gossip.CanWait(spies[1].State()))
 
 		requireNoGossip(t, spies)
 	})
@@ -133,11 +139,14 @@ func (b *holdingBus) Broadcast(data gossip.Data) { b.last = data }
 
 func TestMapClassifiesOnlyOnDemand(t *testing.T) {
 	simulate(t, gossiptest.Config{Seed: 1}, func(t *testing.T, c *cluster) {
+		calls := 0
+		rule := func(w gossip.MapWrite) bool { calls++; return isNewKey(w) }
+
 		var buses []*holdingBus
 		var maps []*gossip.Map
 		for _, s := range c.spies()[:2] {
 			bus := &holdingBus{Bus: s.Node}
-			m, err := gossip.NewMap(gossip.MapConfig{Bus: bus, Channel: "kv"})
+			m, err := gossip.NewMap(gossip.MapConfig{Bus: bus, Channel: "kv", CanWait: rule})
 			require.NoError(t, err)
 			c.running.Go(func() { _ = m.Run(t.Context()) })
 			s.Start()
@@ -146,19 +155,14 @@ func TestMapClassifiesOnlyOnDemand(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 
-		calls := 0
-		for _, m := range maps {
-			optional.SetRoutine(m, func(c optional.Change) bool { calls++; return optional.NewKey(c) })
-		}
-
 		require.NoError(t, maps[0].Set("a", []byte("new")))
 		forwarded, err := buses[1].receiver.OnBroadcast(1, buses[0].last.Encode()[0])
 		require.NoError(t, err)
 		forwarded.Merge(forwarded).Encode()
 		require.Zero(t, calls)
 
-		require.True(t, optional.CanWait(forwarded))
-		require.True(t, optional.CanWait(forwarded))
+		require.True(t, gossip.CanWait(forwarded))
+		require.True(t, gossip.CanWait(forwarded))
 		require.Equal(t, 1, calls)
 	})
 }
@@ -166,9 +170,16 @@ func TestMapClassifiesOnlyOnDemand(t *testing.T) {
 func TestStateOnALeaf(t *testing.T) {
 	simulate(t, gossiptest.Config{Seed: 1}, func(t *testing.T, c *cluster) {
 		spies := c.spies()
-		var states []*gossip.State[natural]
+		var states, withoutOption []*gossip.State[natural]
+		var plainSpies []*spy
 		for _, s := range spies {
-			state, err := gossip.NewState(s, "n", natural(0), decodeNatural, nil)
+			plainSpy := &spy{Node: s.Node}
+			plain, err := gossip.NewState(plainSpy, "plain", natural(0), decodeNatural, nil)
+			require.NoError(t, err)
+			withoutOption = append(withoutOption, plain)
+			plainSpies = append(plainSpies, plainSpy)
+
+			state, err := gossip.NewState(s, "n", natural(0), decodeNatural, nil, gossip.Deferrable())
 			require.NoError(t, err)
 			s.Start()
 			states = append(states, state)
@@ -176,25 +187,22 @@ func TestStateOnALeaf(t *testing.T) {
 		writer, leaf := states[0], states[2]
 		requireNoGossip(t, spies)
 
-		writer.Change(func(natural) natural { return 1 })
+		withoutOption[0].Change(func(natural) natural { return 1 })
 		time.Sleep(time.Second)
-		require.EqualValues(t, 1, leaf.Value(), "a user's state never waits")
-		urgent := *spies[1].forwarded.Load()
+		require.EqualValues(t, 1, withoutOption[2].Value(), "by default, no change waits")
+		urgent := *plainSpies[1].forwarded.Load()
 
-		for _, state := range states {
-			optional.SetRoutine(state, optional.AnyChange)
-		}
 		writer.Change(func(natural) natural { return 2 })
 		time.Sleep(time.Second)
-		require.EqualValues(t, 1, leaf.Value())
+		require.Zero(t, leaf.Value())
 		time.Sleep(15 * time.Second)
 		require.EqualValues(t, 2, leaf.Value())
 
 		routine := *spies[1].forwarded.Load()
-		require.True(t, optional.CanWait(routine.Merge(routine)))
-		require.False(t, optional.CanWait(routine.Merge(urgent)))
-		require.False(t, optional.CanWait(urgent.Merge(routine)))
-		require.False(t, optional.CanWait(routine.Merge(spies[1].State())))
+		require.True(t, gossip.CanWait(routine.Merge(routine)))
+		require.False(t, gossip.CanWait(routine.Merge(urgent)))
+		require.False(t, gossip.CanWait(urgent.Merge(routine)))
+		require.False(t, gossip.CanWait(routine.Merge(spies[1].State())))
 
 		// The broadcast is lost, so the hashes differ.
 		c.Partition([]peer.Name{3})

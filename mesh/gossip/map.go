@@ -13,7 +13,6 @@ import (
 
 	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/internal/base/lifecycle"
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/gossip/internal/replica"
 )
 
@@ -32,6 +31,20 @@ type MapConfig struct {
 	// Now returns the wall-clock time, which is used only to order concurrent writes to a key. It
 	// must not call methods of the Map. Nil means time.Now.
 	Now func() time.Time
+	// CanWait reports whether a write may reach a leaf late, which saves traffic on the leaf's slow or
+	// metered link; see [DeferrableData]. A peer asks about the writes that it sends or forwards to a
+	// leaf, so set the same rule on all peers. Deletions never wait, and nil means that no write waits.
+	// CanWait is called concurrently, possibly with the Map's lock held, so it must not call methods of
+	// the Map.
+	CanWait func(MapWrite) bool
+}
+
+// A MapWrite describes a call of [Map.Set], on any peer, to [MapConfig.CanWait].
+type MapWrite struct {
+	Key      string
+	Value    string
+	Replaces bool   // the key had a value
+	Old      string // that value
 }
 
 // Map is an eventually consistent map from strings to byte slices. Every peer that joins its channel
@@ -52,13 +65,10 @@ type MapConfig struct {
 //
 // A Map is safe for concurrent use.
 type Map struct {
-	//lint:ignore U1000 package optional calls its method
-	routineField
-
 	config  MapConfig
 	topic   *Topic // the Topic whose messages the map holds, or nil
 	sender  Sender
-	channel optional.ChannelSender
+	channel fullChannel
 	first   *firstSync
 	run     lifecycle.Run
 	wake    chan struct{} // tells Run that the earliest expiry has changed
@@ -325,7 +335,7 @@ func (m *Map) Close() error {
 	m.closed = true
 	m.mu.Unlock()
 	m.stop()
-	return leaveChannel(m.sender, m.config.Channel)
+	return leaveNamed(m.sender, m.config.Channel)
 }
 
 // MapStatus is a snapshot of the size and the counters of a [Map].

@@ -53,7 +53,9 @@ type mapUpdate struct {
 	urgency *urgency // nil if the writes are urgent
 }
 
-// CanWait implements [optional.DeferrableData].
+var _ DeferrableData = mapUpdate{}
+
+// CanWait implements [DeferrableData].
 func (u mapUpdate) CanWait() bool { return u.urgency != nil && u.urgency.canWait(u.m) }
 
 func (u mapUpdate) Merge(other Data) Data {

@@ -4,7 +4,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/gossip/internal/replica"
 )
 
@@ -12,7 +11,7 @@ import (
 // expensive, so it is applied only when the bus asks, which it does only before it sends to a leaf.
 type urgency struct {
 	once    sync.Once
-	changes []optional.Change // until the rule has been applied
+	changes []MapWrite // until the rule has been applied
 	routine atomic.Bool
 }
 
@@ -20,14 +19,14 @@ type urgency struct {
 // whatever the rule says. The caller holds mu.
 func (m *Map) urgencyOf(sections ...replica.Section) *urgency {
 	// A map that has not synchronized cannot tell a new key from a replaced value.
-	if !optional.HasRoutine(m) || !m.first.settled() {
+	if m.config.CanWait == nil || !m.first.settled() {
 		return nil
 	}
 
-	var changes []optional.Change
+	var changes []MapWrite
 	for _, s := range sections {
 		for _, r := range s.Records {
-			change := optional.Change{Key: r.Key, Value: r.Value}
+			change := MapWrite{Key: r.Key, Value: r.Value}
 			change.Old, change.Replaces = m.replica.Get(r.Key)
 
 			// If a pull has overtaken the broadcast, the value that the write has replaced is unknown.
@@ -48,7 +47,7 @@ func (u *urgency) canWait(m *Map) bool {
 		u.changes = nil
 
 		for _, c := range changes {
-			if !optional.IsRoutine(m, c) {
+			if !m.config.CanWait(c) {
 				return
 			}
 		}

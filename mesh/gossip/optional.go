@@ -44,6 +44,76 @@ type SyncBus interface {
 	WaitSync(ctx context.Context) error
 }
 
+// ConnectingBus is an optional interface for a [Bus] that knows why it has not reached its peers. If
+// an allocation times out because too few peers are present, package ipam adds that reason to its error.
+type ConnectingBus interface {
+	Bus
+
+	// WaitPeers blocks until n other peers are members. If ctx is done first, or was done already, it
+	// returns an error that names the unreachable hosts and says why the connections have failed.
+	WaitPeers(ctx context.Context, n int) error
+}
+
+// RestartBus is an optional interface for a [Bus] that can tell a peer whose program has stopped from a
+// peer that has fallen silent. An allocator that releases its ranges then does not pass them to a stopping
+// peer, and a standby gateway of package ipam/network allows the active gateway time to restart.
+type RestartBus interface {
+	Bus
+
+	// Restarting reports whether a peer has recently announced its stop or closed its connection. Such
+	// a peer may still be a member, and may be about to return. Restarting may block briefly.
+	Restarting(name peer.Name) bool
+}
+
+// SubscriberSender is an optional interface for a [Sender] whose bus knows which peers have joined the
+// channel. Without it, every member counts as a subscriber. The first peer of a channel then waits in
+// [Map.WaitSync] for a second peer, and a call of package rpc to a peer without the service waits for
+// its timeout.
+type SubscriberSender interface {
+	Sender
+
+	// Subscribers returns the other peers that have probably joined the channel. It does not block.
+	Subscribers() []peer.Name
+
+	// MayHaveJoined reports false if a peer is known to lack the channel. It may block for two seconds
+	// to ask that peer.
+	MayHaveJoined(ctx context.Context, name peer.Name) bool
+
+	// NobodyJoined reports whether the bus has other members, and all of them but except are known to
+	// lack the channel. It may block for a few seconds to ask them.
+	NobodyJoined(ctx context.Context, except []peer.Name) bool
+}
+
+// TargetSender is an optional interface for a [Sender] whose bus knows of peers that cannot be asked for
+// the channel's data. [Map.WaitSync] waits for such peers, and [Map.WaitSyncReachable] does not. Without
+// it, peers that start together may synchronize with each other while the peer that has the data is down.
+type TargetSender interface {
+	Sender
+
+	// MissingTargets returns an error that names the configured or remembered peers that are not members,
+	// and that may have the channel. It returns nil if there are no such peers. It may block briefly.
+	MissingTargets() error
+
+	// LegacyPeers returns the members that are known to run Weave Net, which has no [Map].
+	LegacyPeers() []peer.Name
+}
+
+// QueuedSender is an optional interface for a [Sender] whose bus queues messages. Without it, a component
+// that closes may lose its last messages, a [Map] accepts writes after the bus has stopped, and the
+// messages that a [Topic] loses are not counted.
+type QueuedSender interface {
+	Sender
+
+	// Drain waits up to two seconds until the queued messages have been sent.
+	Drain()
+
+	// Stopped returns a channel that is closed when the bus has stopped, and will send nothing more.
+	Stopped() <-chan struct{}
+
+	// CountDropped adds n messages that the application will never get to the status of the bus.
+	CountDropped(n uint64)
+}
+
 // LeaveReceiver is an optional interface that a [Receiver] implements if it needs more than one
 // round of gossip to hand its state over to other peers. A [Map] implements it. On a bus that does
 // not call OnLeave, call [Map.Flush] before you shut down.
@@ -80,4 +150,22 @@ type DigestData interface {
 	// if it lacks nothing. The result is delivered to that peer's OnGossip. The digest is untrusted,
 	// and is never empty. If Diff fails, the bus counts the fault and sends the complete state.
 	Diff(digest []byte) (Data, error)
+}
+
+// DeferrableData is an optional interface for [Data] that may know that it is not urgent. A mesh.Router
+// sends such data to a leaf (see [Member]) in batches, up to 15 seconds late, and all other data at once.
+// A bus may ignore this interface.
+type DeferrableData interface {
+	Data
+
+	// CanWait reports whether a peer is safe without the data for a while. That is not the case if the
+	// data revokes, removes or restricts anything, or if a peer is waiting for a response to it. CanWait
+	// is called concurrently, and must be fast.
+	CanWait() bool
+}
+
+// CanWait reports whether data is a [DeferrableData] that can wait. A bus calls it before it sends to a leaf.
+func CanWait(data Data) bool {
+	deferrable, ok := data.(DeferrableData)
+	return ok && deferrable.CanWait()
 }

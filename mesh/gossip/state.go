@@ -8,7 +8,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -28,12 +27,10 @@ type Mergeable[T any] interface {
 // hashes differ, it sends the complete value in one message. A value that grows beyond [MaxMessage] no
 // longer reaches new peers, which [State.Err] reports on both sides. Use a [Map] for large data.
 type State[T Mergeable[T]] struct {
-	//lint:ignore U1000 package optional calls its method
-	routineField
-
 	channel string
 	decode  func([]byte) (T, error)
 	changed func(T)
+	options stateOptions
 	sender  Sender
 	large   oversize
 	first   *firstSync
@@ -46,12 +43,21 @@ type State[T Mergeable[T]] struct {
 	waiters map[*stateWaiter[T]]struct{}
 }
 
+// A StateOption configures a [State].
+type StateOption func(*stateOptions)
+
+type stateOptions struct{ deferrable bool }
+
+// Deferrable lets every change of a [State] reach a leaf late, which saves traffic on the leaf's slow or
+// metered link; see [DeferrableData]. Use it on all peers, and only if no change revokes or restricts anything.
+func Deferrable() StateOption { return func(o *stateOptions) { o.deferrable = true } }
+
 // NewState joins a channel and returns a State holding the initial value.
 //
 // The decode function parses the output of the value's MarshalBinary method and must treat its
 // input as untrusted. If changed is not nil, it is called, from one goroutine at a time, whenever
 // another peer changes the value.
-func NewState[T Mergeable[T]](bus Bus, channel string, initial T, decode func([]byte) (T, error), changed func(T)) (*State[T], error) {
+func NewState[T Mergeable[T]](bus Bus, channel string, initial T, decode func([]byte) (T, error), changed func(T), options ...StateOption) (*State[T], error) {
 	switch {
 	case bus == nil:
 		return nil, errors.New("gossip: state: bus is required")
@@ -63,6 +69,10 @@ func NewState[T Mergeable[T]](bus Bus, channel string, initial T, decode func([]
 		waiters: map[*stateWaiter[T]]struct{}{}, first: newFirstSync(),
 	}
 	s.large.bus, s.large.remote = bus, map[peer.Name]uint64{}
+	for _, option := range options {
+		option(&s.options)
+	}
+
 	s.mu.Lock() // the bus may start, and call the receiver, as soon as Join returns
 	defer s.mu.Unlock()
 	sender, err := bus.Join(channel, (*stateReceiver[T])(s))
@@ -82,7 +92,7 @@ func NewState[T Mergeable[T]](bus Bus, channel string, initial T, decode func([]
 // Close is idempotent. If the bus cannot leave channels (see [Sender]), the state keeps replicating, and the
 // error wraps [errors.ErrUnsupported].
 func (s *State[T]) Close() error {
-	if err := leaveChannel(s.sender, s.channel); err != nil {
+	if err := leaveNamed(s.sender, s.channel); err != nil {
 		return err
 	}
 	s.closed.Store(true)
@@ -197,7 +207,7 @@ func (r *stateReceiver[T]) State() Data {
 
 // update returns the Data for a change.
 func (s *State[T]) update(delta T) Data {
-	return stateData[T]{value: delta, canWait: optional.IsRoutine(s, optional.Change{})}
+	return stateData[T]{value: delta, canWait: s.options.deferrable}
 }
 
 // whole returns the Data for the complete value.
@@ -234,7 +244,9 @@ type stateData[T Mergeable[T]] struct {
 	canWait bool
 }
 
-// CanWait implements [optional.DeferrableData].
+var _ DeferrableData = stateData[Set]{}
+
+// CanWait implements [DeferrableData].
 func (d stateData[T]) CanWait() bool { return d.canWait }
 
 func (d stateData[T]) Encode() [][]byte {

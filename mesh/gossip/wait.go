@@ -9,7 +9,6 @@ import (
 
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/base/chans"
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -58,7 +57,7 @@ func await(ctx context.Context, bus Bus, done <-chan struct{}, probe func() erro
 // A syncWait is one call of WaitSync or WaitSyncReachable.
 type syncWait struct {
 	first   *firstSync
-	channel optional.ChannelSender
+	channel fullChannel
 	asked   time.Time // when skipProbe last returned false
 }
 

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
-	"github.com/overweave/overweave/internal/link/optional"
+	"github.com/overweave/overweave/mesh/gossip"
 )
 
 // Close stops the manager and leaves its channels, so that a new Manager can use the bus. It waits up to
@@ -23,7 +23,7 @@ import (
 func (m *Manager) Close() error {
 	var err error
 	if m.sender != nil {
-		err = optional.DrainAndLeave(m.sender)
+		err = gossip.DrainAndLeave(m.sender)
 	}
 
 	m.mu.Lock()

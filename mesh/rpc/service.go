@@ -32,7 +32,6 @@ import (
 
 	"golang.org/x/sync/singleflight"
 
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -124,7 +123,7 @@ func New(c Config) (*Service, error) {
 // the error wraps [errors.ErrUnsupported].
 func (s *Service) Close() error {
 	s.close()
-	if err := optional.LeaveChannel(s.sender); err != nil {
+	if err := gossip.LeaveChannel(s.sender); err != nil {
 		return fmt.Errorf("rpc: leave channel %s: %w", s.cfg.Channel, err)
 	}
 	return nil

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/overweave/overweave/internal/link/optional"
+	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -58,7 +58,7 @@ func (s *Service) awaitDeparture(ctx context.Context, name peer.Name, uid peer.U
 // mayHaveService reports false if a peer is known to lack the channel. Thousands of calls may be waiting for
 // one peer, so concurrent callers share one question.
 func (s *Service) mayHaveService(name peer.Name) bool {
-	channel, ok := s.sender.(optional.ChannelSender)
+	channel, ok := s.sender.(gossip.SubscriberSender)
 	if !ok {
 		return true
 	}

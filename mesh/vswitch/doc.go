@@ -36,7 +36,7 @@
 //			state.Change(func(vswitch.Memberships) vswitch.Memberships { return m })
 //		},
 //	})
-//	state, err = gossip.NewState(bus, vswitch.MulticastChannel, nil, vswitch.ParseMemberships, sw.Forwarder().SetMemberships)
+//	state, err = gossip.NewState(bus, vswitch.MulticastChannel, nil, vswitch.ParseMemberships, sw.Forwarder().SetMemberships, gossip.Deferrable())
 //
 // A frame for an IP multicast group with known members goes only to neighbours that lead to a member.
 // Peers that relay the frame also deliver it locally. The following traffic is always flooded:

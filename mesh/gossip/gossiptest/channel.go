@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/base/chans"
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -33,23 +32,23 @@ type channel struct {
 }
 
 var (
-	_ gossip.Sender          = (*channel)(nil)
-	_ optional.ChannelSender = (*channel)(nil)
+	_ gossip.SubscriberSender = (*channel)(nil)
+	_ gossip.QueuedSender     = (*channel)(nil)
 )
 
-// Subscribers implements optional.ChannelSender.
+// Subscribers implements [gossip.SubscriberSender].
 func (c *channel) Subscribers() []peer.Name {
 	c.node.bus.mu.Lock()
 	defer c.node.bus.mu.Unlock()
 	return c.neighbours()
 }
 
-// MayHaveJoined implements optional.ChannelSender.
+// MayHaveJoined implements [gossip.SubscriberSender].
 func (c *channel) MayHaveJoined(_ context.Context, name peer.Name) bool {
 	return slices.Contains(c.Subscribers(), name)
 }
 
-// NobodyJoined implements optional.ChannelSender.
+// NobodyJoined implements [gossip.SubscriberSender].
 func (c *channel) NobodyJoined(_ context.Context, except []peer.Name) bool {
 	c.node.bus.mu.Lock()
 	defer c.node.bus.mu.Unlock()
@@ -58,20 +57,14 @@ func (c *channel) NobodyJoined(_ context.Context, except []peer.Name) bool {
 	return len(c.node.view) > 0 && !slices.ContainsFunc(c.neighbours(), unheard)
 }
 
-// MissingTargets implements optional.ChannelSender. A node has no targets.
-func (c *channel) MissingTargets() error { return nil }
-
-// LegacyPeers implements optional.ChannelSender. No node runs Weave Net.
-func (c *channel) LegacyPeers() []peer.Name { return nil }
-
-// CountDropped implements optional.ChannelSender.
+// CountDropped implements [gossip.QueuedSender].
 func (c *channel) CountDropped(n uint64) {
 	c.node.bus.mu.Lock()
 	defer c.node.bus.mu.Unlock()
 	c.node.bus.stats.Overflowed += n
 }
 
-// Drain implements optional.ChannelSender.
+// Drain implements [gossip.QueuedSender].
 func (c *channel) Drain() {
 	b, drained := c.node.bus, make(chan struct{})
 	b.mu.Lock()
@@ -88,7 +81,7 @@ func (c *channel) Drain() {
 	}
 }
 
-// Stopped implements optional.ChannelSender.
+// Stopped implements [gossip.QueuedSender].
 func (c *channel) Stopped() <-chan struct{} { return c.node.down }
 
 // Close leaves the channel, as [gossip.Sender] describes.
@@ -132,7 +125,7 @@ func (c *channel) Broadcast(data gossip.Data) { c.spread(c.node.self.Name, data)
 // Gossip implements [gossip.Sender].
 func (c *channel) Gossip(data gossip.Data) {
 	if data != nil {
-		c.encode(func() [][]byte { return c.encodeUpdate(data) }, optional.CanWait(data), c.someNeighbours, (*channel).onGossip)
+		c.encode(func() [][]byte { return c.encodeUpdate(data) }, gossip.CanWait(data), c.someNeighbours, (*channel).onGossip)
 	}
 }
 
@@ -141,7 +134,7 @@ func (c *channel) spread(source peer.Name, data gossip.Data) {
 	if data == nil {
 		return
 	}
-	c.encode(data.Encode, optional.CanWait(data), func() []peer.Name { return c.children(source) }, func(d *channel, m []byte) error {
+	c.encode(data.Encode, gossip.CanWait(data), func() []peer.Name { return c.children(source) }, func(d *channel, m []byte) error {
 		result, err := d.receiver.OnBroadcast(source, m)
 		d.spread(source, result)
 		return err

@@ -12,8 +12,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/addon"
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
 	"github.com/overweave/overweave/fastdp/node/nodeext"
-	"github.com/overweave/overweave/internal/solo"
 	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -67,7 +67,7 @@ func storeRing(t *testing.T, c launch.Config, self peer.Name, seeds ...peer.Name
 	require.NoError(t, err)
 	defer store.Close()
 
-	a, err := ipam.New(ipam.Config{Bus: solo.Bus(self), Universe: netip.MustParsePrefix("10.32.0.0/12"), Bootstrap: ipam.Seed(seeds...), Store: store})
+	a, err := ipam.New(ipam.Config{Bus: gossip.SoloBus(self), Universe: netip.MustParsePrefix("10.32.0.0/12"), Bootstrap: ipam.Seed(seeds...), Store: store})
 	require.NoError(t, err)
 	go func() { _ = a.Run(t.Context()) }()
 	defer a.Close()

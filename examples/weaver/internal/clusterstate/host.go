@@ -4,8 +4,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/kernel/device"
-	"github.com/overweave/overweave/internal/solo"
 	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -30,7 +30,7 @@ func (s *State) loadRing(c launch.Config, weaveNet string) {
 	if err := store.Commit(ipam.Change{State: saved.State}); err != nil {
 		return
 	}
-	allocator, err := ipam.New(ipam.Config{Bus: solo.Bus(self), Universe: universe, Store: store})
+	allocator, err := ipam.New(ipam.Config{Bus: gossip.SoloBus(self), Universe: universe, Store: store})
 	if err != nil {
 		return
 	}

@@ -11,7 +11,6 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/diagnose"
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -41,10 +40,11 @@ func NewPeers(bus gossip.Bus, own Shared) (p *Peers, err error) {
 	if p.encoded, err = json.Marshal(own); err != nil {
 		return nil, err
 	}
-	if p.announcements, err = gossip.NewMap(gossip.MapConfig{Bus: bus, Channel: channel}); err != nil {
+
+	always := func(gossip.MapWrite) bool { return true } // the announcements only lead to warnings
+	if p.announcements, err = gossip.NewMap(gossip.MapConfig{Bus: bus, Channel: channel, CanWait: always}); err != nil {
 		return nil, err
 	}
-	optional.SetRoutine(p.announcements, optional.AnyChange) // the announcements only lead to warnings
 	return p, p.announcements.Set(bus.Self().Name.String(), p.encoded, gossip.WhileMember())
 }
 

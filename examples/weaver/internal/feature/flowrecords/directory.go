@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/flowlog"
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -52,11 +51,11 @@ type directory struct {
 }
 
 func newDirectory(bus gossip.Bus) (*directory, error) {
-	entries, err := gossip.NewMap(gossip.MapConfig{Bus: bus, Channel: directoryChannel})
+	isNewKey := func(w gossip.MapWrite) bool { return !w.Replaces }
+	entries, err := gossip.NewMap(gossip.MapConfig{Bus: bus, Channel: directoryChannel, CanWait: isNewKey})
 	if err != nil {
 		return nil, err
 	}
-	optional.SetRoutine(entries, optional.NewKey)
 	return &directory{self: bus.Self().Name, entries: entries, claims: map[netip.Addr][]owner{}, owners: map[netip.Addr]owner{}}, nil
 }
 
