@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/presence"
 )
 
 // deliver passes what a table has broadcast to another table.
@@ -19,8 +20,8 @@ func deliver(t *testing.T, from *recorder, to *Table) {
 
 func TestSetHealth(t *testing.T) {
 	const name = "db.weave.local"
-	suspect := false
-	here, err := New(Config{Bus: &recorder{self: peer1, known: map[peer.Name]bool{peer2: true}}, Suspect: func(peer.Name) bool { return suspect }})
+	states := newFakePresence()
+	here, err := New(Config{Bus: &recorder{self: peer1, known: map[peer.Name]bool{peer2: true}}, Presence: states})
 	require.NoError(t, err)
 	bus := &recorder{self: peer2}
 	there, err := New(Config{Bus: bus, OnChange: func(e []Entry) { require.Equal(t, name+".", e[0].Hostname) }})
@@ -45,7 +46,10 @@ func TestSetHealth(t *testing.T) {
 		{Unhealthy, Unhealthy, true, both[:1]},
 		{Healthy, Unhealthy, false, both[:1]},
 	} {
-		suspect = step.suspect
+		states.set(peer2, presence.Present)
+		if step.suspect {
+			states.set(peer2, presence.Suspect)
+		}
 		require.NoError(t, here.SetHealth("c", local, step.local))
 		require.NoError(t, there.SetHealth("c", remote, step.remote))
 		deliver(t, bus, here)

@@ -106,8 +106,15 @@ func (t *Table) noteStale(name peer.Name, stale bool) {
 	t.recs.setStale(name, stale && t.recs.left[name])
 }
 
-// isStale implements dnsstale.Checker.
-func (t *Table) isStale(origin peer.Name) bool {
+// IsStale reports whether the entries of a peer are too old to grant access. Check it if you use
+// [Table.EntriesOf] to decide who may connect.
+//
+// A host that the mesh has lost keeps its names while it answers, but cannot withdraw them. An address may
+// meanwhile have passed to another workload, which must not inherit the rights of the name. The entries become
+// stale when their peer has been out of the mesh for Config.Hold or Config.Memory.MaxAge, whichever is longer,
+// unless its daemon has been down all that time. Whenever the result changes, the table passes the peer's names
+// to Config.OnName.
+func (t *Table) IsStale(origin peer.Name) bool {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return t.recs.stale[origin]

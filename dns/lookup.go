@@ -125,7 +125,7 @@ const (
 // rank returns the state of an origin. Its presence matters only if it shares the name with other origins.
 func (r *records) rank(origin peer.Name, shared bool) originState {
 	state := presence.Present
-	if shared {
+	if shared && origin != r.self {
 		state = r.presence.Of(origin).State
 	}
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/presence"
 )
 
 // TestWildcards uses the example zone of RFC 4592, section 2.2.1.
@@ -61,8 +61,8 @@ func TestWildcardOnTheWire(t *testing.T) {
 }
 
 func TestSuspectOwners(t *testing.T) {
-	suspect, asked := map[peer.Name]bool{}, 0
-	table, err := New(Config{Bus: &recorder{self: peer1}, Suspect: func(p peer.Name) bool { asked++; return suspect[p] }})
+	states := newFakePresence()
+	table, err := New(Config{Bus: &recorder{self: peer1}, Presence: states})
 	require.NoError(t, err)
 	lookup := func() []netip.Addr {
 		addrs, _ := table.Lookup("web.weave.local")
@@ -70,18 +70,18 @@ func TestSuspectOwners(t *testing.T) {
 	}
 	table.put(Entry{"web.weave.local.", peer2, "c", addrOf(2), 0, 0})
 	require.Equal(t, []netip.Addr{addrOf(2)}, lookup())
-	require.Zero(t, asked, "the only owner of a name need not be monitored")
+	require.Zero(t, states.asked, "the only owner of a name need not be monitored")
 
 	table.put(Entry{"web.weave.local.", peer3, "c", addrOf(3), 0, 0})
 	require.Equal(t, []netip.Addr{addrOf(2), addrOf(3)}, lookup())
-	suspect[peer2] = true
+	states.set(peer2, presence.Suspect)
 	require.Equal(t, []netip.Addr{addrOf(3)}, lookup())
-	suspect[peer3] = true
+	states.set(peer3, presence.Suspect)
 	require.Equal(t, []netip.Addr{addrOf(2), addrOf(3)}, lookup(), "all owners are suspect")
 	table.noteLeft(peer3, true)
 	require.Equal(t, []netip.Addr{addrOf(2)}, lookup(), "a suspect owner is better than an owner that left")
 
-	suspect[peer1] = true
+	states.set(peer1, presence.Suspect)
 	require.NoError(t, table.Register("web.weave.local", "c", addrOf(1)))
 	require.Equal(t, []netip.Addr{addrOf(1)}, lookup(), "the local peer is never suspect")
 }

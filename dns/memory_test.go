@@ -16,6 +16,7 @@ import (
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/gossip/gossiptest"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/presence"
 )
 
 const testHold = 30 * time.Second
@@ -23,23 +24,23 @@ const testHold = 30 * time.Second
 // A host runs one table at a time, and keeps its file.
 type host struct {
 	*Table
-	t          *testing.T
-	bus        *gossiptest.Bus
-	name       peer.Name
-	memory     Memory
-	old        bool      // it ignores unicasts, as Weave Net does
-	forwarding *sync.Map // the names of the hosts for which Config.Forwards is true
-	stop       func()
+	t        *testing.T
+	bus      *gossiptest.Bus
+	name     peer.Name
+	memory   Memory
+	old      bool          // it ignores unicasts, as Weave Net does
+	presence *fakePresence // shared by all hosts
+	stop     func()
 }
 
 // withHosts runs a test with three hosts. The name "a" is on the first host, and so on.
 func withHosts(t *testing.T, test func(t *testing.T, a, b, c *host)) {
 	synctest.Test(t, func(t *testing.T) {
 		bus := gossiptest.New(gossiptest.Config{Gone: 100 * time.Millisecond})
-		forwarding := new(sync.Map)
+		states := newFakePresence()
 		var hosts []*host
 		for i, name := range []string{"a", "b", "c"} {
-			h := &host{t: t, bus: bus, name: peer.Name(i + 1), forwarding: forwarding}
+			h := &host{t: t, bus: bus, name: peer.Name(i + 1), presence: states}
 			h.memory = Memory{File: filepath.Join(t.TempDir(), "names"), Epoch: "first boot"}
 			h.start(name)
 			defer func() { h.stop() }()
@@ -57,7 +58,7 @@ func (h *host) start(names ...string) {
 	h.Table, err = New(Config{
 		Bus: hostBus{node, h.old}, IPv6: true, Hold: testHold, Memory: h.memory,
 		Keep:     func(Entry) bool { return true }, // so that any gossip of a removed name would revive it
-		Forwards: func(p peer.Name) bool { _, ok := h.forwarding.Load(p); return ok },
+		Presence: h.presence,
 	})
 	require.NoError(h.t, err)
 	for _, name := range names {
@@ -241,19 +242,19 @@ func TestNamesLastWhileHostForwards(t *testing.T) {
 		a.register("shared")
 		c.register("shared")
 		time.Sleep(time.Second)
-		a.forwarding.Store(a.name, true)
+		a.presence.set(a.name, presence.Forwarding)
 		a.stop()
 		during(t, 45*time.Second, "a forwards", func() bool { return len(b.resolve("shared")) == 2 })
 
-		a.forwarding.Clear()
+		a.presence.set(a.name, presence.Suspect)
 		require.Equal(t, []netip.Addr{c.addr()}, b.resolve("shared"), "failover is immediate")
 		time.Sleep(time.Second)
-		a.forwarding.Store(a.name, true)
+		a.presence.set(a.name, presence.Forwarding)
 		b.stop()
 		b.start("b")
 		during(t, 30*time.Second, "a forwards again", func() bool { return b.knows("a") && c.knows("a") })
 
-		a.forwarding.Clear()
+		a.presence.set(a.name, presence.Suspect)
 		during(t, b.cfg.Hold-time.Second, "the hold begins again", func() bool { return b.knows("a") && c.knows("a") })
 		time.Sleep(2 * time.Second)
 		require.False(t, b.knows("a") || c.knows("a"))

@@ -24,7 +24,7 @@ type records struct {
 	live     int                  // number of live records, not counting annotations
 	hidden   int                  // number of annotations, including their tombstones
 	left     map[peer.Name]bool   // origins that have left the mesh and are within Config.Hold
-	stale    map[peer.Name]bool   // the origins in left whose entries grant no access; see package dnsstale
+	stale    map[peer.Name]bool   // the origins in left whose entries grant no access; see Table.IsStale
 	presence presence.Source
 	changed  func(name string) // see Config.OnName
 
@@ -63,7 +63,7 @@ func newRecords(domain string, self peer.Name) *records {
 		addrs:    map[netip.Addr][]*record{},
 		owners:   map[string][]*record{},
 		left:     map[peer.Name]bool{},
-		presence: presence.Callbacks{},
+		presence: presence.AllPresent{},
 		stale:    map[peer.Name]bool{},
 		changed:  func(string) {},
 

@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/overweave/overweave/internal/base/dnsstale"
 	"github.com/overweave/overweave/internal/base/lifecycle"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
@@ -60,10 +59,12 @@ type Config struct {
 	// name. [Table.Run] drops them when the time is up. If Hold is zero, they are dropped
 	// immediately.
 	Hold time.Duration
-	// Forwards reports whether the addresses of a peer still work although the peer's program is down, for
-	// example because its kernel forwards packets. Such a peer counts as reachable, and its Hold begins only
-	// when Forwards turns false. Forwards must not block or call the table. It may be nil.
-	Forwards func(peer.Name) bool
+	// Presence tells which hosts are still there; pass the result of mesh.Router.Presence. Lookups omit the
+	// addresses of suspect peers, unless all peers that have the name are suspect. The Hold of a host that
+	// has left the mesh begins only when that host stops answering, and ends as soon as the host is gone.
+	//
+	// If Presence is nil, a peer's addresses are returned until it leaves the Bus, which can take a minute.
+	Presence presence.Source
 	// Memory keeps the other peers' entries across a restart. By default, nothing is saved.
 	// A table without a Bus neither reads nor changes the file.
 	Memory Memory
@@ -72,11 +73,6 @@ type Config struct {
 	// with the table locked, so it must not call the table. If nil, all entries that were not
 	// registered again are withdrawn.
 	Keep func(Entry) bool
-	// Suspect reports whether a peer that is still a member of the mesh appears to be unreachable.
-	// Lookups omit the addresses of suspect peers unless all peers that have the name are suspect.
-	// The function is called during lookups, only for names that several peers have registered. It
-	// must not block or call the table. If nil, no peer is suspect.
-	Suspect func(peer.Name) bool
 	// Distance returns the round-trip time to a peer, which may be this peer. If it is set, lookups list
 	// healthy addresses first, in the order of their peers' distances, and shuffle the addresses that
 	// are at about the same distance. Set dnsserver.Config.Shuffle to a function that does nothing, so
@@ -96,15 +92,7 @@ type Config struct {
 	Now func() time.Time
 	// Log receives messages for the operator. If nil, they are discarded.
 	Log *slog.Logger
-
-	presenceField
 }
-
-// presenceField lets a node or a station pass its presence.Tracker, which replaces Suspect and Forwards.
-type presenceField = presence.Carrier
-
-// staleField gives a Table its dnsstale.Checker without exporting a name.
-type staleField = dnsstale.Checker
 
 // A Table is one peer's replica of the DNS records. It is safe for concurrent use.
 type Table struct {
@@ -133,8 +121,6 @@ type Table struct {
 
 	mu   sync.RWMutex // guards recs
 	recs *records
-
-	staleField
 }
 
 // New returns a table and joins its gossip channel on c.Bus, if there is a bus. It starts no goroutines.
@@ -173,11 +159,10 @@ func New(c Config) (*Table, error) {
 	if c.OnName != nil {
 		t.recs.changed = c.OnName
 	}
-	t.recs.presence = presence.SourceOf(&c.presenceField, presence.Callbacks{
-		Self: t.self, IsMember: t.isMember, Suspect: c.Suspect, Forwards: c.Forwards,
-	})
+	if c.Presence != nil {
+		t.recs.presence = c.Presence
+	}
 	t.recs.distance = c.Distance
-	t.staleField = t.isStale
 	if c.Memory.File != "" {
 		t.openFile()
 	}

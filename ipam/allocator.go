@@ -33,6 +33,7 @@ type Allocator struct {
 	codec  wire.Codec
 
 	support  *patchSupport
+	channel  string
 	presence *presence.Tracker // may be nil
 
 	published  atomic.Pointer[snapshot] // the state to gossip; it contains only committed changes
@@ -95,7 +96,7 @@ func New(c Config) (*Allocator, error) {
 		sendWake:   make(chan struct{}, 1),
 		next:       newBatch(),
 		support:    newPatchSupport(c.Bus),
-		presence:   presence.TrackerOf(&c.presenceField),
+		presence:   c.Presence,
 	}
 	a.inspectorField = newInspector(a)
 	if a.core, err = newCore(c, membership{c.Bus}, saved); err != nil {
@@ -108,11 +109,12 @@ func New(c Config) (*Allocator, error) {
 	if !a.core.is4() {
 		channel, a.codec = Channel6, wire.Compact{}
 	}
+	a.channel = cmp.Or(c.Channel, channel)
 	a.published.Store(a.core.snapshot(nil))
 	a.reportOwners(nil)
 	a.core.boot.useSeeds(a.now())
 	a.core.requests.adopt(c.Adopt)
-	if a.sender, err = c.Bus.Join(cmp.Or(c.Channel, channel), receiver{a}); err != nil {
+	if a.sender, err = c.Bus.Join(a.channel, receiver{a}); err != nil {
 		return nil, fmt.Errorf("ipam: %w", err)
 	}
 	a.reportRun = func(err error) { a.core.log.Warn("allocator is not running", "err", err) }

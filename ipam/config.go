@@ -122,6 +122,10 @@ type Config struct {
 	// [Allocator.Spread]. A peer with NoSpares also votes on reclaims only to fill a vacancy, so set it
 	// in a program that has a [MemStore].
 	NoSpares bool
+	// Presence, if not nil, is told which peers own ranges; pass the result of mesh.Router.Presence. A peer
+	// that was removed, or whose ranges were reclaimed, then counts as [presence.Gone], so that its names,
+	// backends and routes are dropped at once. The allocator itself depends only on the members of the Bus.
+	Presence *presence.Tracker
 	// Now returns the current time. Nil means time.Now.
 	Now func() time.Time
 	// Rand chooses which peer to ask for space. It is used only under the allocator's lock. Nil
@@ -129,12 +133,7 @@ type Config struct {
 	Rand *rand.Rand
 	// Log receives messages for the operator. Nil discards them.
 	Log *slog.Logger
-
-	presenceField
 }
-
-// presenceField lets a node or a station pass its presence.Tracker without an exported field.
-type presenceField = presence.Carrier
 
 // Bootstrap selects how a cluster creates its initial ring. The zero value is Consensus(0).
 type Bootstrap struct {

@@ -183,7 +183,7 @@ func (a *Allocator) reportOwners(before *ring.Ring) {
 
 	// A peer that has discarded its ring knows nothing about the other peers.
 	if owners := current.Owners(); len(owners) > 0 {
-		a.presence.SetOwners(owners)
+		a.presence.SetOwners(a.channel, owners)
 	}
 }
 

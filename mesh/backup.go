@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/internal/auth"
 	"github.com/overweave/overweave/mesh/internal/dial"
 	"github.com/overweave/overweave/mesh/internal/loop"
@@ -22,10 +21,9 @@ import (
 const returnInterval = 30 * time.Second
 
 // backupSources returns the source addresses of the backup uplinks that a connection to an address may use.
-func (c *connector) backupSources(ctx context.Context, to netip.Addr) []netip.Addr {
-	uplinks := optional.BackupUplinksOf(ctx)
+func (c *connector) backupSources(to netip.Addr) []netip.Addr {
 	listen := c.cfg.Listen.Addr()
-	if uplinks == nil || (listen.IsValid() && !listen.IsUnspecified()) {
+	if c.cfg.BackupSources == nil || (listen.IsValid() && !listen.IsUnspecified()) {
 		return nil
 	}
 
@@ -35,18 +33,18 @@ func (c *connector) backupSources(ctx context.Context, to netip.Addr) []netip.Ad
 		return nil
 	}
 
-	return uplinks.BackupSources(to)
+	return c.cfg.BackupSources(to)
 }
 
 // dialUplinks opens a TCP connection to a target, and reports whether it uses a backup uplink.
 func (c *connector) dialUplinks(ctx context.Context, dialer *dial.Dialer, target dial.Target) (nc net.Conn, backup bool, err error) {
 	// Most published addresses are silent in a healthy mesh, because they belong to other LANs.
-	if optional.BackupUplinksOf(ctx) == nil || target.Publisher != 0 {
+	if c.cfg.BackupSources == nil || target.Publisher != 0 {
 		nc, err = dialer.Dial(ctx, target)
 		return nc, false, err
 	}
 
-	return dialer.DialWithBackups(ctx, target, func(to netip.Addr) []netip.Addr { return c.backupSources(ctx, to) })
+	return dialer.DialWithBackups(ctx, target, c.backupSources)
 }
 
 // arrivedOnBackup reports whether a peer has dialled the address of a backup uplink because of an outage.
@@ -62,7 +60,7 @@ func (c *connector) arrivedOnBackup(n *neighbour) bool {
 		moved := n.supersedes(other) && n.Local.Addr() != other.Local.Addr()
 		outage = outage || moved || other.backup
 	}
-	return outage && slices.Contains(c.backupSources(n.Context(), n.Remote.Addr()), n.Local.Addr())
+	return outage && slices.Contains(c.backupSources(n.Remote.Addr()), n.Local.Addr())
 }
 
 // leaveBackup tries to replace a connection on a backup uplink until that connection ends. It then serves
@@ -78,7 +76,7 @@ func (c *connector) leaveBackup(ctx context.Context, n *neighbour) {
 	c.cfg.Log.Info("connection uses a backup uplink", "peer", n.name(), "source", n.Local.Addr())
 	for loop.Sleep(n.Context(), returnInterval) {
 		// The operator may have made this uplink the preferred uplink.
-		if slices.Contains(c.backupSources(ctx, addr.Addr()), n.Local.Addr()) {
+		if slices.Contains(c.backupSources(addr.Addr()), n.Local.Addr()) {
 			c.dial(ctx, target, n.Session.ConnUID)
 		}
 	}

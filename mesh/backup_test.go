@@ -12,7 +12,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/internal/dial"
 	"github.com/overweave/overweave/mesh/meshtest"
 )
@@ -60,6 +59,7 @@ func newBackupSite(t *testing.T) *backupSite {
 
 	s.branch = inMemory(n, 1, 2)
 	s.branch.Network = s.uplinks
+	s.branch.BackupSources = s.uplinks.BackupSources
 	s.branch.Listen = netip.AddrPortFrom(netip.IPv4Unspecified(), DefaultPort)
 	s.branch.Password = hub.Password
 	return s
@@ -70,7 +70,7 @@ func (s *backupSite) startBranch(t *testing.T) *Router {
 	require.NoError(t, err)
 
 	done := make(chan error, 1)
-	go func() { done <- r.Run(optional.WithBackupUplinks(t.Context(), s.uplinks)) }()
+	go func() { done <- r.Run(t.Context()) }()
 	t.Cleanup(func() { require.NoError(t, <-done) })
 	return r
 }

@@ -161,6 +161,16 @@ type Config struct {
 	// Switch is the data plane, which carries Ethernet frames. If it is nil, connections count as
 	// established immediately, and Weave Net peers close their connections to this peer after a minute.
 	Switch *vswitch.Switch
+	// ViaOverlay reports whether the host routes an address into the overlay network. The router does not
+	// try such an address if it has only learned of it from other peers, because the connection would depend
+	// on itself. ViaOverlay is called concurrently. It may be nil if the host routes nothing into the overlay.
+	ViaOverlay func(netip.Addr) bool
+	// BackupSources is for a host with several uplinks and source-based routing rules. It returns one source
+	// address for each uplink that leads to an address, apart from the uplink that the routing table prefers.
+	// If a peer does not answer on the preferred uplink, the router dials from these addresses, and moves the
+	// connection back later. It does so only for encrypted connections, and only if Listen has no specific
+	// address. BackupSources is called concurrently, and may be nil.
+	BackupSources func(to netip.Addr) []netip.Addr
 	// Network opens connections. If it is nil, the router uses TCP.
 	Network Network
 	// Log receives messages for the operator. If it is nil, they are discarded.

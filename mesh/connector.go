@@ -52,7 +52,7 @@ func (c *connector) accept(ctx context.Context, nc net.Conn, handshakeDone func(
 // replaces is the UID of the connection that it supersedes, or 0. A host name is only looked up.
 // The result tells why the attempt or its connection has ended.
 func (c *connector) dial(ctx context.Context, target dial.Target, replaces uint64) error {
-	dialer := dial.Dialer{Network: c.cfg.Network, From: c.cfg.Listen.Addr(), Port: c.cfg.DefaultPort}
+	dialer := dial.Dialer{Network: c.cfg.Network, From: c.cfg.Listen.Addr(), Port: c.cfg.DefaultPort, ViaOverlay: c.cfg.ViaOverlay}
 	if target.IsName() {
 		addrs, err := dialer.Resolve(ctx, target)
 		<-c.loop.Do(func() {

@@ -32,12 +32,13 @@ import (
 //
 // Other goroutines reach state that belongs to the loop only through loop.Do.
 type core struct {
-	cfg     Config
-	loop    *loop.Loop
-	workers loop.Group    // connections and their helper goroutines
-	stopped chan struct{} // closed when the loop has ended
-	streams *stream.Mux
-	keys    *keyGuard
+	cfg      Config
+	loop     *loop.Loop
+	workers  loop.Group    // connections and their helper goroutines
+	stopped  chan struct{} // closed when the loop has ended
+	streams  *stream.Mux
+	keys     *keyGuard
+	presence *presenceFeed
 
 	addr    atomic.Pointer[netip.AddrPort] // nil until the router listens
 	view    atomic.Pointer[view]
@@ -75,6 +76,7 @@ func newCore(cfg Config) *core {
 	}, c.topo)
 	c.view.Store(&view{graph: c.topo.Graph()})
 	c.streams = newStreamMux(c)
+	c.presence = newPresenceFeed(c)
 	return c
 }
 

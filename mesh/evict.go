@@ -6,16 +6,18 @@ import "maps"
 const maxRefused = 256
 
 // publishEvicted tells the data plane which peers the operator has revoked or forgotten, so that their
-// tunnels end together with their connections. It runs on the loop.
+// tunnels end together with their connections, and they count as Gone. It runs on the loop.
 func (c *core) publishEvicted() {
-	if c.cfg.Switch == nil {
-		return
-	}
 	evicted := c.planner.Forgotten()
 	for name := range c.keys.policy.Load().RevokedNames {
 		evicted[name] = c.planner.LastAddr(name)
 	}
 	maps.Copy(evicted, c.refused)
+
+	if c.cfg.Switch == nil {
+		c.presence.setEvicted(evicted)
+		return
+	}
 	c.cfg.Switch.Forwarder().SetEvicted(evicted)
 }
 

@@ -210,6 +210,9 @@ func (m *membership) publish() {
 	if !slices.Equal(before.reached, m.published.reached) {
 		m.planner.Replan()
 	}
+	if m.cfg.Switch == nil {
+		m.presence.setRoster(m.published)
+	}
 
 	for _, s := range m.subscriptions {
 		s.update(m.published)

@@ -12,8 +12,6 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-
-	"github.com/overweave/overweave/internal/link/optional"
 )
 
 // A proxiedHost sees all inbound connections come from the address of a proxy.
@@ -182,10 +180,8 @@ func TestPublishedAddressViaOverlay(t *testing.T) {
 
 		c := s.proxied(4, sidecar)
 		c.Listen = netip.AddrPort{}
-		four, err := New(c)
-		require.NoError(t, err)
-		ctx := optional.WithOverlayRoutes(t.Context(), func(a netip.Addr) bool { return a != host(1) })
-		go func() { assert.NoError(t, four.Run(ctx)) }()
+		c.ViaOverlay = func(a netip.Addr) bool { return a != host(1) }
+		four := start(t, c)
 
 		time.Sleep(time.Minute)
 		require.Len(t, four.Peers(), 4)

@@ -37,6 +37,7 @@ func (r *Router) Run(ctx context.Context) error {
 	}
 	defer r.changed.Notify()
 	defer r.runStreams(serving)()
+	defer r.presence.start(ctx)()
 	listener, err := r.listen(ctx)
 	if err != nil {
 		r.cfg.Log.Error("mesh not started", "err", err)

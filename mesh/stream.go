@@ -210,6 +210,7 @@ func (c *core) startSessions(ctx context.Context, wg *sync.WaitGroup) {
 		return
 	}
 	cfg := vswitch.SessionConfig{
+		Gone:        c.presence.isGone,
 		AllowDirect: !c.cfg.NoDiscovery,
 		Encrypted:   func() bool { return len(c.keys.policy.Load().Passwords) > 0 },
 		Responsive:  func(p peer.Name) bool { return c.streamPeer(p).Support == stream.Supported },

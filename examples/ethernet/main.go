@@ -35,6 +35,7 @@ import (
 
 const (
 	device = "ow0"
+	subnet = "10.32.0.0/12"
 	mtu    = 1376 // for an underlay with an MTU of 1500
 )
 
@@ -97,11 +98,11 @@ func run(ctx context.Context, host string, peers []string) error {
 	if err != nil {
 		return err
 	}
-	alloc, err := ipam.New(ipam.Config{Bus: router, Universe: netip.MustParsePrefix("10.32.0.0/12"), Store: store, Log: log})
+	alloc, err := ipam.New(ipam.Config{Bus: router, Presence: router.Presence(), Universe: netip.MustParsePrefix(subnet), Store: store, Log: log})
 	if err != nil {
 		return err
 	}
-	names, err := dns.New(dns.Config{Bus: router, Log: log})
+	names, err := dns.New(dns.Config{Bus: router, Presence: router.Presence(), Log: log})
 	if err != nil {
 		return err
 	}

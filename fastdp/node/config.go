@@ -157,11 +157,11 @@ const (
 
 // wiredFields lists the fields of the engines' configurations that the node sets itself.
 var wiredFields = [][2]string{
-	{"Mesh", "UID ShortID Listener Password Plaintext IdentityKey Targets DefaultPort Switch Network Log"},
+	{"Mesh", "UID ShortID Listener Password Plaintext IdentityKey Targets DefaultPort Switch ViaOverlay BackupSources Network Log"},
 	{"Host", "Self CheckVXLAN IPv6 AddressRanges Networks NetworksExist PeerPort GuardPeerPorts Attached State SaveState Log"},
 	{"Datapath", "Self Forwarder Name Bridge Shortcut Port MTU UserPort HostPort Protector Log"},
 	{"Shortcut", "Subnets Networks Veto Skip Log"},
-	{"IPAM", "Bus Store Adopt Log"},
+	{"IPAM", "Bus Store Adopt Presence Log"},
 	{"IPAM6", "Bus IPv4 Store Adopt"},
 	{"Resolver", "Sockets Addresses Listen Zone View Ranges AllowZone Restrict Log"},
 }

@@ -64,10 +64,11 @@ func (b *builder) buildEngines() (err error) {
 // engineConfig returns the settings of the engines that do not depend on the host's devices.
 func (b *builder) engineConfig(sockets *compose.Sockets, targets []string) compose.Config {
 	s := &b.settings
+	uplinks := &dataplane.Uplinks{Bridge: s.Host.Bridge}
 	c := compose.Config{
 		Self:        b.identity.Name,
 		Sockets:     sockets,
-		Uplinks:     &dataplane.Uplinks{Bridge: s.Host.Bridge},
+		Uplinks:     uplinks,
 		PortMapping: s.PortMapping,
 		UplinkRate:  s.UplinkRate,
 		PreferNear:  s.PreferNear,
@@ -83,6 +84,8 @@ func (b *builder) engineConfig(sockets *compose.Sockets, targets []string) compo
 	c.Mesh.Plaintext = b.config.Plaintext
 	c.Mesh.Targets = targets
 	c.Mesh.DefaultPort = s.Mesh.Listen.Port()
+	c.Mesh.ViaOverlay = uplinks.ViaOverlay
+	c.Mesh.BackupSources = uplinks.BackupSources
 	return c
 }
 

@@ -54,7 +54,7 @@ func (n *Node) presence(st *Status) []PeerPresence {
 		p.Nickname = cmp.Or(m.Nickname, p.Nickname)
 		p.Leaf = m.Leaf
 	}
-	for name, known := range n.engines.Presence.All() {
+	for name, known := range n.engines.Router.Presence().All() {
 		if known.State.Answers() {
 			peers.add(name, "")
 		}
@@ -64,7 +64,7 @@ func (n *Node) presence(st *Status) []PeerPresence {
 	list := make([]PeerPresence, 0, len(peers))
 	for _, name := range slices.Sorted(maps.Keys(peers)) {
 		p := peers[name]
-		p.setState(n.engines.Presence.Of(name))
+		p.setState(n.engines.Router.Presence().Of(name))
 		list = append(list, *p)
 	}
 	return list

@@ -16,7 +16,6 @@ import (
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/internal/compose/distance"
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
@@ -24,7 +23,6 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/tcp"
 	"github.com/overweave/overweave/mesh/peer"
-	"github.com/overweave/overweave/mesh/presence"
 	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/sleeve"
 	"github.com/overweave/overweave/sleeve/portmap"
@@ -58,7 +56,6 @@ type Engines struct {
 	Mapper   *portmap.Mapper // nil without Config.PortMapping
 	Switch   *vswitch.Switch
 	Router   *mesh.Router
-	Presence *presence.Tracker
 	IPAM     *ipam.Allocator      // nil without IPv4
 	IPAM6    *ipam.BlockAllocator // nil without IPv6
 	Networks *network.Registry    // nil without IPv4
@@ -67,9 +64,7 @@ type Engines struct {
 	Distances *distance.Meter // nil without Config.PreferNear
 
 	groups        membershipState
-	groupsChanged chan struct{}          // wakes followGroups
-	routes        sleeve.RoutedUplinks   // nil if the host routes nothing into the overlay
-	backups       optional.BackupUplinks // nil if the host cannot read its routing rules
+	groupsChanged chan struct{} // wakes followGroups
 
 	reclaimAfter time.Duration // as in ipam.Config, but never zero
 	leaf         *leafNetworks // nil unless the peer is a leaf with IPv4
@@ -80,7 +75,7 @@ type Engines struct {
 // Build creates the engines without starting them.
 func Build(c Config) (*Engines, error) {
 	e := &Engines{reclaimAfter: cmp.Or(c.IPAM.ReclaimAfter, ipam.DefaultReclaimAfter)}
-	for _, step := range []func(Config) error{e.buildPresence, e.buildSwitch, e.buildMesh, e.buildAllocators, e.buildRegistries} {
+	for _, step := range []func(Config) error{e.buildSwitch, e.buildMesh, e.buildAllocators, e.buildRegistries} {
 		if err := step(c); err != nil {
 			_ = e.Networks.Close() // the allocators stay open, because their Close would write to their stores
 			return nil, err
@@ -93,8 +88,6 @@ func (e *Engines) buildSwitch(c Config) (err error) {
 	if c.Sockets.host != nil {
 		c.Uplinks, c.PortMapping = nil, false
 	}
-	e.routes, _ = c.Uplinks.(sleeve.RoutedUplinks)
-	e.backups, _ = c.Uplinks.(optional.BackupUplinks)
 	e.Sleeve, err = sleeve.New(sleeve.Config{Self: c.Self, Socket: c.Sockets.UDP, Uplinks: c.Uplinks, UplinkRate: c.UplinkRate, Log: c.Log})
 	if err != nil {
 		return err
@@ -118,7 +111,6 @@ func (e *Engines) buildSwitch(c Config) (err error) {
 		return ErrNoOverlay
 	}
 	s.Self, s.Log = c.Self, c.Log
-	presence.Use(&s, e.Presence)
 	s.Announce = func(m vswitch.Memberships) {
 		e.groups.Change(func(vswitch.Memberships) vswitch.Memberships { return m })
 	}
@@ -131,6 +123,7 @@ func (e *Engines) buildMesh(c Config) (err error) {
 	m.Name, m.Listener, m.Switch, m.Log = c.Self, c.Sockets.TCP, e.Switch, c.Log
 	if host := c.Sockets.host; host != nil {
 		m.Network = host.TCP
+		m.ViaOverlay, m.BackupSources = nil, nil // they describe the real host
 	}
 	if e.Router, err = mesh.New(m); err != nil {
 		return err
@@ -147,7 +140,7 @@ func (e *Engines) buildAllocators(c Config) (err error) {
 	if c.IPAM.Universe.IsValid() {
 		c.IPAM.Bus, c.IPAM.Log = e.Router, c.Log
 		c.IPAM.Store = orNoStore(c.IPAM.Store)
-		presence.Use(&c.IPAM, e.Presence)
+		c.IPAM.Presence = e.Router.Presence()
 		if e.IPAM, err = ipam.New(c.IPAM); err != nil {
 			return err
 		}
@@ -171,7 +164,7 @@ func (e *Engines) buildRegistries(c Config) (err error) {
 	if e.IPAM != nil {
 		n := c.Networks
 		n.Bus, n.IPAM, n.IPAM6, n.Log = e.Router, e.IPAM, e.IPAM6, c.Log
-		presence.Use(&n, e.Presence)
+		n.Presence = e.Router.Presence()
 		if c.Mesh.Leaf {
 			e.leaf = &leafNetworks{universe: c.IPAM.Universe, changed: make(chan struct{}, 1)}
 			n.OnNetworks = func() {
@@ -188,27 +181,16 @@ func (e *Engines) buildRegistries(c Config) (err error) {
 	}
 	d := c.Names
 	d.Bus, d.IPv6, d.Log = e.Router, e.IPAM6 != nil, c.Log
-	presence.Use(&d, e.Presence)
+	d.Presence = e.Router.Presence()
 	e.Names, err = dns.New(d)
 	return err
-}
-
-func (e *Engines) runMesh(ctx context.Context) error {
-	if e.routes != nil {
-		ctx = optional.WithOverlayRoutes(ctx, e.routes.ViaOverlay)
-	}
-	if e.backups != nil {
-		ctx = optional.WithBackupUplinks(ctx, e.backups)
-	}
-	return e.Router.Run(ctx)
 }
 
 // Start passes the Run method of each engine to start, which must call it in a new goroutine. It leaves out
 // the switch, because a station stops its switch before the other engines.
 func (e *Engines) Start(start func(name string, run func(context.Context) error)) {
 	start("frames", e.Sleeve.Run)
-	start("mesh", e.runMesh)
-	start("presence", e.trackPresence)
+	start("mesh", e.Router.Run)
 	start("removed peers", e.forgetRemoved)
 	start("multicast groups", e.followGroups)
 	start("names", e.Names.Run)

@@ -33,13 +33,15 @@ type cluster struct {
 	universe   netip.Prefix
 	seeds      []peer.Name
 	hosts      []*host
-	silent     sync.Map     // the names of suspect peers
+	silent     peerSet      // the names of suspect peers
 	relayed    sync.Map     // the names of peers to which the direct path has failed
-	forwarding sync.Map     // the names of peers whose hosts forward without their programs
+	forwarding peerSet      // the names of peers whose hosts forward without their programs
 	broadcast  atomic.Int64 // see tappedBus
 	mute       sync.Map     // the names of peers whose broadcasts on the channel of the map are lost
 	glimpse    atomic.Int64 // counts the probes down; the probe that reaches zero finds a direct path
 	losePulls  atomic.Bool  // the registries' unicasts are lost
+
+	presenceChanged signal
 }
 
 func (c *cluster) probe(p peer.Name) bool {
@@ -58,7 +60,7 @@ type host struct {
 	disk              disk
 	notified          atomic.Pointer[[]network.Service]
 	onServices        atomic.Pointer[func()] // is called before notified changes
-	presence          *presence.Tracker      // if not nil, it replaces the cluster's callbacks
+	presence          *presence.Tracker      // if not nil, it replaces the cluster as the source
 	stop              func()
 }
 
@@ -66,6 +68,8 @@ type host struct {
 func simulate(t *testing.T, universe string, hosts, old int, test func(t *testing.T, c *cluster)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{t: t, bus: gossiptest.New(gossiptest.Config{Seed: 1}), universe: prefix(universe)}
+		c.silent.changed = &c.presenceChanged
+		c.forwarding.changed = &c.presenceChanged
 		for i := range hosts {
 			c.seeds = append(c.seeds, peer.Name(i+1))
 			c.hosts = append(c.hosts, &host{name: peer.Name(i + 1)})
@@ -104,8 +108,7 @@ func (c *cluster) start(h *host, registry bool) {
 		config := network.Config{
 			Bus: tappedBus{node, c}, IPAM: h.addrs, IPAM6: addrs6, State: h.state, SaveState: h.saveState,
 			Archive: h.archive, SaveArchive: h.saveArchive, DeleteArchive: h.deleteArchive,
-			Suspect:  func(p peer.Name) bool { _, silent := c.silent.Load(p); return silent },
-			Forwards: func(p peer.Name) bool { _, forwards := c.forwarding.Load(p); return forwards },
+			Presence: clusterPresence{c, h.name},
 			Probe:    c.probe,
 			OnServices: func(list []network.Service) {
 				if f := h.onServices.Load(); f != nil {
@@ -114,7 +117,9 @@ func (c *cluster) start(h *host, registry bool) {
 				h.notified.Store(&list)
 			},
 		}
-		presence.Use(&config, h.presence)
+		if h.presence != nil {
+			config.Presence = h.presence
+		}
 		h.Registry, err = network.New(config)
 		require.NoError(c.t, err)
 		parts = append(parts, h.Registry.Run)

@@ -13,6 +13,75 @@ import (
 	"github.com/overweave/overweave/mesh/presence"
 )
 
+// A signal announces changes in the way of [presence.Source].
+type signal struct {
+	mu   sync.Mutex
+	next chan struct{}
+}
+
+func (s *signal) wait() <-chan struct{} {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.next == nil {
+		s.next = make(chan struct{})
+	}
+	return s.next
+}
+
+func (s *signal) notify() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.next != nil {
+		close(s.next)
+		s.next = nil
+	}
+}
+
+// A peerSet is a map of peer names that announces its changes.
+type peerSet struct {
+	sync.Map
+	changed *signal
+}
+
+func (s *peerSet) Store(name peer.Name, value bool) {
+	s.Map.Store(name, value)
+	s.changed.notify()
+}
+
+func (s *peerSet) Delete(name peer.Name) {
+	s.Map.Delete(name)
+	s.changed.notify()
+}
+
+func (s *peerSet) Clear() {
+	s.Map.Clear()
+	s.changed.notify()
+}
+
+// clusterPresence is a host's view of the cluster's silent and forwarding peers.
+type clusterPresence struct {
+	cluster *cluster
+	self    peer.Name
+}
+
+func (p clusterPresence) Of(name peer.Name) presence.Presence {
+	if name == p.self {
+		return presence.Presence{State: presence.Present}
+	}
+
+	_, forwards := p.cluster.forwarding.Load(name)
+	_, silent := p.cluster.silent.Load(name)
+	switch {
+	case silent && forwards:
+		return presence.Presence{State: presence.Forwarding, Echoes: true}
+	case silent:
+		return presence.Presence{State: presence.Suspect}
+	}
+	return presence.Presence{State: presence.Present, Echoes: forwards}
+}
+
+func (p clusterPresence) Changed() <-chan struct{} { return p.cluster.presenceChanged.wait() }
+
 // evidenceFor has evidence that leads to each state.
 var evidenceFor = map[presence.State]presence.Paths{
 	presence.Present:  {Link: presence.Up},
@@ -32,7 +101,7 @@ func (c *cluster) track(h *host) (set func(*host, presence.State)) {
 			return presence.Evidence{Paths: evidenceFor[state.(presence.State)]}
 		},
 	})
-	go func() { _ = tracker.Run(c.t.Context()) }()
+	go tracker.Run(c.t.Context())
 
 	h.stop()
 	h.presence = tracker
@@ -66,7 +135,7 @@ func TestBackendsFollowPresence(t *testing.T) {
 		} {
 			set(one, step.one)
 			set(two, step.two)
-			time.Sleep(10 * time.Millisecond) // no poll is needed
+			time.Sleep(10 * time.Millisecond)
 
 			service := client.Services()[0]
 			require.ElementsMatch(t, step.backends, service.Backends, "%v and %v", step.one, step.two)

@@ -67,15 +67,13 @@ type Config struct {
 	// containers. Leave it empty if the peer isolates them. The reason appears in the [Status] of
 	// every peer.
 	Unenforced string
-	// Suspect reports whether a peer in the mesh appears to be unreachable. The backends of a
-	// suspect peer get no new connections, unless their service has no other ready backend, and its
-	// routes move to a standby gateway. Peers that have left the mesh are always suspect. Suspect
-	// may be nil. It must not block or call the Registry.
-	Suspect func(peer.Name) bool
-	// Forwards, if not nil, reports whether a peer's host still forwards packets although the peer's
-	// program is down. Its backends and routes then stay in use, whatever Suspect says, so that its
-	// restart disturbs no connection. Forwards must not block or call the Registry.
-	Forwards func(peer.Name) bool
+	// Presence tells which hosts are still there; pass the result of mesh.Router.Presence. The backends of
+	// a suspect peer get no new connections, unless their service has no other ready backend, and its routes
+	// move to a standby gateway. A host that forwards packets without its program keeps its backends and
+	// routes, so that a restart disturbs no connection.
+	//
+	// If Presence is nil, a peer becomes suspect only when it leaves the Bus, which can take a minute.
+	Presence presence.Source
 	// OnNetworks, if not nil, is called after the result of [Registry.List] or [Registry.Check] has
 	// changed. It is called with locks held, and must not call the Registry. It may run concurrently
 	// with SaveState and SaveArchive.
@@ -91,7 +89,7 @@ type Config struct {
 	OnBackends func(map[netip.Addr]peer.Name)
 	// Probe, if not nil, reports whether the direct path to a peer works, and requests frequent
 	// probes of that path, as vswitch.Forwarder.KeepBusy does. A standby gateway calls it for the
-	// active gateway 40 times a second, so that it can take over before Suspect reports the
+	// active gateway 40 times a second, so that it can take over before Presence reports the
 	// failure. It must not block.
 	Probe func(peer.Name) bool
 	// OnRoutes, if not nil, is called after the result of [Registry.Routes] has changed. It may be called
@@ -104,12 +102,7 @@ type Config struct {
 	OnLostOffer func(offer Offer, removed bool)
 	// Log receives messages for the operator. Nil discards them.
 	Log *slog.Logger
-
-	presenceField
 }
-
-// presenceField lets a node or a station pass its presence.Tracker, which replaces Suspect and Forwards.
-type presenceField = presence.Carrier
 
 // Registry is one peer's replica of the named networks, the services and the routes. It is safe for concurrent use.
 //
@@ -160,11 +153,11 @@ func New(c Config) (*Registry, error) {
 	if err := stored.restoreArchive(c.Archive); err != nil {
 		return nil, fmt.Errorf("network: invalid Config.Archive: %w", err)
 	}
-	cluster := &cluster{bus: c.Bus, synced: make(chan struct{})}
+	cluster := &cluster{bus: c.Bus, presence: c.Presence, synced: make(chan struct{})}
 	cluster.open, cluster.close = context.WithCancel(context.Background())
-	cluster.presence = presence.SourceOf(&c.presenceField, presence.Callbacks{
-		Self: cluster.self(), IsMember: cluster.isMember, Suspect: c.Suspect, Forwards: c.Forwards,
-	})
+	if c.Presence == nil {
+		cluster.presence = presence.AllPresent{}
+	}
 
 	// A running bus may ask about a write before the Registry has been assembled.
 	var assembled atomic.Pointer[Registry]

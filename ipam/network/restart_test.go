@@ -24,9 +24,9 @@ func keepVia(t *testing.T, d time.Duration, want netip.Prefix, hosts ...*host) {
 // stopDaemon stops a host's program while its kernel keeps forwarding.
 func (c *cluster) stopDaemon(h *host) {
 	h.stop()
+	c.forwarding.Store(h.name, true) // first, so that the host is never suspect
 	c.silent.Store(h.name, true)
 	c.relayed.Store(h.name, true)
-	c.forwarding.Store(h.name, true)
 }
 
 // restorePath reports that the path to a host's program works again.

@@ -22,15 +22,19 @@ const (
 	pausePerMember = 100 * time.Microsecond
 )
 
-// Config connects a [Tracker] to the evidence. The functions must not block, send probes or call the Tracker.
+// Config connects a [Tracker] to the evidence. All fields are required. The functions must not block, send
+// probes or call the Tracker.
 type Config struct {
-	Self     peer.Name
-	Members  func() []peer.Name // the peers in the mesh
-	Evidence func(peer.Name) Evidence
+	Self     peer.Name                // the local peer
+	Members  func() []peer.Name       // returns the peers in the mesh
+	Evidence func(peer.Name) Evidence // returns the current observations of any peer
 }
 
 // A Tracker keeps the presence of all peers. It is safe for concurrent use, and never calls its readers,
 // so they may hold their own locks.
+//
+// Readers need only Of, All and Changed. A mesh.Router calls Run and Notify for its Tracker, and an
+// ipam.Allocator calls SetOwners.
 type Tracker struct {
 	cfg     Config
 	created time.Time
@@ -38,18 +42,19 @@ type Tracker struct {
 
 	mu      sync.RWMutex
 	records map[peer.Name]record
-	owners  []peer.Name   // the argument of the last SetOwners
-	changed chan struct{} // closed and replaced when a state changes
+	owners  map[string][]peer.Name // by pool; see SetOwners
+	changed chan struct{}          // closed and replaced when a state changes
 }
 
 // NewTracker returns a Tracker that knows no peers. Call [Tracker.Run], and call [Tracker.Notify] after
-// each change of the evidence.
+// each change of the evidence. A program with a mesh.Router uses the router's Tracker instead.
 func NewTracker(c Config) *Tracker {
 	return &Tracker{
 		cfg:     c,
 		created: time.Now(),
 		wake:    make(chan struct{}, 1),
 		records: map[peer.Name]record{},
+		owners:  map[string][]peer.Name{},
 		changed: make(chan struct{}),
 	}
 }
@@ -127,17 +132,21 @@ func (t *Tracker) Changed() <-chan struct{} {
 	return t.changed
 }
 
-// SetOwners reports which peers own address ranges. A peer that has lost its last range is Gone as soon as
-// it is not a member. The list must be sorted, and the Tracker retains it.
-func (t *Tracker) SetOwners(owners []peer.Name) {
+// SetOwners reports which peers own address ranges in a pool, which may have any name. A peer that has lost
+// its last range in all pools is Gone as soon as it is not a member. The list must be sorted, and the Tracker
+// retains it.
+func (t *Tracker) SetOwners(pool string, owners []peer.Name) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if slices.Equal(owners, t.owners) {
+
+	previous := t.owners[pool]
+	if slices.Equal(owners, previous) {
 		return
 	}
+	t.owners[pool] = owners
 
-	for _, name := range t.owners {
-		if _, owns := slices.BinarySearch(owners, name); !owns && name != t.cfg.Self {
+	for _, name := range previous {
+		if name != t.cfg.Self && !t.isOwner(name) {
 			r, _ := t.assess(name) // the peer may have left before this run began
 			r.dispossessed = time.Now()
 			t.records[name] = r
@@ -150,16 +159,25 @@ func (t *Tracker) SetOwners(owners []peer.Name) {
 		}
 	}
 
-	t.owners = owners
 	t.Notify()
+}
+
+// isOwner reports whether a peer owns a range in any pool. The caller holds mu.
+func (t *Tracker) isOwner(name peer.Name) bool {
+	for _, owners := range t.owners {
+		if _, owns := slices.BinarySearch(owners, name); owns {
+			return true
+		}
+	}
+	return false
 }
 
 // Notify tells the Tracker that the evidence about any peer may have changed. It does not block.
 func (t *Tracker) Notify() { chans.Wake(t.wake) }
 
 // Run reviews all peers after each call of [Tracker.Notify], so that a change is dated correctly even if
-// nobody reads the state. It does no work while the evidence stays the same, and returns nil when ctx is done.
-func (t *Tracker) Run(ctx context.Context) error {
+// nobody reads the state. It does no work while the evidence stays the same, and returns when ctx is done.
+func (t *Tracker) Run(ctx context.Context) {
 	for {
 		members := t.cfg.Members()
 		for _, name := range t.known(members) {
@@ -171,7 +189,7 @@ func (t *Tracker) Run(ctx context.Context) error {
 		select {
 		case <-t.wake:
 		case <-ctx.Done():
-			return nil
+			return
 		}
 	}
 }

@@ -29,7 +29,7 @@ func simulate(t *testing.T, test func(*testing.T, *world)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{evidence: map[peer.Name]Evidence{self: member(Paths{})}}
 		w.Tracker = NewTracker(Config{Self: self, Members: w.members, Evidence: w.read})
-		go func() { _ = w.Run(t.Context()) }()
+		go w.Run(t.Context())
 		test(t, w)
 	})
 }
@@ -127,19 +127,32 @@ func TestSetOwners(t *testing.T) {
 	const neverOwned, neverSeen peer.Name = 3, 4
 
 	simulate(t, func(t *testing.T, w *world) {
-		w.SetOwners([]peer.Name{self, other, neverSeen})
+		w.SetOwners("pool", []peer.Name{self, other, neverSeen})
 		w.set(other, nonMember(Paths{Session: Up}))
 		w.set(neverOwned, nonMember(Paths{Session: Up}))
 
 		removed := time.Now()
-		w.SetOwners([]peer.Name{self})
+		w.SetOwners("pool", []peer.Name{self})
 		time.Sleep(time.Minute)
 		require.Equal(t, Presence{State: Gone, Since: removed}, w.Of(other))
 		require.Equal(t, Presence{State: Gone, Since: removed}, w.Of(neverSeen))
 		require.Equal(t, Detached, w.Of(neverOwned).State)
 
-		w.SetOwners([]peer.Name{self, other})
+		w.SetOwners("pool", []peer.Name{self, other})
 		require.Equal(t, Detached, w.Of(other).State)
+	})
+}
+
+func TestOwnerInAnotherPoolIsNotGone(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		w.SetOwners("large", []peer.Name{self, other})
+		w.SetOwners("small", []peer.Name{self, other})
+
+		w.SetOwners("small", []peer.Name{self})
+		require.Equal(t, Suspect, w.Of(other).State)
+
+		w.SetOwners("large", []peer.Name{self})
+		require.Equal(t, Gone, w.Of(other).State)
 	})
 }
 
@@ -177,30 +190,6 @@ func TestWorkDoesNotGrowWithCluster(t *testing.T) {
 				time.Sleep(time.Millisecond)
 			}
 			require.Less(t, w.takeReads()/10, 11_000, "reads per second among %d peers", size)
-		})
-	}
-}
-
-func TestCallbacks(t *testing.T) {
-	yes := func(peer.Name) bool { return true }
-	no := func(peer.Name) bool { return false }
-
-	for _, c := range []struct {
-		name                      string
-		member, suspect, forwards func(peer.Name) bool
-		want                      State
-	}{
-		{"no callbacks", nil, nil, nil, Present},
-		{"reachable", yes, no, no, Present},
-		{"suspect", yes, yes, nil, Suspect},
-		{"a suspect forwards", yes, yes, yes, Forwarding},
-		{"a peer outside the mesh forwards", no, no, yes, Forwarding},
-		{"a relay reaches a peer that forwards", yes, no, yes, Present},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			source := SourceOf(new(Carrier), Callbacks{Self: self, IsMember: c.member, Suspect: c.suspect, Forwards: c.forwards})
-			require.Equal(t, c.want, source.Of(other).State)
-			require.Equal(t, Present, source.Of(self).State)
 		})
 	}
 }

@@ -106,6 +106,8 @@ type Forwarder struct {
 	floods     floodsplit.Table
 	retained   retainedTunnels
 
+	echoWatchers watcherList // notified when a retained tunnel changes, which affects no decision
+
 	observeClaims atomic.Pointer[func(Claim)]
 	floodRequests atomic.Bool // Resolve still learns and reports claims, but floods all requests
 }

@@ -6,15 +6,9 @@ import (
 	"github.com/overweave/overweave/mesh/presence"
 )
 
-type (
-	// pathsField gives a Switch its presence.PathReader without exporting a name.
-	pathsField = presence.PathReader
-	// presenceField lets a node or a station pass its presence.Tracker without an exported field.
-	presenceField = presence.Carrier
-)
-
-// evidence implements presence.PathReader.
-func (f *Forwarder) evidence(name peer.Name) presence.Paths {
+// Evidence summarizes what the paths say about a peer. It takes no lock and sends no probe. A mesh.Router
+// feeds its [presence.Tracker] with it, and programs should read that tracker instead.
+func (f *Forwarder) Evidence(name peer.Name) presence.Paths {
 	// The echoes end after a returning daemon's link has begun to work. If they were read last, the peer
 	// could seem to have neither.
 	echo := f.echoVerdict(name)
@@ -23,6 +17,18 @@ func (f *Forwarder) evidence(name peer.Name) presence.Paths {
 	e.Echo = echo
 	_, e.Evicted = f.Evicted()[name]
 	return e
+}
+
+// WatchEvidence registers a function that is called whenever the result of [Forwarder.Evidence] may have
+// changed for any peer. The calls are made as for [Forwarder.Watch].
+func (f *Forwarder) WatchEvidence(changed func()) (stop func()) {
+	stopRoutes := f.watchRoutes(changed)
+	stopEchoes := f.echoWatchers.add(func(Change) { changed() })
+
+	return func() {
+		stopRoutes()
+		stopEchoes()
+	}
 }
 
 // echoVerdict returns the verdict on the retained tunnel to a peer.
@@ -37,12 +43,4 @@ func (f *Forwarder) echoVerdict(name peer.Name) presence.Verdict {
 		return presence.Pending
 	}
 	return presence.Down
-}
-
-// isRemoved reports whether a peer was removed on purpose, so that no path to it may outlive its membership.
-func (s *Switch) isRemoved(name peer.Name) bool {
-	if _, evicted := s.forwarder.Evicted()[name]; evicted {
-		return true
-	}
-	return s.presence != nil && s.presence.Of(name).State == presence.Gone
 }

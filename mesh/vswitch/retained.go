@@ -11,7 +11,6 @@ import (
 type retainedTunnels struct {
 	forwarder *Forwarder
 	source    atomic.Pointer[retained.Source]
-	onChange  atomic.Pointer[func()]
 }
 
 func (r *retainedTunnels) Attach(s retained.Source) { r.source.Store(&s) }
@@ -26,13 +25,7 @@ func (r *retainedTunnels) Entry(name peer.Name) (retained.Entry, bool) {
 
 func (r *retainedTunnels) Release(name peer.Name) { r.forwarder.forgetIfGone(name) }
 
-func (r *retainedTunnels) OnChange(f func()) { r.onChange.Store(&f) }
-
-func (r *retainedTunnels) Changed() {
-	if f := r.onChange.Load(); f != nil {
-		(*f)()
-	}
-}
+func (r *retainedTunnels) Changed() { r.forwarder.echoWatchers.notify(Change{}) }
 
 func (r *retainedTunnels) Route(name peer.Name) retained.Route {
 	return r.forwarder.tables.Load().Route(name)

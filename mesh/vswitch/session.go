@@ -31,6 +31,9 @@ type SessionConfig struct {
 	Encrypted func() bool
 	// AllowDirect lets sessions look for direct paths.
 	AllowDirect bool
+	// Gone reports whether a peer has left the cluster for good, so that its direct path must not outlive its
+	// membership. The peers in [Forwarder.Evicted] always count as gone. Gone must not block, and may be nil.
+	Gone func(peer.Name) bool
 }
 
 // SessionStatus describes how frames reach a peer to which no connection provides a working link.
@@ -56,9 +59,17 @@ type SessionStatus struct {
 //
 // If no overlay is a [SessionOverlay], RunSessions refuses all sessions.
 func (s *Switch) RunSessions(ctx context.Context, c SessionConfig) {
+	isRemoved := func(name peer.Name) bool {
+		_, evicted := s.forwarder.Evicted()[name]
+		return evicted || (c.Gone != nil && c.Gone(name))
+	}
+
+	mesh := session.Mesh{
+		Dial: c.Dial, Accept: c.Accept, Responsive: c.Responsive, Encrypted: c.Encrypted, AllowDirect: c.AllowDirect,
+	}
 	cfg := session.Config[overlay.Frame]{
-		Mesh: session.Mesh(c), Tables: s.forwarder.tables, Log: s.log, Prepare: s.prepareSession, Send: s.sendHeld,
-		Evicted: s.isRemoved, Ended: s.forwarder.forgetIfGone,
+		Mesh: mesh, Tables: s.forwarder.tables, Log: s.log, Prepare: s.prepareSession, Send: s.sendHeld,
+		Evicted: isRemoved, Ended: s.forwarder.forgetIfGone,
 	}
 	for _, name := range s.names {
 		if _, ok := s.overlays[name].(overlay.SessionOverlay); ok {

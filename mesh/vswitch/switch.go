@@ -15,7 +15,6 @@ import (
 	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
-	"github.com/overweave/overweave/mesh/presence"
 	"github.com/overweave/overweave/mesh/vswitch/internal/fdb"
 	"github.com/overweave/overweave/mesh/vswitch/internal/multicast"
 	"github.com/overweave/overweave/mesh/vswitch/internal/neighbour"
@@ -47,8 +46,6 @@ type SwitchConfig struct {
 	Forwarder *Forwarder
 	// Log receives messages for the operator. If it is nil, they are discarded.
 	Log *slog.Logger
-
-	presenceField
 }
 
 // Switch is the Ethernet switch of one peer. It has a port to the local containers on one side, and
@@ -62,7 +59,6 @@ type Switch struct {
 	requeuer  optional.RequeuingPort // nil unless the port supports it
 	forwarder *Forwarder
 	announce  func(Memberships) // nil if snooping is off
-	presence  *presence.Tracker // may be nil
 	log       *slog.Logger
 
 	run     lifecycle.Run
@@ -75,8 +71,6 @@ type Switch struct {
 	restart  restartState
 	requests neighbour.Recent
 	scratch  sync.Pool // of *batch
-
-	pathsField
 }
 
 func (c *SwitchConfig) check() error {
@@ -125,8 +119,6 @@ func NewSwitch(c SwitchConfig) (*Switch, error) {
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)
 	}
-	s.pathsField = s.forwarder.evidence
-	s.presence = presence.TrackerOf(&c.presenceField)
 	s.limit.read(s.port)
 	s.requeuer, _ = c.Port.(optional.RequeuingPort)
 	s.scratch.New = func() any { return new(batch) }

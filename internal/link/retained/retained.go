@@ -62,10 +62,9 @@ type Tables interface {
 	Attach(Source)
 	// Release reports that a peer has lost its last entry.
 	Release(peer.Name)
-	// Changed reports that some entries may have changed. It calls the function that was last passed to
-	// OnChange, which must not block. It does not disturb the Forwarder's watchers, which revalidate flows.
+	// Changed reports that some entries may have changed. It calls the watchers of the evidence for
+	// presence, and does not disturb the Forwarder's other watchers, which revalidate flows.
 	Changed()
-	OnChange(func())
 
 	Route(peer.Name) Route
 	Choose(peer.Name, Entry) Use

@@ -42,7 +42,7 @@ func simulatePair(t *testing.T, l layout, test func(*testing.T, pair)) {
 // requireB checks what a knows about b.
 func (p pair) requireB(state presence.State, kept bool) {
 	p.t.Helper()
-	require.Equal(p.t, state.String(), p.a.Presence.Of(p.b.name).State.String())
+	require.Equal(p.t, state.String(), p.a.Router.Presence().Of(p.b.name).State.String())
 
 	_, resolves := p.a.Names.Lookup(p.name)
 	require.Equal(p.t, kept, resolves, "its name")
@@ -109,7 +109,7 @@ func TestDetachedPeerEnds(t *testing.T) {
 				announceAndStop(p.cluster, p.hosts[3])
 				time.Sleep(time.Minute)
 
-				seen := p.a.Presence.Of(p.b.name)
+				seen := p.a.Router.Presence().Of(p.b.name)
 				require.WithinDuration(t, stopped, seen.Since, time.Second)
 				require.True(t, seen.Leaf)
 				p.requireB(presence.Detached, true)
@@ -155,7 +155,7 @@ func TestDetachedLeafIsDialled(t *testing.T) {
 		announceAndStop(c, c.hosts[2])
 		require.Zero(t, a.ping(b, fast, time.Second).lost)
 		require.Equal(t, []int{3}, a.neighbours())
-		require.Equal(t, presence.Present, a.Presence.Of(b.name).State)
+		require.Equal(t, presence.Present, a.Router.Presence().Of(b.name).State)
 	})
 }
 
@@ -196,7 +196,7 @@ func TestDetachedLeafIsDialledAgain(t *testing.T) {
 
 		announceAndStop(c, c.hosts[3])
 		time.Sleep(time.Minute)
-		require.Equal(t, presence.Detached, a.Presence.Of(b.name).State)
+		require.Equal(t, presence.Detached, a.Router.Presence().Of(b.name).State)
 
 		open.Store(true)
 		time.Sleep(5 * time.Minute)

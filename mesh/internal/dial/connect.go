@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/base/srvname"
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/internal/topology"
 )
 
@@ -38,7 +37,11 @@ type Dialer struct {
 	Network Network
 	From    netip.Addr // the source address, if it matters
 	Port    uint16     // for targets without a port
+
+	ViaOverlay func(netip.Addr) bool // as in mesh.Config; may be nil
 }
+
+func (d *Dialer) viaOverlay(addr netip.Addr) bool { return d.ViaOverlay != nil && d.ViaOverlay(addr) }
 
 // Dial connects to a target that is not a host name.
 func (d *Dialer) Dial(ctx context.Context, t Target) (net.Conn, error) {
@@ -56,7 +59,7 @@ func (d *Dialer) Dial(ctx context.Context, t Target) (net.Conn, error) {
 func (d *Dialer) dial(ctx context.Context, t Target) (net.Conn, error) {
 	to, timeout := t.endpoint.addrPort(d.Port), ConnectTimeout
 	if t.Publisher != 0 || t.fallback {
-		if optional.ViaOverlay(ctx, to.Addr()) {
+		if d.viaOverlay(to.Addr()) {
 			return nil, errViaOverlay
 		}
 		timeout = publishedTimeout

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -122,7 +121,7 @@ func (p *Planner) PreferredAddrs(name peer.Name) []netip.AddrPort {
 // the first address if that responds by now. A host that is starting is otherwise found at whichever address is
 // tried next.
 func (d *Dialer) preferFirst(ctx context.Context, other net.Conn, first netip.AddrPort) net.Conn {
-	if optional.ViaOverlay(ctx, first.Addr()) {
+	if d.viaOverlay(first.Addr()) {
 		return other
 	}
 

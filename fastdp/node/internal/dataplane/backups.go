@@ -6,14 +6,10 @@ import (
 	"slices"
 
 	"github.com/vishvananda/netlink"
-
-	"github.com/overweave/overweave/internal/link/optional"
 )
 
 // maxBackups limits the SYNs that one attempt to connect can cause.
 const maxBackups = 4
-
-var _ optional.BackupUplinks = (*Uplinks)(nil)
 
 // A firstHop is the way in which a packet leaves the host.
 type firstHop struct {
@@ -21,7 +17,7 @@ type firstHop struct {
 	gateway netip.Addr // zero if the route has no gateway
 }
 
-// BackupSources implements optional.BackupUplinks. An address counts only if a routing rule gives its packets
+// BackupSources implements mesh.Config.BackupSources. An address counts only if a routing rule gives its packets
 // another first hop. The packets of all other addresses would take the failed uplink too.
 func (u *Uplinks) BackupSources(to netip.Addr) (sources []netip.Addr) {
 	// Without a route, the preferred hop is zero, and every uplink with a rule is a backup.

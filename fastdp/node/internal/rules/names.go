@@ -10,7 +10,6 @@ import (
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/base/chans"
-	"github.com/overweave/overweave/internal/base/dnsstale"
 	"github.com/overweave/overweave/internal/base/peerclass"
 	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/mesh/peer"
@@ -123,8 +122,7 @@ func (m *Manager) entriesOf(full string) []dns.Entry {
 		return nil
 	}
 
-	isStale := dnsstale.Of(m.cfg.Names)
-	return slices.DeleteFunc(m.cfg.Names.EntriesOf(full), func(e dns.Entry) bool { return isStale(e.Origin) })
+	return slices.DeleteFunc(m.cfg.Names.EntriesOf(full), func(e dns.Entry) bool { return m.cfg.Names.IsStale(e.Origin) })
 }
 
 // noteDeparture schedules a review of the connections of an address that has lost a name. The address may have a new
