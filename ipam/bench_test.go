@@ -38,7 +38,7 @@ func running(b testing.TB, store ipam.Store) *ipam.Allocator {
 // address meanwhile.
 func BenchmarkAllocateFree(b *testing.B) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	a, ctx := running(b, ipam.NoStore{}), context.Background()
+	a, ctx := running(b, ipam.NoStore()), context.Background()
 	owners := make([]string, 1024)
 	for i := range owners {
 		owners[i] = fmt.Sprintf("container-%04d", i)
@@ -98,7 +98,7 @@ func BenchmarkReceive(b *testing.B) {
 			for i := range peers {
 				names = append(names, i+1)
 			}
-			c := ipam.Config{Universe: netip.MustParsePrefix("10.32.0.0/12"), Store: ipam.NoStore{}}
+			c := ipam.Config{Universe: netip.MustParsePrefix("10.32.0.0/12"), Store: ipam.NoStore()}
 			seed(names...)(&c)
 			bus := &loopback{self: gossip.Member{Name: name(1), UID: 1}}
 			c.Bus = bus

@@ -28,7 +28,7 @@ var notPlayed = map[string]string{
 // recorded.
 func TestCallVectors(t *testing.T) {
 	bus := gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: p(1), UID: 1, Nickname: "host1"})
-	a, err := New(Config{Bus: bus, Universe: netip.MustParsePrefix("10.32.0.0/24"), Bootstrap: Seed(p(1), p(2)), Store: NoStore{}})
+	a, err := New(Config{Bus: bus, Universe: netip.MustParsePrefix("10.32.0.0/24"), Bootstrap: Seed(p(1), p(2)), Store: NoStore()})
 	require.NoError(t, err)
 	calls, left := loadVectors(t).HTTP.Calls, maps.Clone(notPlayed)
 	require.Len(t, calls, 48)

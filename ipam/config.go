@@ -10,7 +10,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
@@ -89,9 +88,9 @@ type Config struct {
 	//
 	// If Targets is nil, the number comes from the Bus if it implements [gossip.SizedBus].
 	Targets func() int
-	// Store persists the ring and the allocations. It is required with a Bus. Use a [MemStore] only
-	// if no address stays in use after the program has exited. Without a Bus, nil means that nothing is
-	// persisted. The caller closes the store after Run has returned.
+	// Store persists the ring and the allocations. It is required with a Bus. Use [NoStore] or a
+	// [MemStore] only if no address stays in use after the program has exited. Without a Bus, nil means
+	// NoStore. The caller closes the store after Run has returned.
 	Store Store
 	// Adopt lists addresses that are already in use on this host. They are claimed before the first
 	// allocation. Addresses of the other IP family are ignored.
@@ -249,7 +248,7 @@ func (c Config) withDefaults() (Config, error) {
 	if sized, ok := c.Bus.(gossip.SizedBus); ok && c.Targets == nil {
 		c.Targets = func() int { return sized.ExpectedPeers() - 1 }
 	}
-	if _, ok := c.Store.(optional.NoStore); ok {
+	if c.Store == NoStore() {
 		c.Store = nil
 	}
 

@@ -114,7 +114,7 @@ func BenchmarkOneOwner(b *testing.B) {
 	for kind, start := range crowded {
 		for _, n := range []int{10, 1000} {
 			b.Run(fmt.Sprintf("%s/others=%d", kind, n), func(b *testing.B) {
-				a := start(b, ipam.NoStore{}, n)
+				a := start(b, ipam.NoStore(), n)
 				b.ReportAllocs()
 				for b.Loop() {
 					useAddress(b, a)
@@ -140,7 +140,7 @@ func TestHoldingDoesNotRewriteRing(t *testing.T) {
 
 // Filling a block takes minutes if each allocation searches it from the start.
 func TestFullBlock(t *testing.T) {
-	a := crowded["ipv6"](t, ipam.NoStore{}, 0)
+	a := crowded["ipv6"](t, ipam.NoStore(), 0)
 	for i := range 65535 {
 		if _, err := a.Allocate(t.Context(), fmt.Sprint(i), netip.Prefix{}); err != nil {
 			t.Fatal(i, err)

@@ -163,8 +163,8 @@ func TestTwoStoresFromBackup(t *testing.T) {
 // Its tokens of the previous run are no sign of a duplicate, and other programs get addresses at once.
 func TestFounderWithoutStoreRestarts(t *testing.T) {
 	inWorld(t, "10.32.0.0/24", gossiptest.Config{}, func(t *testing.T, w *world) {
-		founder := func(c *ipam.Config) { c.Bootstrap, c.Store = ipam.Consensus(1), ipam.NoStore{} }
-		program := func(c *ipam.Config) { c.Bootstrap, c.Store = ipam.Observer(), ipam.NoStore{} }
+		founder := func(c *ipam.Config) { c.Bootstrap, c.Store = ipam.Consensus(1), ipam.NoStore() }
+		program := func(c *ipam.Config) { c.Bootstrap, c.Store = ipam.Observer(), ipam.NoStore() }
 		w.allocate(w.start(1, founder), "x")
 		require.NoError(t, w.start(2, program).Claim(w.within(time.Minute), "y", netip.MustParsePrefix("10.32.0.200/24")))
 		w.stop(name(1))
@@ -181,8 +181,8 @@ func TestFounderWithoutStoreRestarts(t *testing.T) {
 // TestFounderMeetsNewProgramFirst: the same, and a new program joins the founder before those that know its previous run connect.
 func TestFounderMeetsNewProgramFirst(t *testing.T) {
 	inWorld(t, "10.32.0.0/24", gossiptest.Config{}, func(t *testing.T, w *world) {
-		founder := func(c *ipam.Config) { c.Bootstrap, c.Store = ipam.Consensus(1), ipam.NoStore{} }
-		program := func(c *ipam.Config) { c.Bootstrap, c.Store = ipam.Observer(), ipam.NoStore{} }
+		founder := func(c *ipam.Config) { c.Bootstrap, c.Store = ipam.Consensus(1), ipam.NoStore() }
+		program := func(c *ipam.Config) { c.Bootstrap, c.Store = ipam.Observer(), ipam.NoStore() }
 		claim := func(i int, last byte) {
 			a := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 32, 0, last}), 24)
 			require.NoError(t, w.start(i, program).Claim(w.within(3*time.Second), "p", a))

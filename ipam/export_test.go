@@ -12,13 +12,6 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// NoStore implements optional.NoStore, like the store of a station without a directory.
-type NoStore struct{}
-
-func (NoStore) Load() (Saved, error) { return Saved{}, nil }
-func (NoStore) Commit(Change) error  { return nil }
-func (NoStore) StoresNothing()       {}
-
 // Each of these removes a safeguard from an allocator, before Run.
 
 // OmitFence has a peer rely on its ring, however long it was absent.

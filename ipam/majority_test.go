@@ -90,8 +90,8 @@ func TestThirdHostReplaced(t *testing.T) {
 func TestProgramsGetNoRanges(t *testing.T) {
 	labtest.Heavy(t)
 	inWorld(t, "10.32.0.0/26", gossiptest.Config{}, func(t *testing.T, w *world) {
-		program := func(c *ipam.Config) { c.Bootstrap, c.Store = ipam.Observer(), ipam.NoStore{} }
-		w.allocate(w.start(1, func(c *ipam.Config) { c.Bootstrap, c.Store = ipam.Consensus(1), ipam.NoStore{} }), "x")
+		program := func(c *ipam.Config) { c.Bootstrap, c.Store = ipam.Observer(), ipam.NoStore() }
+		w.allocate(w.start(1, func(c *ipam.Config) { c.Bootstrap, c.Store = ipam.Consensus(1), ipam.NoStore() }), "x")
 		for i := 2; i < 18; i++ {
 			n := w.start(i, program)
 			w.pass(10 * time.Second)

@@ -136,7 +136,7 @@ func TestMalformedMessages(t *testing.T) {
 // TestAllocationBudget: an allocation from our own ranges stays within its memory allocations.
 func TestAllocationBudget(t *testing.T) {
 	bus := &loopback{self: gossip.Member{Name: name(1), UID: 1}}
-	a, err := ipam.New(ipam.Config{Bus: bus, Universe: netip.MustParsePrefix("10.32.0.0/12"), Bootstrap: ipam.Consensus(1), Store: ipam.NoStore{}})
+	a, err := ipam.New(ipam.Config{Bus: bus, Universe: netip.MustParsePrefix("10.32.0.0/12"), Bootstrap: ipam.Consensus(1), Store: ipam.NoStore()})
 	require.NoError(t, err)
 	ctx := t.Context()
 	_, err = a.Allocate(ctx, "other", netip.Prefix{})

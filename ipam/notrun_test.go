@@ -53,7 +53,7 @@ func TestRunNotCalledWithoutStore(t *testing.T) {
 		a, err := ipam.New(ipam.Config{
 			Bus: gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: name(1)}), Universe: netip.MustParsePrefix("10.32.0.0/12"),
 			Log:   slog.New(slog.NewTextHandler(&log, nil)),
-			Store: ipam.NoStore{},
+			Store: ipam.NoStore(),
 		})
 		require.NoError(t, err)
 		_, err = a.Allocate(t.Context(), "x", netip.Prefix{})

@@ -33,7 +33,7 @@ var testTime = time.Unix(1500000000, 0)
 func actor(t testing.TB, i int, universe string, bootstrap Bootstrap) *core {
 	name := peer.Name(uint64(i)<<40 | 0x200)
 	bus := gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: name, UID: peer.UID(11 * i), Nickname: "host" + strconv.Itoa(i)})
-	c, err := Config{Bus: bus, Universe: netip.MustParsePrefix(universe), Bootstrap: bootstrap, Store: NoStore{}, Log: slog.New(slog.NewTextHandler(io.Discard, nil))}.withDefaults()
+	c, err := Config{Bus: bus, Universe: netip.MustParsePrefix(universe), Bootstrap: bootstrap, Store: NoStore(), Log: slog.New(slog.NewTextHandler(io.Discard, nil))}.withDefaults()
 	require.NoError(t, err)
 	k, err := newCore(c, allReachable{}, stored{})
 	require.NoError(t, err)

@@ -76,6 +76,18 @@ type Store interface {
 	Commit(c Change) error
 }
 
+// NoStore returns a [Store] that discards everything. It suits a peer that keeps no files, and whose addresses
+// either end with its process or are listed in [Config.Adopt].
+//
+// Unlike with a [MemStore], an [Allocator] knows that nothing is stored. It expects to find the ranges of its
+// previous run in the rings of other peers, and votes on reclaims only to fill a vacancy.
+func NoStore() Store { return noStore{} }
+
+type noStore struct{}
+
+func (noStore) Load() (Saved, error) { return Saved{}, nil }
+func (noStore) Commit(Change) error  { return nil }
+
 // MemStore is an in-memory [Store]. It suits tests, and programs whose addresses are no longer in use
 // once they have exited. It outlives an allocator, so a test can simulate a restart with it.
 //

@@ -177,7 +177,7 @@ func TestRestartWithoutStoreInPartition(t *testing.T) {
 			w.start(i+1, seed(1, 2, 3))
 		}
 		program := func() *node {
-			return w.start(4, func(c *ipam.Config) { c.Bootstrap, c.Store = ipam.Observer(), ipam.NoStore{} })
+			return w.start(4, func(c *ipam.Config) { c.Bootstrap, c.Store = ipam.Observer(), ipam.NoStore() })
 		}
 		w.pass(time.Second)
 		require.NoError(t, program().Claim(w.within(time.Minute), "program", netip.MustParsePrefix("10.32.0.200/24")))

@@ -81,7 +81,7 @@ type Config struct {
 	// Password there may be up to 8. When dialling, the router tries Password first, and then these
 	// passwords in order. See [Router.SetPasswords].
 	Passwords [][]byte
-	// Plaintext must be set to run without a password, except on a network of package meshtest. Any host
+	// Plaintext must be set to run without a password, except on an [InMemoryNetwork]. Any host
 	// that reaches this peer can then join the mesh and read its traffic.
 	Plaintext bool
 	// AllowWeakPassword accepts a password that looks like a placeholder, such as "${PASSWORD}", for a

@@ -7,9 +7,9 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/overweave/overweave/internal/base/simdelay"
 	"github.com/overweave/overweave/internal/base/sockerr"
 	"github.com/overweave/overweave/internal/base/srvname"
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/internal/transport"
 )
 
@@ -30,9 +30,18 @@ type Network interface {
 	Resolve(ctx context.Context, host string) ([]netip.Addr, error)
 }
 
-// simulatedDelay returns zero unless the network is an [optional.SlowNetwork].
+// InMemoryNetwork is an optional interface for a [Network] that no other process can reach, such as a
+// network of package meshtest. A router on such a network needs neither a password nor [Config.Plaintext].
+type InMemoryNetwork interface {
+	Network
+
+	// InMemory does nothing. It only marks the type.
+	InMemory()
+}
+
+// simulatedDelay returns zero unless the network is a [simdelay.Network].
 func (c *core) simulatedDelay(channel string) time.Duration {
-	if slow, ok := c.cfg.Network.(optional.SlowNetwork); ok {
+	if slow, ok := c.cfg.Network.(simdelay.Network); ok {
 		return slow.ChannelDelay(channel)
 	}
 	return 0

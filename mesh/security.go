@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/format/password"
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/internal/auth"
 	"github.com/overweave/overweave/mesh/internal/loop"
@@ -160,7 +159,7 @@ func (c *Config) checkPlaintext(p *auth.Policy) error {
 		return nil
 	}
 
-	_, inMemory := c.Network.(optional.InMemoryNetwork)
+	_, inMemory := c.Network.(InMemoryNetwork)
 	if c.Plaintext || p.Min == auth.None || inMemory {
 		return nil
 	}

@@ -136,10 +136,12 @@ func (e *Engines) buildMesh(c Config) (err error) {
 	return err
 }
 
+// buildAllocators needs no stores. A station's address ends with its process, and a node that keeps no
+// files adopts the addresses of its running workloads.
 func (e *Engines) buildAllocators(c Config) (err error) {
 	if c.IPAM.Universe.IsValid() {
 		c.IPAM.Bus, c.IPAM.Log = e.Router, c.Log
-		c.IPAM.Store = orNoStore(c.IPAM.Store)
+		c.IPAM.Store = cmp.Or(c.IPAM.Store, ipam.NoStore())
 		c.IPAM.Presence = e.Router.Presence()
 		if e.IPAM, err = ipam.New(c.IPAM); err != nil {
 			return err
@@ -148,7 +150,7 @@ func (e *Engines) buildAllocators(c Config) (err error) {
 	if c.IPAM6 != nil {
 		config := *c.IPAM6
 		config.Bus, config.IPv4 = e.Router, e.IPAM
-		config.Store = orNoStore(config.Store)
+		config.Store = cmp.Or(config.Store, ipam.NoStore())
 		e.IPAM6, err = ipam.NewBlockAllocator(config)
 	}
 	return err

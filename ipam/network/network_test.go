@@ -86,16 +86,11 @@ func simulate(t *testing.T, universe string, hosts, old int, test func(t *testin
 	})
 }
 
-// noStore implements optional.NoStore, like the store of a station without a directory.
-type noStore struct{ ipam.Store }
-
-func (noStore) StoresNothing() {}
-
 func (c *cluster) start(h *host, registry bool) {
 	node := c.bus.Node(gossip.Member{Name: h.name, UID: peer.UID(time.Now().UnixNano()), Nickname: fmt.Sprint("host", int(h.name))})
 	var err error
 	h.addrs, err = ipam.New(ipam.Config{
-		Bus: node, Universe: c.universe, Bootstrap: ipam.Seed(c.seeds...), Store: cmp.Or[ipam.Store](h.store, noStore{}), NoSpares: !registry,
+		Bus: node, Universe: c.universe, Bootstrap: ipam.Seed(c.seeds...), Store: cmp.Or[ipam.Store](h.store, ipam.NoStore()), NoSpares: !registry,
 		Rand: rand.New(rand.NewPCG(uint64(h.name), 0)),
 	})
 	require.NoError(c.t, err)

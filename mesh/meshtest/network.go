@@ -113,7 +113,7 @@ type Host struct {
 	addr netip.Addr
 }
 
-// InMemory marks the network as unreachable for other processes, so that mesh.New requires no password.
+// InMemory implements mesh.InMemoryNetwork, so that mesh.New requires no password.
 func (*Host) InMemory() {}
 
 // Listen opens a listener on the host's address. It uses only the port of at, and port 0 means

@@ -213,15 +213,10 @@ type simulation struct {
 // add makes the allocator of a peer.
 func (s *simulation) add(t *testing.T, name peer.Name, b ipam.Bootstrap) (*gossiptest.Node, *ipam.Allocator) {
 	node := s.bus.Node(gossip.Member{Name: name, UID: peer.NewUID(), Nickname: name.String()})
-	a, err := ipam.New(ipam.Config{Bus: node, Universe: s.c.Network, Bootstrap: b, Store: noStore{}})
+	a, err := ipam.New(ipam.Config{Bus: node, Universe: s.c.Network, Bootstrap: b, Store: ipam.NoStore()})
 	require.NoError(t, err)
 	return node, a
 }
-
-// noStore implements optional.NoStore, like the store of a station without a directory.
-type noStore struct{ ipam.Store }
-
-func (noStore) StoresNothing() {}
 
 // join has a program get its address. kill ends it without a farewell.
 func (s *simulation) join(t *testing.T, name peer.Name) (a *ipam.Allocator, kill func()) {

@@ -83,19 +83,6 @@ type KeepaliveConn interface {
 	DisableKeepalive()
 }
 
-// InMemoryNetwork is a mesh.Network that no other process can reach, so its routers need no password.
-type InMemoryNetwork interface {
-	InMemory()
-}
-
-// SlowNetwork is a simulated mesh.Network that can also delay single gossip channels.
-type SlowNetwork interface {
-	// ChannelDelay returns how long the pending messages of a channel wait for their receiver, as they
-	// do in a busy application. For the channel "topology", it returns how long the routes lag behind
-	// the connections, as they do in a large mesh.
-	ChannelDelay(channel string) time.Duration
-}
-
 // Pacing is an overlay.Link or an overlay.SessionOverlay that can limit the rate at which it sends.
 type Pacing interface {
 	// Paced reports whether it does so. The switch then keeps frames out of kernel tunnels, which would bypass the limit.
@@ -115,11 +102,4 @@ type KernelLink interface {
 func VerifiesEncryption(link any) bool {
 	_, ok := link.(KernelLink)
 	return ok
-}
-
-// NoStore is an ipam.Store that stands for the absence of a store. The allocator never calls it, and
-// expects to find the ranges of its previous run in the rings of other peers.
-type NoStore interface {
-	// StoresNothing does nothing. It only distinguishes this interface from other stores.
-	StoresNothing()
 }

@@ -11,7 +11,7 @@ import (
 type Delay struct {
 	// Segment returns how late a TCP segment is. The data behind it waits too.
 	Segment func() time.Duration
-	// Channel returns the delay of a gossip or RPC channel; see optional.SlowNetwork.
+	// Channel returns the delay of a gossip or RPC channel; see simdelay.Network.
 	Channel func(name string) time.Duration
 }
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/base/backoff"
-	"github.com/overweave/overweave/internal/link/optional"
+	"github.com/overweave/overweave/internal/base/simdelay"
 )
 
 // maxSYNs is how often Linux repeats a SYN before it begins to back off.
@@ -17,7 +17,7 @@ const maxSYNs = 5
 // tcpStack implements mesh.Network for a process.
 type tcpStack struct{ process *process }
 
-var _ optional.SlowNetwork = tcpStack{}
+var _ simdelay.Network = tcpStack{}
 
 func (s tcpStack) host() *Host { return s.process.kernel.host }
 
