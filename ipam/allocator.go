@@ -24,8 +24,6 @@ import (
 // Methods that change state or need the ring block until [Allocator.Run] has started. Addresses
 // that [New] loaded from the store can be looked up immediately.
 type Allocator struct {
-	inspectorField
-
 	bus    gossip.Bus
 	sender gossip.Sender
 	store  Store // nil: nothing is stored
@@ -98,7 +96,6 @@ func New(c Config) (*Allocator, error) {
 		support:    newPatchSupport(c.Bus),
 		presence:   c.Presence,
 	}
-	a.inspectorField = newInspector(a)
 	if a.core, err = newCore(c, membership{c.Bus}, saved); err != nil {
 		return nil, err
 	}

@@ -4,38 +4,60 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/overweave/overweave/ipam/internal/inspect"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
-// inspectorField lets Allocator embed an [inspect.Carrier] without exporting it.
-type inspectorField = inspect.Carrier
+// An Inspector reads the state of an [Allocator], for a package that builds on the allocator, as package
+// network does. Unlike [Allocator.Status], it formats nothing, and computes only what the caller asks for.
+// It is safe for concurrent use.
+type Inspector struct{ a *Allocator }
 
-// inspector implements [inspect.Allocator].
-type inspector struct{ *Allocator }
+// Inspect returns the allocator's Inspector.
+func (a *Allocator) Inspect() Inspector { return Inspector{a} }
 
-func newInspector(a *Allocator) inspectorField { return inspect.Carry(inspector{a}) }
-
-func (a inspector) Universe() netip.Prefix {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.core.prefix
+// A Ring says which peer owns each address.
+type Ring struct {
+	Ranges []Range     // in address order
+	Seeds  []peer.Name // the peers among which the universe was first divided
+	// Confirmed is false while the ring comes from the disk, and may be out of date.
+	Confirmed bool
 }
 
-func (a inspector) HasRing() bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.core.hasRing() && !a.core.released
+// A Range is a part of a [Ring] that does not wrap around.
+type Range struct {
+	Start    netip.Addr
+	Size     uint64
+	Free     uint64 // as last reported by the owner
+	Peer     peer.Name
+	Nickname string
+	// Reclaimed is set if the range was ever taken from an absent peer.
+	Reclaimed bool
 }
 
-func (a inspector) Ring() inspect.Ring {
-	a.mu.Lock()
-	defer a.mu.Unlock()
+// Universe returns the prefix from which all peers allocate.
+func (i Inspector) Universe() netip.Prefix {
+	i.a.mu.Lock()
+	defer i.a.mu.Unlock()
+	return i.a.core.prefix
+}
 
-	c := a.core
+// HasRing reports whether the allocator has a ring, and has not released its ranges.
+func (i Inspector) HasRing() bool {
+	i.a.mu.Lock()
+	defer i.a.mu.Unlock()
+	return i.a.core.hasRing() && !i.a.core.released
+}
+
+// Ring returns a copy of the ring, which has no ranges before the peers have agreed on it.
+func (i Inspector) Ring() Ring {
+	i.a.mu.Lock()
+	defer i.a.mu.Unlock()
+
+	c := i.a.core
 	owned := c.ring.Ranges()
-	ranges := make([]inspect.Range, len(owned))
-	for i, r := range owned {
-		ranges[i] = inspect.Range{
+	ranges := make([]Range, len(owned))
+	for n, r := range owned {
+		ranges[n] = Range{
 			Start:     r.Start.Netip(c.is4()),
 			Size:      r.Size().Uint64(),
 			Free:      r.Free,
@@ -45,31 +67,34 @@ func (a inspector) Ring() inspect.Ring {
 		}
 	}
 
-	return inspect.Ring{
+	return Ring{
 		Ranges:    ranges,
 		Seeds:     slices.Clone(c.ring.Seeds),
 		Confirmed: c.hasRing() && !c.unconfirmed && !c.liveness.Fenced(),
 	}
 }
 
-func (a inspector) Unverified() map[string][]netip.Prefix {
-	a.mu.Lock()
-	defer a.mu.Unlock()
+// Unverified returns the allocations from before a long absence, by owner; see [Allocator.Verify].
+func (i Inspector) Unverified() map[string][]netip.Prefix {
+	i.a.mu.Lock()
+	defer i.a.mu.Unlock()
 
 	byOwner := map[string][]netip.Prefix{}
-	for _, h := range a.core.unverified.all() {
+	for _, h := range i.a.core.unverified.all() {
 		byOwner[h.Owner] = append(byOwner[h.Owner], h.Addr)
 	}
 	return byOwner
 }
 
-func (a inspector) StoreError() error {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.storeErr
+// StoreError returns the error of the last commit.
+func (i Inspector) StoreError() error {
+	i.a.mu.Lock()
+	defer i.a.mu.Unlock()
+	return i.a.storeErr
 }
 
-func (a inspector) Durable() bool {
-	_, inMemory := a.store.(*MemStore)
-	return a.store != nil && !inMemory
+// Durable reports whether the allocations outlive the process.
+func (i Inspector) Durable() bool {
+	_, inMemory := i.a.store.(*MemStore)
+	return i.a.store != nil && !inMemory
 }

@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/overweave/overweave/ipam/internal/inspect"
+	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -25,7 +25,7 @@ type absence struct {
 }
 
 // noteAbsences brings state.Absences up to date.
-func (h *history) noteAbsences(ring inspect.Ring) {
+func (h *history) noteAbsences(ring ipam.Ring) {
 	table := h.catalog.table.Load()
 	present := map[peer.Name]bool{h.cluster.self(): true}
 	for name := range h.cluster.registries {

@@ -16,7 +16,6 @@ import (
 
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/ipam"
-	"github.com/overweave/overweave/ipam/internal/inspect"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -132,7 +131,7 @@ func (c *creator) check(want Network, planned []Network) error {
 
 // awaitRing waits until the allocator has a ring. Prime alone would also wait for the allocator's disk.
 func awaitRing(ctx context.Context, a *ipam.Allocator) error {
-	if inspect.Of(a).HasRing() {
+	if a.Inspect().HasRing() {
 		return nil
 	}
 	return a.Prime(ctx)

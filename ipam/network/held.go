@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/ipam"
-	"github.com/overweave/overweave/ipam/internal/inspect"
 )
 
 const (
@@ -66,7 +65,7 @@ func heldBy(owners []ipam.Owned, stored []heldAddr) (held []heldAddr) {
 
 // unverifiedOwners lists the allocations that Owners omits because they date from before a long absence.
 func unverifiedOwners(a *ipam.Allocator) (owners []ipam.Owned) {
-	for owner, addrs := range inspect.Of(a).Unverified() {
+	for owner, addrs := range a.Inspect().Unverified() {
 		owners = append(owners, ipam.Owned{Owner: owner, Addrs: addrs})
 	}
 	return owners

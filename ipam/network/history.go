@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/ipam/internal/inspect"
+	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -23,7 +23,7 @@ type history struct {
 	cluster *cluster
 	store   *store
 	catalog *catalog
-	ipam    inspect.Allocator
+	ipam    ipam.Inspector
 
 	// These fields are used only by tick.
 	unneeded   time.Duration           // for how long needsOldRemovals has been false
@@ -71,7 +71,7 @@ func (h *history) tick(ctx context.Context) {
 
 // noteDepartures updates h.departures, and returns the time of the earliest departure, or the
 // present time if no owner is absent.
-func (h *history) noteDepartures(ring inspect.Ring) (earliest time.Time) {
+func (h *history) noteDepartures(ring ipam.Ring) (earliest time.Time) {
 	now := departure{at: time.Now()}
 	h.store.view(func(s *state) {
 		// At the first tick, a peer may have been absent for any length of time.

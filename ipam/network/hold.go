@@ -11,7 +11,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/ipam/internal/inspect"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -81,7 +80,7 @@ func (c *creator) handleHold(ctx context.Context, from peer.Name, h hold) (holdR
 
 // probeDisk returns an error unless this peer can store its networks and its ranges.
 func (c *creator) probeDisk(ctx context.Context) error {
-	if err := inspect.Of(c.ipam).StoreError(); err != nil {
+	if err := c.ipam.Inspect().StoreError(); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
@@ -92,7 +91,7 @@ func (c *creator) probeDisk(ctx context.Context) error {
 
 // owners returns the owners of a subnet.
 func (c *creator) owners(subnet netip.Prefix) []peer.Name {
-	return slices.Sorted(maps.Keys(ownersOf(inspect.Of(c.ipam).Ring().Ranges, subnet)))
+	return slices.Sorted(maps.Keys(ownersOf(c.ipam.Inspect().Ring().Ranges, subnet)))
 }
 
 func (c *creator) handleRelease(_ context.Context, from peer.Name, id string) (struct{}, error) {
@@ -108,7 +107,7 @@ func (c *creator) holdEverywhere(ctx context.Context, h hold) error {
 	for name := range c.cluster.registries {
 		required[name] = false
 	}
-	owners := ownersOf(inspect.Of(c.ipam).Ring().Ranges, h.Network.Subnet)
+	owners := ownersOf(c.ipam.Inspect().Ring().Ranges, h.Network.Subnet)
 	for name, o := range owners {
 		_, known := required[name]
 		// A peer without a Registry may own a part of the subnet, but it cannot have attached a member.

@@ -14,7 +14,6 @@ import (
 
 	"github.com/overweave/overweave/internal/base/lifecycle"
 	"github.com/overweave/overweave/ipam"
-	"github.com/overweave/overweave/ipam/internal/inspect"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/presence"
@@ -142,7 +141,7 @@ func New(c Config) (*Registry, error) {
 	}
 
 	// After a restart of all peers, the addresses would survive without the networks that isolate them.
-	if c.SaveState == nil && inspect.Of(c.IPAM).Durable() {
+	if c.SaveState == nil && c.IPAM.Inspect().Durable() {
 		return nil, errors.New("network: Config.SaveState is required, because the allocator stores its addresses; pass the saved data as Config.State in the next run")
 	}
 
@@ -183,7 +182,7 @@ func New(c Config) (*Registry, error) {
 // assemble creates the parts of a Registry from the stored state, and connects them.
 func assemble(c Config, cluster *cluster, stored state) *Registry {
 	log := cmp.Or(c.Log, slog.New(slog.DiscardHandler))
-	universe := inspect.Of(c.IPAM).Universe()
+	universe := c.IPAM.Inspect().Universe()
 	stale := &staleFlag{wake: make(chan struct{}, 1)}
 	renamed := stored.rename(cluster.self())
 	newDisk := stored.RouteLog.Disk == ""
@@ -204,7 +203,7 @@ func assemble(c Config, cluster *cluster, stored state) *Registry {
 		holds: map[string]hold{}, changed: make(chan struct{}),
 	}
 	replicator := &replicator{cluster: cluster, store: store, catalog: catalog, changed: newKeySet(), expected: newKeySet()}
-	history := &history{cluster: cluster, store: store, catalog: catalog, ipam: inspect.Of(c.IPAM)}
+	history := &history{cluster: cluster, store: store, catalog: catalog, ipam: c.IPAM.Inspect()}
 	creator := &creator{
 		cluster: cluster, catalog: catalog, replicator: replicator, roster: roster, ipam: c.IPAM, ipam6: c.IPAM6, log: log,
 		creating: make(chan struct{}, 1),

@@ -11,7 +11,6 @@ import (
 
 	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/ipam"
-	"github.com/overweave/overweave/ipam/internal/inspect"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/presence"
@@ -243,13 +242,13 @@ func (r *roster) forgetDeparted() {
 	defer r.mu.Unlock()
 
 	// A ring from a backup lacks the peers that have joined since then.
-	ring := inspect.Of(r.ipam).Ring()
+	ring := r.ipam.Inspect().Ring()
 	if !ring.Confirmed {
 		return
 	}
 
 	for name, p := range r.peers {
-		if p.announcing || slices.ContainsFunc(ring.Ranges, func(e inspect.Range) bool { return e.Peer == name }) {
+		if p.announcing || slices.ContainsFunc(ring.Ranges, func(e ipam.Range) bool { return e.Peer == name }) {
 			continue
 		}
 		if p.isGateway() {

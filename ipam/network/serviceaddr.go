@@ -15,7 +15,6 @@ import (
 
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/ipam"
-	"github.com/overweave/overweave/ipam/internal/inspect"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -119,7 +118,7 @@ func (a *serviceAllocator) allocate(ctx context.Context, k serviceKey, release f
 	a.mu.Lock()
 	within := cmp.Or(a.ranges[k.subnet], k.subnet)
 	a.mu.Unlock()
-	ring, denials := inspect.Of(a.ipam).Ring().Ranges, 0
+	ring, denials := a.ipam.Inspect().Ring().Ranges, 0
 	silent := map[peer.Name]bool{} // the owners that have not granted a claim in time
 	for addr := range a.addrsToClaim(k, within, ring) {
 		if a.services.update().isHeld(k) {
@@ -170,11 +169,11 @@ func (a *serviceAllocator) claim(ctx context.Context, h heldAddr, owner peer.Nam
 // addrsToClaim yields the addresses to try for a service, best first. An address from another peer's range
 // adds two permanent tokens to the ring. It is a candidate only if the user has limited the choice, or if this
 // peer owns only single addresses, as a station does, and so must not take a range away from the hosts.
-func (a *serviceAllocator) addrsToClaim(k serviceKey, within netip.Prefix, ring []inspect.Range) iter.Seq[netip.Addr] {
+func (a *serviceAllocator) addrsToClaim(k serviceKey, within netip.Prefix, ring []ipam.Range) iter.Seq[netip.Addr] {
 	list := a.services.table().former(k)
 
 	// The previous owner of a reclaimed range may still use its first addresses. The allocator knows how to avoid them.
-	unreclaimed := slices.DeleteFunc(slices.Clone(ring), func(r inspect.Range) bool { return r.Reclaimed })
+	unreclaimed := slices.DeleteFunc(slices.Clone(ring), func(r ipam.Range) bool { return r.Reclaimed })
 	start, size := largestRange(unreclaimed, a.cluster.self(), within)
 	_, largest := largestRange(ring, a.cluster.self(), a.universe)
 	hashed := serviceKey{k.name, within}.candidate
@@ -204,7 +203,7 @@ func (a *serviceAllocator) addrsToClaim(k serviceKey, within netip.Prefix, ring 
 }
 
 // largestRange returns the largest part of a subnet that lies in one range of a peer.
-func largestRange(ring []inspect.Range, name peer.Name, subnet netip.Prefix) (start, size uint64) {
+func largestRange(ring []ipam.Range, name peer.Name, subnet netip.Prefix) (start, size uint64) {
 	first := number(subnet.Addr())
 	for _, e := range ring {
 		if e.Peer != name {
@@ -270,7 +269,7 @@ func (a *serviceAllocator) suits(h heldAddr) bool {
 }
 
 // ownerOf returns the peer that owns an address, or zero.
-func ownerOf(ring []inspect.Range, addr netip.Addr) peer.Name {
+func ownerOf(ring []ipam.Range, addr netip.Addr) peer.Name {
 	i := sort.Search(len(ring), func(i int) bool { _, end := span(ring[i]); return number(addr) < end })
 	if i == len(ring) {
 		return 0

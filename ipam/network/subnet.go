@@ -9,7 +9,7 @@ import (
 	"slices"
 	"sort"
 
-	"github.com/overweave/overweave/ipam/internal/inspect"
+	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -54,7 +54,7 @@ func (c *creator) checkRoom(request createRequest, existing []Network) error {
 	}
 
 	n := request.Want
-	err4 := checkCarved(n.Subnet, inspect.Of(c.ipam).Universe(), c.ipam.DefaultSubnet())
+	err4 := checkCarved(n.Subnet, c.ipam.Inspect().Universe(), c.ipam.DefaultSubnet())
 	err6 := checkCarved(n.Subnet6, request.Range6, request.Default6)
 	if err := errors.Join(err4, err6); err != nil {
 		return err
@@ -71,7 +71,7 @@ func (c *creator) checkRoom(request createRequest, existing []Network) error {
 // place chooses the IPv4 subnet for propose, or returns zero. It resorts to the ranges of silent
 // owners, and then to the subnets that absent peers may still use, only if nothing else is left.
 func (c *creator) place(from peer.Name, avoid []netip.Prefix, silent []peer.Name) netip.Prefix {
-	ring := inspect.Of(c.ipam).Ring()
+	ring := c.ipam.Inspect().Ring()
 	capable := map[peer.Name]bool{from: true}
 	for name := range c.cluster.registries {
 		capable[name] = true
@@ -109,7 +109,7 @@ func covers(outer, inner netip.Prefix) bool {
 }
 
 // span returns the first address of a range of the ring, and the address after its last.
-func span(e inspect.Range) (start, end uint64) {
+func span(e ipam.Range) (start, end uint64) {
 	start = number(e.Start)
 	return start, start + e.Size
 }
@@ -125,9 +125,9 @@ func fromNumber(n uint64) netip.Addr {
 // A new network adds several tokens to the ring, and they outlive the network. The first choice is therefore
 // the subnet of a removed network, whoever owns it now. The second choice lies in the ranges of the requester,
 // which is about to allocate from the subnet.
-func placeSubnet(ring inspect.Ring, requester peer.Name, usable func(peer.Name) bool, standard netip.Prefix, avoid []netip.Prefix) netip.Prefix {
+func placeSubnet(ring ipam.Ring, requester peer.Name, usable func(peer.Name) bool, standard netip.Prefix, avoid []netip.Prefix) netip.Prefix {
 	own := func(p peer.Name) bool { return p == requester && usable(p) }
-	unused := func(e inspect.Range) bool { return usable(e.Peer) && e.Free == e.Size }
+	unused := func(e ipam.Range) bool { return usable(e.Peer) && e.Free == e.Size }
 	for _, avoid := range [][]netip.Prefix{append(popularSubnets(standard), avoid...), avoid} {
 		if p := vacatedSubnet(ring.Ranges, requester, unused, standard, avoid); p.IsValid() {
 			return p
@@ -162,7 +162,7 @@ func chosenBits(standard netip.Prefix) (bits int, ok bool) {
 
 // vacatedSubnet returns an unused subnet of standard that has tokens at both ends already, or zero. It prefers a
 // subnet in which the requester has a range, and then a high subnet.
-func vacatedSubnet(ring []inspect.Range, requester peer.Name, unused func(inspect.Range) bool, standard netip.Prefix, avoid []netip.Prefix) (best netip.Prefix) {
+func vacatedSubnet(ring []ipam.Range, requester peer.Name, unused func(ipam.Range) bool, standard netip.Prefix, avoid []netip.Prefix) (best netip.Prefix) {
 	bits, ok := chosenBits(standard)
 	if !ok {
 		return netip.Prefix{}
@@ -202,7 +202,7 @@ func vacatedSubnet(ring []inspect.Range, requester peer.Name, unused func(inspec
 //
 // A subnet that is divided into several ranges is chosen too if all of them are unused. It counts as a part
 // of the large range below it, from which it was once carved.
-func chooseSubnet(ring []inspect.Range, seeds []peer.Name, eligible func(peer.Name) bool, unused func(inspect.Range) bool, standard netip.Prefix, avoid []netip.Prefix) netip.Prefix {
+func chooseSubnet(ring []ipam.Range, seeds []peer.Name, eligible func(peer.Name) bool, unused func(ipam.Range) bool, standard netip.Prefix, avoid []netip.Prefix) netip.Prefix {
 	bits, ok := chosenBits(standard)
 	if !ok || len(ring) == 0 {
 		return netip.Prefix{}
@@ -234,7 +234,7 @@ func chooseSubnet(ring []inspect.Range, seeds []peer.Name, eligible func(peer.Na
 		at := (lowest + (start+count-i)%count) * size
 		low, high := rangeAt(at), rangeAt(at+size-1)
 		inOneRange := low == high && eligible(ring[low].Peer)
-		if !inOneRange && (!eligible(origin[low]) || slices.ContainsFunc(ring[low:high+1], func(e inspect.Range) bool { return !unused(e) })) {
+		if !inOneRange && (!eligible(origin[low]) || slices.ContainsFunc(ring[low:high+1], func(e ipam.Range) bool { return !unused(e) })) {
 			continue
 		}
 		if p := netip.PrefixFrom(fromNumber(at), bits); !exact[p] && !slices.ContainsFunc(avoid, p.Overlaps) {
@@ -293,7 +293,7 @@ type owner struct {
 }
 
 // ownersOf returns the peers that own a part of an IPv4 subnet.
-func ownersOf(ring []inspect.Range, subnet netip.Prefix) map[peer.Name]owner {
+func ownersOf(ring []ipam.Range, subnet netip.Prefix) map[peer.Name]owner {
 	owners, first := map[peer.Name]owner{}, number(subnet.Addr())
 	for _, e := range ring {
 		if start, end := span(e); start < first+1<<(32-subnet.Bits()) && first < end {

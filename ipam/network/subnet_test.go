@@ -6,20 +6,20 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/ipam/internal/inspect"
+	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
 // firstSubnets returns the first n subnets that a founder chooses in a cluster whose founders own equal shares.
 func firstSubnets(standard netip.Prefix, founders []peer.Name, founder, n int) (list []netip.Prefix) {
-	var ring []inspect.Range
+	var ring []ipam.Range
 	size := uint64(1) << (32 - standard.Bits()) / uint64(len(founders))
 	for i, p := range founders {
-		ring = append(ring, inspect.Range{Start: fromNumber(number(standard.Addr()) + uint64(i)*size), Size: size, Free: size, Peer: p})
+		ring = append(ring, ipam.Range{Start: fromNumber(number(standard.Addr()) + uint64(i)*size), Size: size, Free: size, Peer: p})
 	}
 	own := func(p peer.Name) bool { return p == founders[founder] }
 	for range n {
-		list = append(list, chooseSubnet(ring, founders, own, func(inspect.Range) bool { return true }, standard, list))
+		list = append(list, chooseSubnet(ring, founders, own, func(ipam.Range) bool { return true }, standard, list))
 	}
 	return list
 }

@@ -11,7 +11,6 @@ import (
 
 	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/ipam"
-	"github.com/overweave/overweave/ipam/internal/inspect"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -49,7 +48,7 @@ func (r *roster) noteRejoined(name peer.Name, before, after []heldAddr) {
 	}
 
 	// A peer that still owns the range has freed the address, or has yet to verify it.
-	ring := inspect.Of(r.ipam).Ring().Ranges
+	ring := r.ipam.Inspect().Ring().Ranges
 	r.noteUnclaimed(slices.DeleteFunc(missing, func(h heldAddr) bool { return ownerOf(ring, h.Addr.Addr()) == name }))
 }
 
@@ -84,7 +83,7 @@ func (a *serviceAllocator) inherit(ctx context.Context) {
 	if len(table.unclaimed) == 0 {
 		return
 	}
-	ring := inspect.Of(a.ipam).Ring().Ranges
+	ring := a.ipam.Inspect().Ring().Ranges
 	isLeader := slices.Contains(a.cluster.leaders(), a.cluster.self())
 
 	for _, h := range table.unclaimed {
