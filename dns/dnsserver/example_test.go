@@ -10,6 +10,7 @@ import (
 
 	names "github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/dns/dnsserver"
+	"github.com/overweave/overweave/dns/screen"
 )
 
 // hosts is a zone of a few names. A table of the package dns is one too.
@@ -101,4 +102,30 @@ func ExampleRecordZone() {
 	// _http._tcp.weave.local.	1	IN	SRV	0 0 8080 web.weave.local.
 	// _http._tcp.weave.local.	1	IN	TXT	"path=/api"
 	// web.weave.local.	1	IN	A	10.32.0.1
+}
+
+// This example lets clients resolve only one name outside the zone.
+func ExampleConfig_screen() {
+	onlyAPI := func(q screen.Query) screen.Verdict {
+		return screen.Verdict{Denied: q.Name != "api.example.com.", Restricted: true}
+	}
+
+	sockets, err := dnsserver.Listen("localhost:0")
+	if err != nil {
+		panic(err)
+	}
+	server, err := dnsserver.New(dnsserver.Config{Sockets: sockets, Zone: hosts{}, Screen: onlyAPI})
+	if err != nil {
+		panic(err)
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	go server.Run(ctx)
+
+	response, err := dns.Exchange(new(dns.Msg).SetQuestion("www.example.com.", dns.TypeA), sockets.Addr().String())
+	if err != nil {
+		panic(err)
+	}
+	fmt.Println(dns.RcodeToString[response.Rcode])
+	// Output: NXDOMAIN
 }

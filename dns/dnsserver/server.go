@@ -66,8 +66,7 @@ type Config struct {
 	// Dial connects to an upstream. The default is the DialContext method of a zero [net.Dialer].
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 	// Domain is the domain of the zone, with or without the trailing dot. If it is empty and Zone
-	// has a method Domain() string, as a dns.Table does, [New] calls that method. Otherwise the
-	// default is "weave.local.".
+	// is a [DomainZone], as a dns.Table is, [New] asks the zone. Otherwise the default is "weave.local.".
 	//
 	// The names in weave.local also resolve under weave.internal, for clients that reserve .local
 	// for multicast DNS. The Zone is always asked for the name in weave.local.
@@ -109,19 +108,10 @@ type Config struct {
 	// query of that client gets REFUSED. It is called concurrently for each query and TCP connection of
 	// such a client. Without AllowZone and AllowClient, names in the zone are answered for all clients except strangers.
 	AllowZone func(client netip.Addr) bool
-	// Restrict, if not nil, decides which names outside the zone a client may resolve. It is called
-	// concurrently for every query that would be forwarded or answered from the cache, and must not
-	// block. The name has the form described at [Zone.Lookup], and is empty for the root and for a
-	// name with a dot inside a label. If forward is false, the client gets NXDOMAIN, with a TTL of zero.
-	//
-	// If admit is not nil, the server calls it before sending a response that has addresses, and
-	// passes those addresses and their highest TTL. The hints of SVCB and HTTPS records count as
-	// addresses. admit may block, for example to open a firewall. If it returns an error, the
-	// client gets SERVFAIL. The server also removes CNAME and DNAME records from every response,
-	// and lists the records of an alias's target under the queried name, so that the client does
-	// not need permission to resolve the target. It empties the additional section, and limits
-	// the TTLs of the answer to 24 hours.
-	Restrict func(client netip.Addr, name string) (forward bool, admit func(addrs []netip.Addr, ttl time.Duration) error)
+	// Screen, if not nil, decides which names outside the zone a client may resolve, and can learn the
+	// records of the response before the client does. It is called concurrently for every query that
+	// would be forwarded or answered from the cache, and must not block.
+	Screen func(screen.Query) screen.Verdict
 	// Tenant returns the names of a client's network and of its workload, which must be the same for all
 	// addresses of the workload. The server shares MaxForwards, MaxConns and CacheSize equally between the
 	// networks that compete for them, and each network's share between its workloads. Tenant is called
@@ -151,7 +141,7 @@ type Server struct {
 	cache     *cache // nil if disabled
 	log       *slog.Logger
 	access    access
-	screener  screen.Screener                             // may be nil
+	screen    func(screen.Query) screen.Verdict           // may be nil
 	tenant    func(netip.Addr) (network, workload string) // may be nil
 	waiting   *quota                                      // limits the queries that wait for upstreams
 	early     *quota                                      // limits the queries that wait for the zone
@@ -169,7 +159,7 @@ func New(c Config) (*Server, error) {
 	if c.Sockets == nil && c.Addresses == nil || c.Zone == nil {
 		return nil, errors.New("dnsserver: sockets and zone are required")
 	}
-	if z, ok := c.Zone.(domainZone); ok && c.Domain == "" {
+	if z, ok := c.Zone.(DomainZone); ok && c.Domain == "" {
 		c.Domain = z.Domain()
 	}
 	domain := canonical(cmp.Or(c.Domain, defaultDomain))
@@ -187,7 +177,7 @@ func New(c Config) (*Server, error) {
 		},
 		view:      c.View,
 		log:       cmp.Or(c.Log, slog.New(slog.DiscardHandler)),
-		screener:  screenerOf(c),
+		screen:    c.Screen,
 		tenant:    c.Tenant,
 		waiting:   newQuota(cmp.Or(c.MaxForwards, defaultMaxForwards)),
 		early:     newQuota(cmp.Or(c.MaxForwards, defaultMaxForwards)),

@@ -20,12 +20,12 @@ type Status struct {
 	Ignored   uint64 // responses and truncated headers, which get no reply
 	Malformed uint64 // queries that could not be parsed
 	Forwarded uint64 // queries forwarded to upstreams
-	Failed    uint64 // queries that no upstream answered, or for which admit failed; see Config.Restrict
-	Denied    uint64 // queries refused because of Config.Allow, Config.AllowClient, Config.AllowZone or Config.Restrict, or of their defaults
+	Failed    uint64 // queries that no upstream answered, or whose verdict could not be applied; see Config.Screen
+	Denied    uint64 // queries refused because of Config.Allow, Config.AllowClient, Config.AllowZone or Config.Screen, or of their defaults
 	Dropped   uint64 // queries dropped or abandoned because of Config.MaxForwards
 	Refused   uint64 // TCP connections closed because of Config.MaxConns
 
-	Restricted uint64 // the part of Denied that is due to Config.Restrict, or to the access rules of a node
+	Restricted uint64 // the part of Denied that is due to Config.Screen, which applies the access rules on a node
 
 	CacheHits      uint64 // queries answered from the cache, which do not count as Forwarded
 	CacheEvictions uint64 // responses removed before they expired, because of Config.CacheSize

@@ -68,9 +68,8 @@ type GroupedZone interface {
 	CacheGroup() string
 }
 
-// A domainZone is a Zone that provides the default for Config.Domain. It exists for dns.Table, and is
-// not exported because the author of another zone can set Config.Domain.
-type domainZone interface {
+// A DomainZone is a Zone that provides the default for [Config.Domain].
+type DomainZone interface {
 	Zone
 	// Domain returns the zone's domain, with or without the trailing dot. It is called once, by New.
 	Domain() string

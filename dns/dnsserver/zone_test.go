@@ -14,7 +14,7 @@ import (
 // These checks are in a test because neither package imports the other.
 var (
 	_ ReadyZone  = (*names.Table)(nil)
-	_ domainZone = (*names.Table)(nil)
+	_ DomainZone = (*names.Table)(nil)
 )
 
 var _ GroupedZone = groupedView{}

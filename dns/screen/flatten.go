@@ -73,22 +73,9 @@ func resolveAliases(msg *dns.Msg, name string) {
 	for _, soa := range msg.Ns {
 		// A negative response is cached only with the SOA record of a zone that contains the name (RFC 2308).
 		if !dns.IsSubDomain(soa.Header().Name, name) {
-			soa.Header().Name = parentOf(name)
+			soa.Header().Name = dnsmsg.Parent(name)
 		}
 	}
-}
-
-// DenialSOA returns the SOA record for the NXDOMAIN response to a denied name. Its TTL of zero forbids caching, so
-// the name resolves as soon as the client may ask for it. Without the record, some caches choose a TTL themselves.
-func DenialSOA(name string) dns.RR {
-	return &dns.SOA{Hdr: dns.RR_Header{Name: parentOf(name), Rrtype: dns.TypeSOA, Class: dns.ClassINET}, Ns: ".", Mbox: "."}
-}
-
-func parentOf(name string) string {
-	if start, isLast := dns.NextLabel(name, 0); !isLast {
-		return name[start:]
-	}
-	return "."
 }
 
 // limitTTLs lowers the TTLs that exceed limit, and reports whether there were any.

@@ -1,5 +1,19 @@
-// Package screen connects the DNS server to the access rules. A [Screener] decides which outside names a
-// client may resolve, and learns what the client's cache may hold afterwards. The package does no I/O.
+// Package screen describes how a DNS server judges the queries for names outside its zone. Use it to limit
+// the names that a client may resolve, or to learn which addresses a client has been given, for example to
+// open a firewall for them.
+//
+// Write a function from a [Query] to a [Verdict], and set it as Config.Screen of package dnsserver:
+//
+//	config.Screen = func(q screen.Query) screen.Verdict {
+//		if q.Name != "api.example.com." {
+//			return screen.Verdict{Denied: true}
+//		}
+//		return screen.Verdict{Restricted: true, Learn: func(records []screen.Record) error {
+//			return firewall.Allow(q.Client, records)
+//		}}
+//	}
+//
+// A node does so itself, to enforce the access rules of its workloads. The package does no I/O.
 package screen
 
 import (
@@ -9,14 +23,6 @@ import (
 
 // MaxTTL is the highest TTL in a response for a restricted client.
 const MaxTTL = 24 * time.Hour
-
-// A Screener judges the queries for names outside the zone. If the zone of a DNS server implements Screener,
-// the server ignores its Config.Restrict.
-type Screener interface {
-	// Screen is called concurrently for every query that would be forwarded or answered from the server's
-	// cache. It must not block.
-	Screen(Query) Verdict
-}
 
 // A Query is a client's query for a name outside the zone.
 type Query struct {
@@ -31,9 +37,11 @@ type Query struct {
 
 // A Verdict says how to handle a query. The zero value forwards the query, and leaves the response alone.
 type Verdict struct {
-	// Denied makes the server respond with NXDOMAIN.
+	// Denied makes the server respond with NXDOMAIN, and a TTL of zero.
 	Denied bool
-	// Restricted says that the client cannot resolve all names, so its response must not contain aliases.
+	// Restricted says that the client cannot resolve all names, so its response must not contain aliases. The
+	// server removes CNAME and DNAME records, and lists the records of an alias's target under the queried name.
+	// It also empties the additional section, and limits the TTLs of the answer to [MaxTTL].
 	Restricted bool
 	// Learn, if not nil, receives the records of the response before the client does. If it fails, the client
 	// gets SERVFAIL. It may block if Restricted is set. Otherwise it holds up the queries of other clients.
@@ -54,7 +62,8 @@ type Record struct {
 }
 
 // Apply passes the records of a packed response to v.Learn, and returns the response for the client. name is the
-// [Query.Name], and limit is the maximum size of the result. Apply does not modify response.
+// [Query.Name], and limit is the maximum size of the result. Apply does not modify response. Package dnsserver
+// calls Apply itself, so you need it only in tests, or in a DNS server of your own.
 func (v Verdict) Apply(response []byte, name string, limit int) ([]byte, error) {
 	if v.Restricted {
 		var err error

@@ -163,7 +163,7 @@ var wiredFields = [][2]string{
 	{"Shortcut", "Subnets Networks Veto Skip Log"},
 	{"IPAM", "Bus Store Adopt Presence Log"},
 	{"IPAM6", "Bus IPv4 Store Adopt"},
-	{"Resolver", "Sockets Addresses Listen Zone View Ranges AllowZone Restrict Log"},
+	{"Resolver", "Sockets Addresses Listen Zone View Ranges AllowZone Screen Log"},
 }
 
 // settings returns the defaults as edited by c.Tune.

@@ -102,13 +102,13 @@ func (n *Network) outsideName(name string) (record outsideName, known bool) {
 }
 
 // resolveOutside answers a client's query for a full outside name.
-func resolveOutside(screener screen.Screener, client netip.Addr, name string, record outsideName) []netip.Addr {
+func resolveOutside(screener machine.Screener, client netip.Addr, name string, record outsideName) []netip.Addr {
 	var wire [256]byte
 	if _, err := dns.PackDomainName(name, wire[:], 0, nil, false); err != nil {
 		return nil // no client could send this query
 	}
 	text, _, _ := dns.UnpackDomainName(wire[:], 0) // it escapes the name as a real server does
-	verdict := screener.Screen(screen.Query{Client: client, Name: name, Text: text})
+	verdict := screener(screen.Query{Client: client, Name: name, Text: text})
 	var records []screen.Record
 	for _, addr := range record.addrs {
 		records = append(records, screen.Record{Name: name, Addr: addr, TTL: record.ttl})

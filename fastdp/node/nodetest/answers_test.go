@@ -82,7 +82,7 @@ func (s *sandbox) reaches(to netip.Addr, port uint16) bool {
 }
 
 func (s *sandbox) screen(name string) screen.Verdict {
-	return s.hosts.Host("a").Screener().Screen(screen.Query{Client: s.Addresses[0].Addr(), Name: name, Text: name})
+	return s.hosts.Host("a").Screener()(screen.Query{Client: s.Addresses[0].Addr(), Name: name, Text: name})
 }
 
 // receive returns an upstream's response as the sandbox gets it.

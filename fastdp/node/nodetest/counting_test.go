@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 
 	"github.com/overweave/overweave/dns/dnsserver"
-	"github.com/overweave/overweave/dns/screen"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/internal/kernel/device"
@@ -15,7 +14,7 @@ import (
 // JoinCounting is like Join, and counts how often the node asks the kernel about a device. The caller closes the node.
 func (h *Host) JoinCounting(ctx context.Context, c node.Config, lookups *atomic.Int64) (*node.Node, error) {
 	m := h.machine()
-	m.Kernel, m.ServeDNS = countingKernel{m.Kernel, lookups}, func(func(netip.Addr) dnsserver.Zone, screen.Screener) {}
+	m.Kernel, m.ServeDNS = countingKernel{m.Kernel, lookups}, func(func(netip.Addr) dnsserver.Zone, machine.Screener) {}
 	c.Dir = h.dir(c)
 	machine.Use(&c, m)
 	return node.Join(ctx, c)

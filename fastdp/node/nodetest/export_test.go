@@ -8,16 +8,16 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/overweave/overweave/dns/screen"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/mesh"
 )
 
 // Screener returns what the host's DNS server would ask about a query for an outside name.
-func (h *Host) Screener() screen.Screener {
+func (h *Host) Screener() machine.Screener {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.screener

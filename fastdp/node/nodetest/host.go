@@ -14,7 +14,6 @@ import (
 	"sync"
 
 	"github.com/overweave/overweave/dns/dnsserver"
-	"github.com/overweave/overweave/dns/screen"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
@@ -32,7 +31,7 @@ type Host struct {
 	node     *node.Node                             // of the latest Join
 	runsOn   *machine.Machine                       // likewise
 	zoneOf   func(client netip.Addr) dnsserver.Zone // nil without DNS
-	screener screen.Screener
+	screener machine.Screener
 }
 
 func newHost(n *Network, name string, number int) *Host {
@@ -70,10 +69,10 @@ func (h *Host) Join(ctx context.Context, c node.Config) (*node.Node, error) {
 		*settings = *s
 	}
 	var zoneOf func(netip.Addr) dnsserver.Zone
-	var screener screen.Screener
+	var screener machine.Screener
 	m := h.machine()
 	m.Kernel = nodeKernel{h.kernel, settings}
-	m.ServeDNS = func(f func(netip.Addr) dnsserver.Zone, s screen.Screener) { zoneOf, screener = f, s }
+	m.ServeDNS = func(f func(netip.Addr) dnsserver.Zone, s machine.Screener) { zoneOf, screener = f, s }
 	machine.Use(&c, m)
 	n, err := node.Join(ctx, c)
 	if err == nil {

@@ -5,7 +5,6 @@ import (
 	"net/netip"
 
 	"github.com/overweave/overweave/dns/dnsserver"
-	"github.com/overweave/overweave/dns/screen"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 )
@@ -14,7 +13,7 @@ import (
 func (h *Host) JoinWrapped(ctx context.Context, c node.Config, wrap func(machine.Kernel) machine.Kernel) (*node.Node, error) {
 	m := h.machine()
 	m.Kernel = wrap(m.Kernel)
-	m.ServeDNS = func(func(netip.Addr) dnsserver.Zone, screen.Screener) {}
+	m.ServeDNS = func(func(netip.Addr) dnsserver.Zone, machine.Screener) {}
 
 	c.Dir = h.dir(c)
 	machine.Use(&c, m)

@@ -77,3 +77,11 @@ func unpackRecord(raw []byte, offset int) (rr dns.RR, end int) {
 	}
 	return &dns.RFC3597{Hdr: header, Rdata: hex.EncodeToString(raw[data:end])}, end
 }
+
+// Parent returns a fully qualified name without its first label. The root is its own parent.
+func Parent(name string) string {
+	if start, isLast := dns.NextLabel(name, 0); !isLast {
+		return name[start:]
+	}
+	return "."
+}

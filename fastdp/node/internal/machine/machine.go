@@ -109,7 +109,7 @@ type Machine struct {
 	NoNFTables error
 	// ServeDNS, if not nil, replaces the DNS server and its sockets. It receives the zone of each client, and the
 	// judge of the queries for outside names.
-	ServeDNS func(zoneOf func(client netip.Addr) dnsserver.Zone, screener screen.Screener)
+	ServeDNS func(zoneOf func(client netip.Addr) dnsserver.Zone, screener Screener)
 	// Crashing is set while a simulated machine kills its node, which then does not announce its stop.
 	Crashing atomic.Bool
 	// BeforeStep, if not nil, is called before each step of a change to a workload that may be undone. An error
@@ -228,3 +228,6 @@ func Of(config carrying) (*Machine, error) {
 	}
 	return Real(), nil
 }
+
+// A Screener is the function that a node sets as dnsserver.Config.Screen.
+type Screener func(screen.Query) screen.Verdict

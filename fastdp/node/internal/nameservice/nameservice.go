@@ -108,19 +108,13 @@ func (n *Service) nameChanged(name string) {
 	}
 }
 
-// screeningZone is the zone that the DNS server gets.
-type screeningZone struct {
-	zone
-	service *Service
-}
-
-// Screen implements screen.Screener. It applies the access rules of the client.
-func (z screeningZone) Screen(q screen.Query) screen.Verdict {
-	att, known := z.service.attachments.OfAddress(q.Client)
+// screen applies the access rules of a client to its query for an outside name.
+func (n *Service) screen(q screen.Query) screen.Verdict {
+	att, known := n.attachments.OfAddress(q.Client)
 	if !known || att.IsHost() {
 		return screen.Verdict{}
 	}
-	return z.service.rules.Screen(att, q)
+	return n.rules.Screen(att, q)
 }
 
 // Ready reports whether the table has probably received the names of the other hosts. DNS must be enabled.
@@ -146,7 +140,7 @@ func (n *Service) Open(e *compose.Engines, pools overlayip.Pools) (err error) {
 				return view
 			}
 			return n.all
-		}, screeningZone{n.all, n})
+		}, n.screen)
 		return nil
 	}
 	if n.sockets, err = n.listenDNS(); err != nil {
@@ -182,8 +176,8 @@ func (n *Service) Close() error {
 
 func (n *Service) newServer() (*dnsserver.Server, error) {
 	c := n.cfg.Server
-	c.Sockets, c.Zone, c.View, c.Ranges, c.Log = n.sockets, screeningZone{n.all, n}, n.view, []netip.Prefix{n.cfg.Range}, n.cfg.Log
-	c.AllowClient = n.admits
+	c.Sockets, c.Zone, c.View, c.Ranges, c.Log = n.sockets, n.all, n.view, []netip.Prefix{n.cfg.Range}, n.cfg.Log
+	c.AllowClient, c.Screen = n.admits, n.screen
 	c.Addresses, c.Listen = n.initListening(), n.listenAt
 	if c.Tenant == nil {
 		c.Tenant = n.tenant

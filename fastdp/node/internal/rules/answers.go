@@ -14,7 +14,7 @@ import (
 	"github.com/overweave/overweave/internal/base/peerclass"
 )
 
-// Screen implements screen.Screener for the queries of an attachment.
+// Screen judges an attachment's query for an outside name.
 func (m *Manager) Screen(att workload.Record, q screen.Query) screen.Verdict {
 	h := m.histories.of(att.Port)
 	spare := att.AllowTo != nil && !m.isListed(att, h, q.Name) // the public internet is open without answers

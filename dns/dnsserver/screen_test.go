@@ -9,21 +9,28 @@ import (
 
 	"github.com/miekg/dns"
 	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/dns/screen"
 )
 
-func TestRestrict(t *testing.T) {
+func TestScreen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var admitted []netip.Addr
 		var lifetime time.Duration
 		var refusal error
-		r := newCacheRig(t, Config{Restrict: func(client netip.Addr, name string) (bool, admitFunc) {
-			if client == clientB {
-				return true, nil
+		learn := func(records []screen.Record) error {
+			admitted, lifetime = nil, 0
+			for _, r := range records {
+				admitted = append(admitted, r.Addr)
+				lifetime = max(lifetime, r.TTL)
 			}
-			return name == "www.example.com.", func(addrs []netip.Addr, ttl time.Duration) error {
-				admitted, lifetime = addrs, ttl
-				return refusal
+			return refusal
+		}
+		r := newCacheRig(t, Config{Screen: func(q screen.Query) screen.Verdict {
+			if q.Client == clientB {
+				return screen.Verdict{}
 			}
+			return screen.Verdict{Denied: q.Name != "www.example.com.", Restricted: true, Learn: learn}
 		}})
 		r.respond = func(_ netip.AddrPort, query, m *dns.Msg) {
 			m.Answer = records(query.Question[0].Name+" 300 CNAME cdn.", "cdn. 30 A 192.0.2.1", "cdn. 40 A 192.0.2.2")
