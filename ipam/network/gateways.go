@@ -13,6 +13,7 @@ import (
 
 	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/ipam/network/internal/standby"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/presence"
 )
@@ -20,7 +21,7 @@ import (
 const (
 	// bypassDelay is how long a peer keeps using a suspect gateway although there is another gateway. The
 	// standby normally takes over first, and that moves all peers together.
-	bypassDelay = restartGrace + time.Second
+	bypassDelay = standby.RestartGrace + time.Second
 	// lastGatewayHold is how long the last gateway stays in use while it is suspect. Its daemon may only be
 	// restarting, on a host that returns no echoes.
 	lastGatewayHold = 30 * time.Second
