@@ -9,8 +9,8 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/client"
 
+	"github.com/overweave/overweave/examples/weaver/internal/docker/driveropt"
 	"github.com/overweave/overweave/examples/weaver/internal/docker/plugin"
-	"github.com/overweave/overweave/examples/weaver/internal/driveropt"
 )
 
 // keepNetwork creates the default network, and creates it again whenever it is removed, until ctx is

@@ -5,7 +5,7 @@ import (
 
 	"github.com/moby/moby/api/types/network"
 
-	"github.com/overweave/overweave/examples/weaver/internal/driveropt"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/driveropt"
 )
 
 // IsolatedNetwork returns the name of the isolated network to which a Docker network of our driver

@@ -6,7 +6,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/examples/weaver/internal/accesslabel"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/accesslabel"
 )
 
 // TestStoredListsOnlyForMistakes matters because a daemon of 0.9 rejects the field.

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/overweave/overweave/examples/weaver/internal/docker/driveropt"
 	"github.com/overweave/overweave/examples/weaver/internal/docker/plugin"
-	"github.com/overweave/overweave/examples/weaver/internal/driveropt"
 )
 
 // Warnings describes the Docker networks of our driver that select no network, or that allocate

@@ -17,8 +17,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/overweave/overweave/examples/weaver/internal/accesslabel"
-	"github.com/overweave/overweave/examples/weaver/internal/driveropt"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/accesslabel"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/driveropt"
 )
 
 // Name is the name of both drivers.

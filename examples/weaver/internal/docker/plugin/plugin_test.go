@@ -16,8 +16,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/examples/weaver/internal/accesslabel"
-	"github.com/overweave/overweave/examples/weaver/internal/driveropt"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/accesslabel"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/driveropt"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 

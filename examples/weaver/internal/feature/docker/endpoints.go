@@ -13,8 +13,8 @@ import (
 	"github.com/moby/moby/api/types/events"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/driveropt"
 	"github.com/overweave/overweave/examples/weaver/internal/docker/plugin"
-	"github.com/overweave/overweave/examples/weaver/internal/driveropt"
 	"github.com/overweave/overweave/examples/weaver/internal/exemption"
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/internal/kernel/namespace"

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"net/netip"
 
+	"github.com/overweave/overweave/examples/weaver/internal/docker/driveropt"
 	"github.com/overweave/overweave/examples/weaver/internal/docker/plugin"
-	"github.com/overweave/overweave/examples/weaver/internal/driveropt"
 	"github.com/overweave/overweave/internal/kernel/device"
 )
 

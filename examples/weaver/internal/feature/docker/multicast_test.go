@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/examples/weaver/internal/driveropt"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/driveropt"
 )
 
 // TestMulticastPrecedence joins networks in random orders. No two networks may ask for the same route, and the

@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"github.com/overweave/overweave/examples/weaver/internal/core"
-	"github.com/overweave/overweave/examples/weaver/internal/driveropt"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/driveropt"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/daemontest"
-	"github.com/overweave/overweave/examples/weaver/internal/driveropt"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/driveropt"
 )
 
 func TestNetworkOptions(t *testing.T) {

@@ -9,8 +9,8 @@ import (
 	dockernetwork "github.com/moby/moby/api/types/network"
 
 	engine "github.com/overweave/overweave/examples/weaver/internal/docker"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/driveropt"
 	"github.com/overweave/overweave/examples/weaver/internal/docker/plugin"
-	"github.com/overweave/overweave/examples/weaver/internal/driveropt"
 )
 
 // ticketsKey stores the network of each ticket; see [plugin.Networks]. Docker's list of networks has the same facts, but
