@@ -17,7 +17,7 @@ import (
 // canceled. No other goroutine may create the network: before version 25, Docker answers concurrent
 // requests with several networks of the same name, and then rejects the name as ambiguous.
 func (w *Watcher) keepNetwork(ctx context.Context) {
-	if !w.Subnet.IsValid() && w.IPv6 == nil {
+	if !w.Subnet.IsValid() && w.Subnets6 == nil {
 		return
 	}
 	for {
@@ -71,8 +71,8 @@ func (w *Watcher) networkOptions(ctx context.Context) (client.NetworkCreateOptio
 	} else {
 		options.EnableIPv4 = new(false) // requires Docker 28
 	}
-	if w.IPv6 != nil {
-		_, subnet, err := w.IPv6.Subnets6(ctx)
+	if w.Subnets6 != nil {
+		_, subnet, err := w.Subnets6(ctx)
 		if err != nil {
 			return options, err
 		}
@@ -89,7 +89,7 @@ func (w *Watcher) unsuitable(existing []network.Summary) string {
 		return fmt.Sprintf("%d Docker networks have the name %s; remove all but one by ID", len(existing), n.Name)
 	case n.Driver != plugin.Name:
 		return fmt.Sprintf("Docker network %s uses the driver %s instead of %s; %s", n.Name, n.Driver, plugin.Name, remedy)
-	case n.EnableIPv6 != (w.IPv6 != nil):
+	case n.EnableIPv6 != (w.Subnets6 != nil):
 		return fmt.Sprintf("IPv6 is on for only one of Docker network %s and the overlay; %s", n.Name, remedy)
 	case len(n.IPAM.Config) == 1 && w.Subnet.IsValid() && n.IPAM.Config[0].Subnet != w.Subnet:
 		return fmt.Sprintf("Docker network %s has the subnet %s, but the overlay has %s; %s", n.Name, n.IPAM.Config[0].Subnet, w.Subnet, remedy)

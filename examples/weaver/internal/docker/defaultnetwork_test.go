@@ -89,7 +89,7 @@ func (e *networkEngine) watch(t *testing.T, ipv6 bool) {
 	w.api.Store(api)
 	w.Subnet, w.Log = netip.MustParsePrefix("10.32.0.0/12"), slog.New(slog.NewTextHandler(e, nil))
 	if ipv6 {
-		w.IPv6 = e
+		w.Subnets6 = e.Subnets6
 	}
 	var running sync.WaitGroup
 	running.Go(func() { _ = w.Run(t.Context()) })

@@ -1,6 +1,7 @@
 // Package docker connects Docker containers to the overlay. It handles containers on networks that
 // use the "weavemesh" driver (package plugin) and containers started through the API proxy (package
-// proxy). A [Watcher] follows Docker's events to register names and release addresses.
+// proxy). A [Watcher] follows Docker's events to register names and release addresses. Packages
+// accesslabel and driveropt parse the labels and options that all three share.
 package docker
 
 import (
@@ -85,18 +86,16 @@ type Config struct {
 	// Subnet is the subnet of [DefaultNetwork]. If it is the zero value, that network is not
 	// created.
 	Subnet netip.Prefix
-	// IPv6, if not nil, supplies the IPv6 subnet of [DefaultNetwork], which then does not need Subnet.
-	// Subnets6 may block until the subnet is known.
-	IPv6 interface {
-		Subnets6(context.Context) (all, defaultSubnet netip.Prefix, err error)
-	}
+	// Subnets6, if not nil, supplies the IPv6 subnet of [DefaultNetwork], which then does not need Subnet.
+	// It may block until the subnet is known.
+	Subnets6 func(context.Context) (all, defaultSubnet netip.Prefix, err error)
 	// Networks tracks the endpoints of Docker networks. It is required.
 	Networks Networks
 	// Options stores the options of Docker networks. It is required.
 	Options plugin.Options
 	// Attachments attaches the containers that are created through the proxy. Required.
 	Attachments Attachments
-	// Services follows the containers that are backends of services. It may be nil.
+	// Services follows the containers that are backends of services. It is required.
 	Services Services
 	// WaitDir is the directory with the program of package wait.
 	WaitDir string
@@ -139,8 +138,8 @@ type Watcher struct {
 
 // New returns a watcher. It does not connect yet.
 func New(c Config) (*Watcher, error) {
-	if c.Networks == nil || c.Options == nil || c.Attachments == nil {
-		return nil, errors.New("docker: Networks, Options and Attachments are required")
+	if c.Networks == nil || c.Options == nil || c.Attachments == nil || c.Services == nil {
+		return nil, errors.New("docker: Networks, Options, Attachments and Services are required")
 	}
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)

@@ -66,6 +66,8 @@ func (e endpoints) Attach(_ context.Context, r api.AttachRequest) (api.Attachmen
 
 func (e endpoints) Detach(context.Context, api.DetachRequest) error { return nil }
 
+var noServices = statusFunc(func(string, string, api.Health) {})
+
 // newWatcher returns a watcher that does not run.
 func newWatcher(t *testing.T, docker engine) (*Watcher, endpoints) {
 	dial := func() (*client.Client, error) {
@@ -79,6 +81,7 @@ func newWatcher(t *testing.T, docker engine) (*Watcher, endpoints) {
 		attached: map[string]int{}, attaching: map[string]context.CancelFunc{}, failures: map[string]failure{},
 		networkRemoved: make(chan struct{}, 1), followers: map[string]*follower{}, statuses: map[string]status{},
 	}
+	w.Services = noServices
 	w.api.Store(api)
 	w.Log = slog.New(slog.DiscardHandler)
 	w.ctx, w.end = context.WithCancel(t.Context())

@@ -61,9 +61,6 @@ func (w *Watcher) reportStatus(ctx context.Context, c container.InspectResponse)
 }
 
 func (w *Watcher) setStatus(ctx context.Context, id, service string, health api.Health) error {
-	if w.Services == nil {
-		return nil
-	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	return w.Services.SetStatus(ctx, id, service, health)

@@ -77,13 +77,12 @@ type Services interface {
 }
 
 // share makes a container without a network namespace of its own a backend, or warns that this is impossible.
-func (w *Watcher) share(ctx context.Context, c container.InspectResponse, service string, health api.Health) (err error) {
-	self, found := describe(c), false
-	if w.Services != nil {
-		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-		defer cancel()
-		found, err = w.Services.Share(ctx, self.NetNS, api.Sharer{Container: c.ID, Service: service, Health: health})
-	}
+func (w *Watcher) share(ctx context.Context, c container.InspectResponse, service string, health api.Health) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+
+	self := describe(c)
+	found, err := w.Services.Share(ctx, self.NetNS, api.Sharer{Container: c.ID, Service: service, Health: health})
 	if errors.Is(err, fs.ErrNotExist) {
 		return errEnded
 	}
@@ -119,11 +118,9 @@ func (w *Watcher) followSharers(ctx context.Context, work *sync.WaitGroup) {
 // dropSharers removes the backends in shared namespaces that exited while the watcher was disconnected.
 // They have no interface of their own, whose loss would reveal that.
 func (w *Watcher) dropSharers(ctx context.Context, work *sync.WaitGroup, running map[string]bool) {
-	if w.Services != nil {
-		for _, id := range w.Services.Sharers() {
-			if !running[id] {
-				w.follow(ctx, work, id, news{ending: api.Exited})
-			}
+	for _, id := range w.Services.Sharers() {
+		if !running[id] {
+			w.follow(ctx, work, id, news{ending: api.Exited})
 		}
 	}
 }

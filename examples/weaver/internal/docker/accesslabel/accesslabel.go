@@ -1,12 +1,9 @@
-// Package accesslabel reads the labels that give a Docker container access rules, and defines how the network driver
-// asks the daemon to apply them.
+// Package accesslabel reads the labels that give a Docker container access rules.
 package accesslabel
 
 import (
-	"context"
 	"fmt"
 	"maps"
-	"net/netip"
 	"slices"
 
 	"github.com/overweave/overweave/examples/weaver/internal/accesskey"
@@ -66,25 +63,4 @@ func CheckOptions(options map[string]string) error {
 func Text(labels map[string]string) (from, to string, err error) {
 	_, err = Parse(labels)
 	return labels[From], labels[To], err
-}
-
-// Join describes a container that is about to get an endpoint's interface.
-type Join struct {
-	Network, Endpoint string // Docker's IDs
-	NetNS             string // the path of the namespace, which Docker may not have created yet
-	PublishesPorts    bool
-}
-
-// Routing says how a container reaches addresses outside the overlay. The zero value leaves that to Docker.
-type Routing struct {
-	NoBridge          bool       // Docker must not connect the container to docker_gwbridge
-	Gateway, Gateway6 netip.Addr // the next hops of its default routes, or zero
-}
-
-// A Restricter applies the labels of a container before it gets an interface. An error keeps it from starting.
-type Restricter interface {
-	// Postpone is called before an endpoint is created in a network, and fails if Restrict could not learn the labels now.
-	// Restrict would be too late for that: after a failed join, Docker 29 removes the network from the container's settings.
-	Postpone(ctx context.Context, network string) error
-	Restrict(context.Context, Join) (Routing, error)
 }

@@ -182,17 +182,25 @@ func (d *driver) join(ctx context.Context, r endpointRequest) (any, error) {
 	if own, known := d.joining.LoadAndDelete(r.EndpointID); known {
 		options = own.(driveropt.Options)
 	}
-	a := joinAnswer{InterfaceName: interfaceName{ContainerPort(r.EndpointID), cmp.Or(options.Prefix, "ethwe"), options.Interface}}
-	if err := d.restrict(ctx, r, &a); err != nil {
+
+	routing, err := d.net.Join(ctx, Join{
+		Network:        r.NetworkID,
+		Endpoint:       r.EndpointID,
+		NetNS:          r.SandboxKey,
+		PublishesPorts: r.publishesPorts(),
+		Multicast:      options.Multicast,
+	})
+	if err != nil {
 		return nil, err
 	}
 
-	if err := d.net.Joining(ctx, r.EndpointID); err != nil {
-		return nil, err
+	a := joinAnswer{
+		InterfaceName:         interfaceName{ContainerPort(r.EndpointID), cmp.Or(options.Prefix, "ethwe"), options.Interface},
+		Gateway:               routing.Gateway,
+		GatewayIPv6:           routing.Gateway6,
+		DisableGatewayService: routing.NoBridge,
 	}
-	d.net.Joined(r.EndpointID, r.SandboxKey)
-
-	for _, destination := range d.net.MulticastRoutes(r.EndpointID, r.SandboxKey, options.Multicast) {
+	for _, destination := range routing.Multicast {
 		a.StaticRoutes = append(a.StaticRoutes, staticRoute{destination, connected})
 	}
 	return a, nil
@@ -202,16 +210,4 @@ func (d *driver) join(ctx context.Context, r endpointRequest) (any, error) {
 func (d *driver) endpointInfo(_ context.Context, r endpointRequest) (any, error) {
 	d.net.Configured(r.EndpointID)
 	return map[string]any{"Value": empty}, nil
-}
-
-// restrict lets the network apply the container's access rules, and completes the answer for a container that must not
-// use Docker's bridge.
-func (d *driver) restrict(ctx context.Context, r endpointRequest, a *joinAnswer) error {
-	ctx, cancel := context.WithTimeout(ctx, addressTimeout)
-	defer cancel()
-	routing, err := d.net.Restrict(ctx, accesslabel.Join{
-		Network: r.NetworkID, Endpoint: r.EndpointID, NetNS: r.SandboxKey, PublishesPorts: r.publishesPorts(),
-	})
-	a.DisableGatewayService, a.Gateway, a.GatewayIPv6 = routing.NoBridge, routing.Gateway, routing.Gateway6
-	return err
 }

@@ -17,7 +17,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/overweave/overweave/examples/weaver/internal/docker/accesslabel"
 	"github.com/overweave/overweave/examples/weaver/internal/docker/driveropt"
 )
 
@@ -29,7 +28,6 @@ type Network interface {
 	Addresses
 	Networks
 	Endpoints
-	accesslabel.Restricter
 
 	// CallFailed is called when a call has failed, and returns the error for Docker. Docker sends no event
 	// for a failed start, but it stores the error with the container.
@@ -83,15 +81,13 @@ type Networks interface {
 // Endpoints is the part of a [Network] that manages the interfaces of containers. The methods are listed
 // in the order in which the driver calls them.
 type Endpoints interface {
+	// Postpone fails if Join could not learn the labels of a container in a network now. Join would be too late
+	// for that: after a failed join, Docker 29 removes the network from the container's settings.
+	Postpone(ctx context.Context, network string) error
 	// Connect creates a port for a container. It returns the MAC address of the other end, which Docker moves to the container.
 	Connect(ctx context.Context, e Endpoint) (net.HardwareAddr, error)
-	// Joining is called before an endpoint's container starts. An error keeps the container from starting.
-	Joining(ctx context.Context, endpoint string) error
-	// Joined is called with the path of the namespace, which Docker may not have created yet.
-	Joined(endpoint, netns string)
-	// MulticastRoutes returns the destinations that Docker is to route via an endpoint. It thereby chooses
-	// which of a container's networks carries multicast.
-	MulticastRoutes(endpoint, netns string, option driveropt.Multicast) []netip.Prefix
+	// Join applies the labels of a container before it gets an interface. An error keeps it from starting.
+	Join(context.Context, Join) (Routing, error)
 	// Configured is called at least once after Docker has joined an endpoint. Since Docker 28, the
 	// interface is complete by then, and a starting container has no process yet.
 	Configured(endpoint string)
@@ -109,6 +105,21 @@ type Endpoint struct {
 	// AllowAddresses and Router exempt the container from the address guard, as in api.AttachRequest.
 	AllowAddresses []netip.Prefix
 	Router         bool
+}
+
+// Join describes a container that is about to get an endpoint's interface.
+type Join struct {
+	Network, Endpoint string // Docker's IDs
+	NetNS             string // the path of the namespace, which Docker may not have created yet
+	PublishesPorts    bool
+	Multicast         driveropt.Multicast
+}
+
+// Routing has the routes that Docker is to give a container. The zero value leaves them to Docker.
+type Routing struct {
+	NoBridge          bool           // Docker must not connect the container to docker_gwbridge
+	Gateway, Gateway6 netip.Addr     // the next hops of its default routes, or zero
+	Multicast         []netip.Prefix // the groups for which the container uses this endpoint
 }
 
 // portIDs is the number of characters of an endpoint's ID in the names of its devices.

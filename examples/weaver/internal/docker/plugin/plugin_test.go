@@ -16,7 +16,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/examples/weaver/internal/docker/accesslabel"
 	"github.com/overweave/overweave/examples/weaver/internal/docker/driveropt"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
@@ -76,23 +75,17 @@ func (*fake) Subnets6(context.Context) (all, standard netip.Prefix, err error) {
 	return all, standard, errors.New("no IPv6")
 }
 
-func (*fake) MulticastRoutes(_, _ string, option driveropt.Multicast) []netip.Prefix {
-	if option != driveropt.MulticastOn {
-		return nil
+func (*fake) Join(_ context.Context, j Join) (r Routing, err error) {
+	if j.Multicast == driveropt.MulticastOn {
+		r.Multicast = []netip.Prefix{netip.MustParsePrefix("224.0.0.0/4")}
 	}
-	return []netip.Prefix{netip.MustParsePrefix("224.0.0.0/4")}
-}
-
-func (*fake) Restrict(context.Context, accesslabel.Join) (accesslabel.Routing, error) {
-	return accesslabel.Routing{}, nil
+	return r, nil
 }
 
 func (*fake) NameOf(netip.Prefix) string             { return "" }
 func (*fake) Deleted(string)                         {}
 func (*fake) RequiresSelection() bool                { return false }
 func (*fake) Postpone(context.Context, string) error { return nil }
-func (*fake) Joining(context.Context, string) error  { return nil }
-func (*fake) Joined(_, _ string)                     {}
 func (*fake) Configured(string)                      {}
 func (*fake) CallFailed(err error) error             { return err }
 

@@ -24,6 +24,9 @@ import (
 	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
+// restrictTimeout limits the time for a container's access rules. Meanwhile, Docker answers no requests for the container.
+const restrictTimeout = 30 * time.Second
+
 // access applies the labels for access rules. This file covers the containers that are joining one of our networks;
 // postponed.go covers the time when Docker cannot tell us their labels, and audit.go the containers that already run.
 type access struct {
@@ -43,8 +46,6 @@ type access struct {
 	findings map[string]finding // by the ID of the container
 }
 
-var _ accesslabel.Restricter = (*network)(nil)
-
 func newAccess(s Daemon) *access {
 	a := &access{core: s, began: time.Now(), wake: make(chan struct{}, 1), findings: map[string]finding{}}
 	a.ctx, a.cancel = context.WithCancel(context.Background())
@@ -60,9 +61,12 @@ func (a *access) close() error {
 	return nil
 }
 
-// Restrict implements [accesslabel.Restricter]. The endpoint's interface is still on the host and down, so the rules
-// hold from the container's first packet.
-func (a *access) Restrict(ctx context.Context, j accesslabel.Join) (routing accesslabel.Routing, err error) {
+// restrict applies the access rules of a joining container. The endpoint's interface is still on the host and down,
+// so the rules hold from the container's first packet.
+func (a *access) restrict(ctx context.Context, j plugin.Join) (routing plugin.Routing, err error) {
+	ctx, cancel := context.WithTimeout(ctx, restrictTimeout)
+	defer cancel()
+
 	c, err := a.identify(ctx, j)
 	if err != nil || !accesslabel.Present(c.Labels) {
 		return routing, err
@@ -103,8 +107,8 @@ func (a *access) apply(ctx context.Context, id string, lists accesslabel.Lists) 
 }
 
 // leaveOnlyOverlay makes our interfaces the only way out of a container with outbound rules.
-func (a *access) leaveOnlyOverlay(ctx context.Context, j accesslabel.Join, c container.Summary, id string) (accesslabel.Routing, error) {
-	routing := accesslabel.Routing{NoBridge: true}
+func (a *access) leaveOnlyOverlay(ctx context.Context, j plugin.Join, c container.Summary, id string) (plugin.Routing, error) {
+	routing := plugin.Routing{NoBridge: true}
 	if j.PublishesPorts {
 		return routing, errors.New("published ports need Docker's bridge, which would bypass the rules; let another container publish them and forward to this one")
 	}

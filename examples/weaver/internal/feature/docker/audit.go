@@ -29,7 +29,7 @@ type finding struct {
 
 var errUnattached = errors.New("it is not on the overlay")
 
-// ContainerRunning is called by the watcher. It covers the containers that have not passed Restrict: those that Weave Net
+// ContainerRunning is called by the watcher. It covers the containers that have not passed restrict: those that Weave Net
 // has started, and those for which Docker does not call our driver, such as a container that shares another
 // container's namespace.
 //

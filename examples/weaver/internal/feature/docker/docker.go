@@ -111,7 +111,7 @@ func (f *Feature) Init(s Daemon) error {
 		WaitDir: waitDir, NoMulticastRoute: c.NoMulticastRoute, NoHosts: c.NoHosts, Log: s.Log(),
 	}
 	if c.Plugin && s.IPAM6() != nil {
-		config.IPv6 = networks
+		config.Subnets6 = networks.Subnets6
 	}
 	f.watcher, err = engine.New(config)
 	if err != nil {

@@ -38,7 +38,7 @@ type driverRig struct {
 func newDriverRig(t *testing.T, s Daemon) *driverRig {
 	r := &driverRig{network: newNetwork(s), t: t, socket: filepath.Join(labtest.TempDir(t), "docker.sock")}
 	options := loadNetworkOptions(s)
-	watcher, err := engine.New(engine.Config{Host: "unix://" + r.socket, Networks: r.network, Options: options, Attachments: containers{s}})
+	watcher, err := engine.New(engine.Config{Host: "unix://" + r.socket, Networks: r.network, Options: options, Attachments: containers{s}, Services: containers{s}})
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = watcher.API().Close() })
 
@@ -293,6 +293,6 @@ func TestOtherEngine(t *testing.T) {
 	r.access.ContainersListed(nil)
 	r.serve(r.listen())
 
-	_, err := r.Restrict(t.Context(), accesslabel.Join{Network: "ours", Endpoint: "0123456789ab"})
+	_, err := r.Join(t.Context(), plugin.Join{Network: "ours", Endpoint: "0123456789ab"})
 	require.ErrorIs(t, err, errOtherEngine)
 }

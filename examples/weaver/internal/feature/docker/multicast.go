@@ -52,8 +52,9 @@ func (c multicastClaim) routeBits(earlier []multicastClaim, existing int) int {
 	return max(multicastBits, longest+1)
 }
 
-// MulticastRoutes implements [plugin.Endpoints].
-func (n *network) MulticastRoutes(endpoint, netns string, option driveropt.Multicast) []netip.Prefix {
+// claimMulticast returns the destinations that Docker is to route via an endpoint. It thereby chooses
+// which of a container's networks carries multicast.
+func (n *network) claimMulticast(endpoint, netns string, option driveropt.Multicast) []netip.Prefix {
 	port := plugin.HostPort(endpoint)
 	id, _ := n.core.Ext().Endpoints.OfPort(port)
 	claim := multicastClaim{option: option}

@@ -69,17 +69,6 @@ func (n *network) SetDockerNetworks(list []dockernetwork.Summary) {
 	}
 }
 
-// Joined implements [plugin.Endpoints]. It gives the container its DNS server and its rules for
-// services before the first process starts.
-func (n *network) Joined(endpoint, netns string) {
-	port := plugin.HostPort(endpoint)
-	if n.core.Ext().Endpoints.Locate(port, netns) {
-		n.resolvers.add(netns)
-	}
-	n.endpoints.update(port, func(e *endpointState) { e.netns = netns })
-	n.awaitInterface(port, netns)
-}
-
 // namedNetwork returns the named network of an endpoint, or zero. Docker does not say which pool an
 // address came from, but only a named network's pool has addresses with that network's prefix.
 func (n *network) namedNetwork(e plugin.Endpoint) (named.Network, error) {

@@ -242,6 +242,28 @@ func (n *network) Connect(ctx context.Context, e plugin.Endpoint) (net.HardwareA
 	return mac, nil
 }
 
+// Join implements [plugin.Endpoints].
+func (n *network) Join(ctx context.Context, j plugin.Join) (plugin.Routing, error) {
+	routing, err := n.restrict(ctx, j)
+	if err != nil {
+		return routing, err
+	}
+	if err := n.chooseRoutes(ctx, j.Endpoint); err != nil {
+		return routing, err
+	}
+
+	// The container needs its DNS server and its rules for services before its first process starts.
+	port := plugin.HostPort(j.Endpoint)
+	if n.core.Ext().Endpoints.Locate(port, j.NetNS) {
+		n.resolvers.add(j.NetNS)
+	}
+	n.endpoints.update(port, func(e *endpointState) { e.netns = j.NetNS })
+	n.awaitInterface(port, j.NetNS)
+
+	routing.Multicast = n.claimMulticast(j.Endpoint, j.NetNS, j.Multicast)
+	return routing, nil
+}
+
 func (n *network) Disconnect(ctx context.Context, endpoint string) error {
 	port := plugin.HostPort(endpoint)
 	n.forgetEndpoint(port)

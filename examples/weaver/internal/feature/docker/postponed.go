@@ -13,6 +13,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/docker/accesslabel"
+	"github.com/overweave/overweave/examples/weaver/internal/docker/plugin"
 	"github.com/overweave/overweave/internal/base/chans"
 )
 
@@ -60,7 +61,7 @@ func loadLabelUse(records core.Records) labelUse {
 // errOtherEngine means that the API belongs to another engine than the one that is calling the driver.
 var errOtherEngine = errors.New("the engine at that address does not have the container's network")
 
-// Postpone implements [accesslabel.Restricter].
+// Postpone implements [plugin.Endpoints].
 func (a *access) Postpone(ctx context.Context, network string) error {
 	if a.ignoresLabels() {
 		return nil
@@ -115,7 +116,7 @@ func (a *access) patience() time.Duration {
 
 // identify returns the container that is joining a network. If Docker does not tell, and no container is expected to have
 // access rules, it returns the zero Summary.
-func (a *access) identify(ctx context.Context, j accesslabel.Join) (container.Summary, error) {
+func (a *access) identify(ctx context.Context, j plugin.Join) (container.Summary, error) {
 	timeout := a.patience()
 	if a.mayHaveLabels() { // Docker has just responded to Postpone
 		timeout = labelTimeout
@@ -164,7 +165,7 @@ func (a *access) setLabelUse(use labelUse) error {
 // ContainerCreated is called by the watcher.
 func (a *access) ContainerCreated(labels map[string]string) {
 	if accesslabel.Present(labels) {
-		_ = a.setLabelUse(someLabels) // Restrict tries again
+		_ = a.setLabelUse(someLabels) // restrict tries again
 	}
 }
 

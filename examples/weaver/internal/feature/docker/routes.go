@@ -22,9 +22,9 @@ const (
 	exitLabelKey = "docker/exitLabel"
 )
 
-// Joining implements [plugin.Endpoints]. It chooses the routes of an endpoint before the
-// container's first process starts, so that not even its first packet bypasses an exit gateway.
-func (n *network) Joining(ctx context.Context, endpoint string) error {
+// chooseRoutes chooses the routes of an endpoint before the container's first process starts, so that
+// not even its first packet bypasses an exit gateway.
+func (n *network) chooseRoutes(ctx context.Context, endpoint string) error {
 	id, _ := n.core.Ext().Endpoints.OfPort(plugin.HostPort(endpoint))
 	att, known := n.core.Attachments().Get(id)
 	if !known || n.watcher == nil {
