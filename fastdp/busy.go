@@ -3,16 +3,16 @@ package fastdp
 import (
 	"time"
 
-	"github.com/overweave/overweave/internal/link/liveness"
+	"github.com/overweave/overweave/mesh/overlay"
 )
 
-// KeepBusy implements optional.BusyLink.
+// KeepBusy implements [overlay.ProbedLink].
 func (l probedLink) KeepBusy() { l.tunnel.Use(1) }
 
-// Quality implements optional.MeasuredLink.
-func (l probedLink) Quality() liveness.Quality { return l.quality.Get() }
+// Quality implements [overlay.ProbedLink].
+func (l probedLink) Quality() overlay.Quality { return l.quality.Get() }
 
-// Survey implements optional.MeasuredLink.
+// Survey implements [overlay.ProbedLink].
 func (l probedLink) Survey(until time.Time) {
 	l.Update(func(now time.Time) {
 		l.tester.Survey(now, until)

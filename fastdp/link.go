@@ -15,7 +15,6 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/v2"
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/link/liveness"
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/internal/link/runner"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -99,19 +98,16 @@ type probedLink struct{ *vxlanLink }
 func (l probedLink) Probe() { l.Update(l.tester.Verify) }
 
 var (
-	_ overlay.UnicastLink   = (*vxlanLink)(nil)
-	_ overlay.RekeyedLink   = (*vxlanLink)(nil)
-	_ translate.TunnelLink  = (*vxlanLink)(nil)
-	_ optional.KernelLink   = (*vxlanLink)(nil)
-	_ overlay.ProbedLink    = probedLink{}
-	_ optional.BusyLink     = probedLink{}
-	_ optional.MeasuredLink = probedLink{}
+	_ overlay.DatapathLink = (*vxlanLink)(nil)
+	_ overlay.RekeyedLink  = (*vxlanLink)(nil)
+	_ translate.TunnelLink = (*vxlanLink)(nil)
+	_ overlay.ProbedLink   = probedLink{}
 )
 
 // Tunnel implements [translate.TunnelLink].
 func (l *vxlanLink) Tunnel() *translate.Tunnel { return l.tunnel }
 
-// SetReceiveOnly implements [optional.KernelLink]. The link then gets no reflector, because the host cannot
+// SetReceiveOnly implements [overlay.DatapathLink]. The link then gets no reflector, because the host cannot
 // send while its daemon is down.
 func (l *vxlanLink) SetReceiveOnly() { l.tunnel.ReceiveOnly.Store(true) }
 
@@ -167,8 +163,11 @@ func (l *vxlanLink) Send(frames []overlay.Frame) {
 
 var packetLists = sync.Pool{New: func() any { return new([]translate.Packet) }}
 
-// UnicastOnly implements [overlay.UnicastLink].
+// UnicastOnly implements [overlay.DatapathLink].
 func (l *vxlanLink) UnicastOnly() bool { return l.d.cfg.Bridge != "" }
+
+// VerifiesEncryption implements [overlay.DatapathLink].
+func (l *vxlanLink) VerifiesEncryption() bool { return true }
 
 // vni returns the VNI of frames between two peers. ok is false if a peer has no short ID, or the
 // tunnel has no port yet.

@@ -188,8 +188,7 @@ func (r *routing) updateDataPlane(rerouted bool) {
 	if r.cfg.Switch == nil {
 		return
 	}
-	ids, now := r.topo.ShortIDs(), r.members.standing()
-	now.stopping, now.returned = r.restarts.stopping()
+	ids, now := r.topo.ShortIDs(), r.members.standing(r.restarts.stopping())
 	if rerouted || ids != r.shortIDs || !now.equal(r.standing) {
 		r.shortIDs, r.standing = ids, now
 		r.cfg.Switch.Forwarder().SetRoutes(&frameRoutes{topology.NewRoutes(r.topo.Graph(), ids), now})

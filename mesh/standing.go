@@ -3,7 +3,6 @@ package mesh
 import (
 	"slices"
 
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -11,10 +10,7 @@ import (
 
 var (
 	_ overlay.MeasuredRoutes = (*frameRoutes)(nil)
-	_ optional.SparseRoutes  = (*frameRoutes)(nil)
-	_ optional.WatchedRoutes = (*frameRoutes)(nil)
-	_ optional.LeafRoutes    = (*frameRoutes)(nil)
-	_ optional.RestartRoutes = (*frameRoutes)(nil)
+	_ overlay.MeshRoutes     = (*frameRoutes)(nil)
 )
 
 // frameRoutes is the overlay.Routes of a router.
@@ -25,71 +21,73 @@ type frameRoutes struct {
 
 // standing is an immutable snapshot of the membership information that the data plane needs.
 type standing struct {
-	sparse             bool
-	alive, onDemand    []peer.Name // sorted
-	dead               []peer.Name // sorted; the other peers that are not alive are merely cut off
-	leaves             []peer.Name // sorted
-	stopping, returned []peer.Name // sorted
+	sparse    bool
+	hasLeaves bool
+	names     []peer.Name         // sorted; omits the peers whose state is zero
+	states    []overlay.PeerState // parallel to names
 }
 
-func (m *membership) standing() standing {
-	s, r := standing{sparse: m.planner.Sparse()}, m.roster()
-	s.leaves = r.graph.Leaves()
-	for i, e := range r.graph.Entries() {
-		switch alive, reason := r.state(i); {
-		case alive:
-			s.alive = append(s.alive, e.Name)
-		case reason == reasonSilent || reason == reasonLeft:
-			s.dead = append(s.dead, e.Name)
+// standing returns the current snapshot, given the result of restarts.stopping.
+func (m *membership) standing(stopping, returned []peer.Name) standing {
+	r := m.roster()
+	entries, leaves := r.graph.Entries(), r.graph.Leaves()
+	s := standing{
+		sparse:    m.planner.Sparse(),
+		hasLeaves: len(leaves) > 0,
+		names:     make([]peer.Name, 0, len(entries)),
+		states:    make([]overlay.PeerState, 0, len(entries)),
+	}
+
+	for i, e := range entries {
+		alive, reason := r.state(i)
+		state := overlay.PeerState{
+			Alive:    alive,
+			Dead:     !alive && (reason == reasonSilent || reason == reasonLeft),
+			OnDemand: e.Details.Sparse(),
 		}
-		if e.Details.Sparse() {
-			s.onDemand = append(s.onDemand, e.Name)
+		if state != (overlay.PeerState{}) {
+			s.names = append(s.names, e.Name)
+			s.states = append(s.states, state)
 		}
+	}
+
+	for _, name := range leaves {
+		s.edit(name).Leaf = true
+	}
+	for _, name := range stopping {
+		s.edit(name).Stopping = true
+	}
+	for _, name := range returned {
+		s.edit(name).Returned = true
 	}
 	return s
 }
 
-func (s standing) equal(other standing) bool {
-	return s.sparse == other.sparse && slices.Equal(s.alive, other.alive) && slices.Equal(s.onDemand, other.onDemand) &&
-		slices.Equal(s.stopping, other.stopping) && slices.Equal(s.returned, other.returned) && slices.Equal(s.leaves, other.leaves) &&
-		slices.Equal(s.dead, other.dead)
+// edit returns the state of a peer, and adds the peer if necessary.
+func (s *standing) edit(name peer.Name) *overlay.PeerState {
+	i, found := slices.BinarySearch(s.names, name)
+	if !found {
+		s.names = slices.Insert(s.names, i, name)
+		s.states = slices.Insert(s.states, i, overlay.PeerState{})
+	}
+	return &s.states[i]
 }
 
-// Returned reports whether a stopping peer has connected again as a new instance.
-func (s standing) Returned(name peer.Name) bool { return slices.Contains(s.returned, name) }
-
-// Stopping reports whether a peer has announced its stop.
-func (s standing) Stopping(name peer.Name) bool {
-	_, found := slices.BinarySearch(s.stopping, name)
-	return found
+func (s *standing) equal(other standing) bool {
+	return s.sparse == other.sparse && slices.Equal(s.names, other.names) && slices.Equal(s.states, other.states)
 }
 
 // Sparse reports whether the mesh exceeds Config.FullMesh.
-func (s standing) Sparse() bool { return s.sparse }
+func (s *standing) Sparse() bool { return s.sparse }
 
-// Alive reports whether a peer is known, and has neither failed nor left.
-func (s standing) Alive(name peer.Name) bool {
-	_, found := slices.BinarySearch(s.alive, name)
-	return found
+// HasLeaves implements [overlay.MeshRoutes].
+func (s *standing) HasLeaves() bool { return s.hasLeaves }
+
+// PeerState implements [overlay.MeshRoutes].
+func (s *standing) PeerState(name peer.Name) overlay.PeerState {
+	i, found := slices.BinarySearch(s.names, name)
+	if !found {
+		return overlay.PeerState{}
+	}
+	return s.states[i]
 }
-
-// Dead reports whether the watchers of a peer have declared it dead, or the peer has left.
-func (s standing) Dead(name peer.Name) bool {
-	_, found := slices.BinarySearch(s.dead, name)
-	return found
-}
-
-// OnDemand reports whether a peer can take part in a sparse mesh, where traffic opens the paths.
-func (s standing) OnDemand(name peer.Name) bool {
-	_, found := slices.BinarySearch(s.onDemand, name)
-	return found
-}
-
-// Leaf reports whether a peer is a leaf.
-func (s standing) Leaf(name peer.Name) bool {
-	_, found := slices.BinarySearch(s.leaves, name)
-	return found
-}
-
-// HasLeaves reports whether any peer is a leaf.
-func (s standing) HasLeaves() bool { return len(s.leaves) > 0 }

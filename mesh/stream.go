@@ -228,6 +228,7 @@ func (c *core) startSessions(ctx context.Context, wg *sync.WaitGroup) {
 			}
 			return conn, err
 		},
+		DisableKeepalive: func(conn net.Conn) { conn.(*stream.Conn).DisableKeepalive() },
 	}
 	wg.Go(func() { c.cfg.Switch.RunSessions(ctx, cfg) })
 }

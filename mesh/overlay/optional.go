@@ -1,10 +1,13 @@
 package overlay
 
 import (
+	"time"
+
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// This file declares the optional interfaces, which the switch finds by type assertion.
+// This file declares the optional interfaces, which the switch finds by type assertion. An
+// assertion fails silently if a signature changes, so every implementation has a compile-time check.
 
 // PortedOverlay is an Overlay with a port that other peers derive from the TCP port of the mesh.
 type PortedOverlay interface {
@@ -27,7 +30,7 @@ type LoopingOverlay interface {
 // has set up a guard, such as an IPsec policy or a firewall rule, that drops them.
 type GuardedOverlay interface {
 	Overlay
-	// Unguarded returns an error if the guard is missing. See [Switch.CheckEncryption].
+	// Unguarded returns an error if the guard is missing. See vswitch.Switch.CheckEncryption.
 	Unguarded() error
 }
 
@@ -36,6 +39,13 @@ type FallbackOverlay interface {
 	Overlay
 	// IsFallback does nothing. It only distinguishes this interface from Overlay.
 	IsFallback()
+}
+
+// Pacing is implemented by a [Link] or a [SessionOverlay] that can limit the rate at which it sends.
+type Pacing interface {
+	// Paced reports whether a limit is in force. The switch then keeps frames out of kernel tunnels,
+	// which would bypass the limit.
+	Paced() bool
 }
 
 // SegmentedLink is a Link that supports GSO frames. The switch segments such frames for any other
@@ -48,11 +58,22 @@ type SegmentedLink interface {
 
 // ProbedLink is a Link that detects the failure of its path within a few round trips. It stays on hold
 // for as long as the path is down, and also reports Healthy when it has moved to other addresses.
+// Fast failover needs such links. None of these methods may block.
 type ProbedLink interface {
 	Link
 	// Probe asks for proof that the link works now. The link reports Healthy when the remote peer
-	// answers, even if it was not on hold, and OnHold if there is no answer. Probe does not block.
+	// answers, even if it was not on hold, and OnHold if there is no answer.
 	Probe()
+	// KeepBusy makes the link probe as if it had just sent a frame. A link whose probes do not depend
+	// on its traffic does nothing.
+	KeepBusy()
+	// Quality returns what the probes have measured, so that the switch can compare the path with
+	// relays. A link that measures nothing returns the zero value. Quality may be called with any
+	// lock held, even from within [Params.IdleInterval].
+	Quality() Quality
+	// Survey makes the link probe quickly until the given time, to learn its loss rate sooner. A link
+	// that measures nothing does nothing.
+	Survey(until time.Time)
 }
 
 // DatapathLink is a Link of a kernel datapath that makes the same forwarding decisions as the
@@ -67,14 +88,18 @@ type DatapathLink interface {
 	// dst. If it cannot, they take the next link in order of preference. Carries is called for each
 	// forwarding decision, not for each frame.
 	Carries(src, dst peer.Name) bool
-}
-
-// UnicastLink is a DatapathLink whose kernel datapath may leave flooding to the switch.
-type UnicastLink interface {
-	DatapathLink
-	// UnicastOnly reports whether the kernel forwards only unicast frames. If so, the switch sends
-	// flooded local frames over the link. The result is constant.
+	// UnicastOnly reports whether the kernel forwards only unicast frames. If so, the switch does
+	// send flooded local frames over the link. The result is constant.
 	UnicastOnly() bool
+	// VerifiesEncryption reports whether the link sets [LinkStatus.Encrypted] only after it has seen
+	// the kernel encrypt its probes. The switch then accepts the link without the check that
+	// [Params.Key] describes, so the link itself must pass no frame before the kernel has the key.
+	VerifiesEncryption() bool
+	// SetReceiveOnly tells the link that it will not be given frames, because they would bypass a
+	// rate limit; see [Pacing]. It is called before Confirm.
+	SetReceiveOnly()
+	// Wake makes the link call [Params.IdleInterval] again soon. It must take no lock.
+	Wake()
 }
 
 // RekeyedLink is a Link that can replace its keys without losing frames.
@@ -136,11 +161,20 @@ type LendingPort interface {
 // FairPort is a SegmentedPort that passes the frames from the host through a fair queue.
 type FairPort interface {
 	SegmentedPort
-	// QueueStatus returns the queue's counters, for [SwitchStatus.PortQueue].
+	// QueueStatus returns the queue's counters, for the switch's status.
 	QueueStatus() QueueStatus
 }
 
-// MeasuredRoutes are Routes along shortest paths whose lengths are known. They allow a [Forwarder] to
+// RequeuingPort is a Port whose queue in the kernel can outlive the process, so that a restart
+// loses no frames.
+type RequeuingPort interface {
+	Port
+	// Requeue puts frames that were read from the port back into its queue, for the next process to
+	// read. It is called after Close.
+	Requeue(frames [][]byte) error
+}
+
+// MeasuredRoutes are Routes along shortest paths whose lengths are known. They allow the switch to
 // route around a failed link at once, without waiting for new routes.
 type MeasuredRoutes interface {
 	Routes
@@ -148,4 +182,37 @@ type MeasuredRoutes interface {
 	// is no path. A [FallbackLink] counts as more links than any path without such a link has. Distance
 	// is called for every relayed frame, so results should be cached by from.
 	Distance(from, to peer.Name) (links int, ok bool)
+}
+
+// MeshRoutes are Routes that also describe the members of the mesh, as the routes of a mesh.Router
+// do. With other routes, the switch assumes a full mesh without leaves, and notices failures and
+// restarts only through its links.
+type MeshRoutes interface {
+	Routes
+	// Sparse reports whether the mesh is too large for a connection between every pair of peers.
+	Sparse() bool
+	// HasLeaves reports whether any peer is a leaf.
+	HasLeaves() bool
+	// PeerState returns the state of a peer, which may be the local peer. It returns the zero value
+	// for an unknown peer.
+	PeerState(name peer.Name) PeerState
+}
+
+// PeerState is what the mesh knows about a peer, apart from the routes to it.
+type PeerState struct {
+	// Alive is true if the failure detector believes that the peer is running.
+	Alive bool
+	// Dead is true if the peer has left, or its watchers have declared it dead. A peer that is
+	// neither alive nor dead is cut off by the failure of other peers.
+	Dead bool
+
+	// OnDemand is true if the peer can take part in a sparse mesh, where traffic opens the paths.
+	OnDemand bool
+	// Leaf is true if the peer has a slow or metered link.
+	Leaf bool
+
+	// Stopping is true if the instance of the peer to which the routes lead has announced its stop.
+	Stopping bool
+	// Returned is true if a stopping peer has connected again as a new instance.
+	Returned bool
 }

@@ -11,7 +11,7 @@ import (
 // for concurrent use.
 //
 // An overlay may also implement [PortedOverlay], [SessionOverlay], [FallbackOverlay], [LoopingOverlay],
-// [DatapathOverlay] and [GuardedOverlay].
+// [GuardedOverlay] and vswitch.DatapathOverlay.
 type Overlay interface {
 	// Name returns the overlay's name in the handshake. The name must contain no spaces, be the
 	// same on all peers, and never be reused for another protocol.
@@ -23,7 +23,7 @@ type Overlay interface {
 }
 
 // Params tells an overlay about the mesh connection for which it prepares a link. The fields do not
-// change, and the functions are safe for concurrent use. A mesh.Router and a [Switch] fill them in; a
+// change, and the functions are safe for concurrent use. A mesh.Router and its switch fill them in; a
 // program without a mesh should use sleeve's Connect instead.
 type Params struct {
 	// Self and Remote are the names of the local peer and the remote peer.
@@ -38,7 +38,7 @@ type Params struct {
 	// ConnUID identifies the connection, so that datagrams can be assigned to it. It is the same at both ends.
 	ConnUID uint64
 	// Key is the session key of the connection, or nil if frames are not encrypted. An overlay that cannot
-	// encrypt must return an error from Prepare if Key is set. A [Switch] refuses a link that was given a
+	// encrypt must return an error from Prepare if Key is set. The switch refuses a link that was given a
 	// key, unless the link reports [LinkStatus.Encrypted] as soon as Prepare has returned.
 	//
 	// WARNING: every connection needs a new key from a key exchange, such as package crypto/pake. Never
@@ -90,7 +90,7 @@ type Params struct {
 type Event struct {
 	Kind EventKind
 	Err  error // the cause of Failed, OnHold or Down
-	// Fallback is true in a Down event if the bundle's [FallbackLink] works. Down is reported again
+	// Fallback is true in a Down event if the connection's [FallbackLink] works. Down is reported again
 	// whenever that changes.
 	Fallback bool
 }
@@ -107,9 +107,9 @@ const (
 	Healthy
 	// Failed means that the link cannot recover, and has to be closed. There are no further reports.
 	Failed
-	// Down means that no link of a [Bundle] works, although one may recover. Links do not report it.
+	// Down means that no link of a connection works, although one may recover. Links do not report it.
 	Down
-	// Up means that a [Bundle] has a working link again, or that its link has moved to other
+	// Up means that a connection has a working link again, or that its link has moved to other
 	// addresses. Links do not report it.
 	Up
 )
@@ -117,8 +117,8 @@ const (
 // Link is the local end of an overlay's data path to one peer. It lasts as long as the mesh connection
 // to that peer, and must be safe for concurrent use.
 //
-// A link may also implement [SegmentedLink], [ProbedLink], [RekeyedLink], [DatapathLink], [UnicastLink]
-// and [FallbackLink].
+// A link may also implement [SegmentedLink], [ProbedLink], [RekeyedLink], [DatapathLink], [FallbackLink]
+// and [Pacing].
 type Link interface {
 	// Confirm allows the link to send. It is called at most once, and does not block. After Close it has no effect.
 	Confirm()
@@ -208,7 +208,8 @@ type Counter struct {
 //
 // Only one goroutine may read, but writes may be concurrent. A read returns as soon as a frame is available.
 //
-// A port may also implement [SegmentedPort], [QueuedPort], [LendingPort] and [FairPort].
+// A port may also implement [SegmentedPort], [QueuedPort], [LendingPort], [FairPort] and
+// [RequeuingPort].
 type Port interface {
 	// Name is the name of the device, for status reports.
 	Name() string
@@ -233,7 +234,7 @@ type Port interface {
 // Routes is an immutable snapshot of the routes between peers. Each change of the topology or of
 // the short IDs (the 12-bit peer numbers in kernel tunnels) produces a new snapshot.
 //
-// Routes may also implement [MeasuredRoutes].
+// Routes may also implement [MeasuredRoutes] and [MeshRoutes].
 type Routes interface {
 	// NextHop returns the next hop to dst; ok is false if dst is this peer or unreachable.
 	NextHop(dst peer.Name) (hop peer.Name, ok bool)

@@ -1,5 +1,7 @@
 package overlay
 
+import "net/netip"
+
 // SessionOverlay is an Overlay that supports sessions. A session is a link between two peers whose frames
 // need a relay. It encrypts the frames from end to end, and looks for a direct path through NAT.
 type SessionOverlay interface {
@@ -27,4 +29,16 @@ type SessionLink interface {
 	// Unwrap receives the frames that the other end has passed to [SessionParams.Relay]. They are
 	// untrusted, and must not be retained. Unwrap may be called concurrently, and after Close.
 	Unwrap(envelopes []Frame)
+}
+
+// TunnelCompanion is a SessionLink whose peer may also be reached through a kernel tunnel. A session
+// gets such a tunnel only if its link implements this interface.
+type TunnelCompanion interface {
+	SessionLink
+	// Reaches reports whether the peer has answered a probe at an address. The session's kernel tunnel
+	// starts only after that.
+	Reaches(addr netip.AddrPort) bool
+	// SetBypassed tells the link whether the kernel sends relayed frames to the peer without passing
+	// them through the switch, where the link could not see them.
+	SetBypassed(bypassed bool)
 }

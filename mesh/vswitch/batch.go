@@ -10,7 +10,7 @@ type batch struct {
 	captured bool // the frames come from the port, so a kernel datapath has already flooded them
 	fromPort bool // the captured frames have just been read, so the datapath's claims apply to them
 	local    []overlay.Frame
-	links    table.Outbox[overlay.Frame]
+	links    table.Outbox
 }
 
 // flush sends the frames of a batch, and empties it.
@@ -31,12 +31,14 @@ func (s *Switch) write(frames ...overlay.Frame) {
 
 // send sends frames over a link, which may be nil. It segments GSO frames if the link does not support them.
 func (s *Switch) send(to *table.Link, frames []overlay.Frame) {
-	link := fromTable(to)
-	if l, ok := link.(overlay.SegmentedLink); ok && l.TakesSegments() {
-		link.Send(frames)
-	} else if link != nil {
-		cut(frames, link.Send)
-	} else {
+	if to == nil {
 		s.drops[DropNoLink].Add(uint64(len(frames)))
+		return
+	}
+
+	if l, ok := to.Link.(overlay.SegmentedLink); ok && l.TakesSegments() {
+		l.Send(frames)
+	} else {
+		cut(frames, to.Link.Send)
 	}
 }

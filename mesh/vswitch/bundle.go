@@ -3,12 +3,10 @@ package vswitch
 import (
 	"errors"
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/internal/link/paths"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -78,8 +76,7 @@ func (s *Switch) Prepare(p overlay.Params, send func(tag byte, payload []byte) e
 	b := bundle.New(bundle.Config{
 		Tables: s.forwarder.tables, Remote: p.Remote, Local: p.Local.Addr().Unmap(), Legacy: !offers,
 		BPDUs: p.Features[BPDUFeatureKey] == "1", FastFailover: p.FastFailover, HasFallback: p.HasFallback,
-		Report:     func(e bundle.Event) { report(overlay.Event{overlay.EventKind(e.Kind), e.Err, e.Fallback}) },
-		ReportLoss: p.ReportLoss, Send: send, Receive: s.forwarder.detours.Receive,
+		Report: report, ReportLoss: p.ReportLoss, Send: send, Receive: s.forwarder.detours.Receive,
 	})
 	sendBulk := p.SendBulk
 	p.Receive = func(frames []overlay.Frame) { s.receive(p.Remote, frames) }
@@ -88,7 +85,7 @@ func (s *Switch) Prepare(p overlay.Params, send func(tag byte, payload []byte) e
 		if sendBulk != nil {
 			p.SendBulk = func(tag byte, payload []byte) { sendBulk(b.Wrap(i, tag, payload)) }
 		}
-		p.Report = func(e overlay.Event) { b.Handle(i, internalEvent(e)) }
+		p.Report = func(e overlay.Event) { b.Handle(i, e) }
 		p.ReportLoss = func(lossy bool) { b.SetLossy(i, lossy) }
 		p.IdleInterval = func(busy bool) time.Duration { return b.IdleInterval(i, busy) }
 		p.HasAlternative = func() bool { return b.HasAlternative(i) }
@@ -100,10 +97,6 @@ func (s *Switch) Prepare(p overlay.Params, send func(tag byte, payload []byte) e
 		return nil, err
 	}
 	return &Bundle{sw: s, remote: p.Remote, links: b}, nil
-}
-
-func internalEvent(e overlay.Event) bundle.Event {
-	return bundle.Event{Kind: bundle.EventKind(e.Kind), Err: e.Err}
 }
 
 // errUnencrypted is the reason why the switch refuses a link that ignores its key.
@@ -118,26 +111,18 @@ func prepareLink(o overlay.Overlay, p overlay.Params) (*table.Link, error) {
 	return tableLink(l, p)
 }
 
-// tableLink wraps a link that has just been prepared with p for the path tables. fromTable unwraps it.
-// If the link ignores its key, tableLink closes it and returns an error.
-func tableLink(l overlay.Link, p overlay.Params) (*table.Link, error) {
+// tableLink wraps a link that has just been prepared with p for the path tables. If the link ignores
+// its key, tableLink closes it and returns an error.
+func tableLink(link overlay.Link, p overlay.Params) (*table.Link, error) {
+	l := table.NewLink(link)
+
 	// A link gets frames before it is established, so a later check would let some of them leak.
-	if p.Key != nil && !optional.VerifiesEncryption(l) && !l.Status().Encrypted {
+	verifies := l.InKernel() && l.Datapath.VerifiesEncryption()
+	if p.Key != nil && !verifies && !l.Status().Encrypted {
 		l.Close()
 		return nil, errUnencrypted
 	}
-
-	return table.NewLink(l, func() (netip.AddrPort, time.Duration) {
-		st := l.Status()
-		return st.Remote, st.RTT
-	}), nil
-}
-
-func fromTable(l *table.Link) overlay.Link {
-	if l == nil {
-		return nil
-	}
-	return l.Methods.(overlay.Link)
+	return l, nil
 }
 
 // Confirm activates the bundle: frames for its peer are routed to it, and its links start sending.
@@ -154,8 +139,8 @@ func (b *Bundle) Control(tag byte, payload []byte) { b.links.Control(tag, payloa
 
 // Rekey asks the bundle's links to replace their keys; see [RekeyedLink].
 func (b *Bundle) Rekey() {
-	b.links.Each(func(l table.Methods) {
-		if l, ok := l.(overlay.RekeyedLink); ok {
+	b.links.Each(func(l *table.Link) {
+		if l, ok := l.Link.(overlay.RekeyedLink); ok {
 			l.Rekey()
 		}
 	})
@@ -165,7 +150,7 @@ func (b *Bundle) Rekey() {
 // down, the link is reported as not established, even if the [FallbackLink] has taken its place.
 func (b *Bundle) Status() (st overlay.LinkStatus) {
 	if c := b.links.Entries(); c.Current != paths.None {
-		st = fromTable(c.Paths[c.Current].Handle).Status()
+		st = c.Paths[c.Current].Handle.Status()
 		st.Established = st.Established && !c.Down()
 	}
 	return st
@@ -177,7 +162,7 @@ func (b *Bundle) Statuses() (list []overlay.LinkStatus) {
 		if p.Handle == nil {
 			list = append(list, overlay.LinkStatus{Overlay: p.Overlay, Reason: b.links.Err(i).Error()})
 		} else {
-			list = append(list, fromTable(p.Handle).Status())
+			list = append(list, p.Handle.Status())
 		}
 	}
 	return list

@@ -1,7 +1,6 @@
 package vswitch
 
 import (
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/internal/link/paths"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -10,15 +9,15 @@ import (
 // works. A busy path is probed quickly, and a sparse mesh opens the path if necessary. Call KeepBusy at least ten
 // times a second to notice the failure of a peer with which this peer has no traffic. It does not block.
 func (f *Forwarder) KeepBusy(name peer.Name) (direct bool) {
-	if m := sessionsOf(f); m != nil {
+	if m := f.sessions.Load(); m != nil {
 		m.Use(name)
 	}
 	best := f.tables.Load().Table(name).Best
 	if best == nil || !best.State.Works() || best.Kind != paths.Direct && best.Kind != paths.Session {
 		return false
 	}
-	if link, ok := fromTable(best.Handle).(optional.BusyLink); ok {
-		link.KeepBusy()
+	if link := best.Handle; link != nil && link.Probed != nil {
+		link.Probed.KeepBusy()
 	}
 	return true
 }

@@ -2,6 +2,7 @@ package vswitch_test
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -22,7 +23,12 @@ type probedLink struct {
 	stub *probedStub
 }
 
-func (l probedLink) Probe() { l.stub.probes++ }
+var _ overlay.ProbedLink = probedLink{}
+
+func (probedLink) KeepBusy()                {}
+func (probedLink) Survey(time.Time)         {}
+func (probedLink) Quality() overlay.Quality { return overlay.Quality{} }
+func (l probedLink) Probe()                 { l.stub.probes++ }
 
 func (s *probedStub) Prepare(p overlay.Params) (overlay.Link, error) {
 	l, err := s.stub.Prepare(p)

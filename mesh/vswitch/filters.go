@@ -4,9 +4,9 @@ import (
 	"sync"
 
 	"github.com/overweave/overweave/internal/link/floodfilter"
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/vswitch/internal/bundle"
-	"github.com/overweave/overweave/mesh/vswitch/internal/multicast"
 )
 
 // floodFilters implements [floodfilter.Filters]. A filter belongs to a connection and not to the gossip, because
@@ -36,7 +36,7 @@ func (x *floodFilters) Announce(filter *floodfilter.Filter) {
 
 	// This peer has missed the announcements in the networks that it joins. Their addresses may have moved, and
 	// a stale entry would misdirect the first packets of the new member.
-	missed := func(mac [6]byte, at peer.Name) bool {
+	missed := func(mac overlay.MAC, at peer.Name) bool {
 		return at != f.self && !previous.Passes(mac) && filter.Passes(mac)
 	}
 	if previous != nil {
@@ -55,8 +55,8 @@ func (x *floodFilters) greet(name peer.Name) {
 	}
 }
 
-func (x *floodFilters) LeavesToSwitch(hop peer.Name, dst [6]byte) bool {
+func (x *floodFilters) LeavesToSwitch(hop peer.Name, dst overlay.MAC) bool {
 	// The stream of a group that the leaf has joined is almost certainly wanted, and has to stay in the kernel.
 	f := x.forwarder
-	return f.tables.Load().Filter(hop) != nil && !f.snooper.HasJoined(hop, multicast.MAC(dst))
+	return f.tables.Load().Filter(hop) != nil && !f.snooper.HasJoined(hop, dst)
 }

@@ -62,7 +62,7 @@ func (s *Switch) floodLink(src, hop peer.Name) *table.Link {
 
 	// The session with the hop may just have ended. The broadcast tree cannot replace it for this
 	// frame, because the other receivers in the hop's branch have their copies already.
-	if m := sessionsOf(s.forwarder); m != nil {
+	if m := s.forwarder.sessions.Load(); m != nil {
 		return m.Retired(hop)
 	}
 	return nil

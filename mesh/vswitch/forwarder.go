@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/mesh/vswitch/internal/fdb"
 	"github.com/overweave/overweave/mesh/vswitch/internal/multicast"
 	"github.com/overweave/overweave/mesh/vswitch/internal/neighbour"
+	"github.com/overweave/overweave/mesh/vswitch/internal/session"
 	"github.com/overweave/overweave/mesh/vswitch/internal/table"
 )
 
@@ -100,7 +101,7 @@ type Forwarder struct {
 	neighbours neighbour.Table    // the IP addresses that MAC addresses have claimed
 	unanswered neighbour.Throttle // limits the requests to leaves for addresses without a known owner
 	evicted    atomic.Pointer[map[peer.Name]netip.Addr]
-	sessions   atomic.Value // see sessionsOf
+	sessions   atomic.Pointer[session.Manager] // nil unless Switch.RunSessions is running
 	watchers   watcherList
 	filters    floodFilters
 	floods     floodsplit.Table
@@ -119,8 +120,10 @@ func NewForwarder(self peer.Name) *Forwarder {
 	f.retained.forwarder = f
 	f.filters.forwarder = f
 	f.detours = detour.New(f.tables)
-	f.fdb = fdb.New(self, func(m fdb.MAC) { f.watchers.notify(Change{Station: m}) })
-	f.snooper = multicast.New(f.tables, func(m multicast.MAC) { f.watchers.notify(Change{Station: overlay.MAC(m)}) })
+
+	changed := func(m overlay.MAC) { f.watchers.notify(Change{Station: m}) }
+	f.fdb = fdb.New(self, changed)
+	f.snooper = multicast.New(f.tables, changed)
 	return f
 }
 
@@ -272,7 +275,7 @@ func (f *Forwarder) flood(d Decision, dst overlay.MAC) Decision {
 	if dst == spanningTree {
 		d.Flood = f.tables.Load().FloodBPDU(d.Source)
 	} else {
-		d.Flood = f.snooper.Flood(d.Source, multicast.MAC(dst))
+		d.Flood = f.snooper.Flood(d.Source, dst)
 	}
 	switch {
 	case len(d.Flood) > 0 || d.Local:
@@ -364,7 +367,7 @@ type MACEntry struct {
 
 // MACs returns the FDB entries, sorted by address.
 func (f *Forwarder) MACs() (list []MACEntry) {
-	f.fdb.Each(func(m fdb.MAC, at peer.Name, seen time.Time) { list = append(list, MACEntry{m, at, seen}) })
+	f.fdb.Each(func(m overlay.MAC, at peer.Name, seen time.Time) { list = append(list, MACEntry{m, at, seen}) })
 	slices.SortFunc(list, func(a, b MACEntry) int { return slices.Compare(a.MAC[:], b.MAC[:]) })
 	return list
 }

@@ -64,6 +64,13 @@ func (s *stub) last() *stubLink {
 // datapathLink is a link whose frames from this host go another way.
 type datapathLink struct{ *stubLink }
 
+var _ overlay.DatapathLink = datapathLink{}
+
+func (datapathLink) UnicastOnly() bool        { return false }
+func (datapathLink) VerifiesEncryption() bool { return false }
+func (datapathLink) SetReceiveOnly()          {}
+func (datapathLink) Wake()                    {}
+
 func (l datapathLink) Carries(src, dst peer.Name) bool { return l.overlay.carries(src, dst) }
 
 type stubLink struct {

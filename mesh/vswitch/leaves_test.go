@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/vswitch"
@@ -26,8 +27,14 @@ const (
 
 type routesWithLeaves struct{ overlaytest.Routes }
 
-func (routesWithLeaves) Leaf(name peer.Name) bool { return name == firstLeaf || name == secondLeaf }
-func (routesWithLeaves) HasLeaves() bool          { return true }
+var _ overlay.MeshRoutes = routesWithLeaves{}
+
+func (routesWithLeaves) Sparse() bool    { return false }
+func (routesWithLeaves) HasLeaves() bool { return true }
+
+func (routesWithLeaves) PeerState(name peer.Name) overlay.PeerState {
+	return overlay.PeerState{Alive: true, Leaf: name == firstLeaf || name == secondLeaf}
+}
 
 func newLeafParent() *leafParent {
 	p := &leafParent{Forwarder: vswitch.NewForwarder(peerA), now: time.Now()}
@@ -62,7 +69,7 @@ func (p *leafParent) ask(from peer.Name, sender, target string) []peer.Name {
 
 	var leaves []peer.Name
 	for _, hop := range resolved.Flood {
-		if (routesWithLeaves{}).Leaf(hop) {
+		if (routesWithLeaves{}).PeerState(hop).Leaf {
 			leaves = append(leaves, hop)
 		}
 	}

@@ -41,7 +41,7 @@ type Announcement struct {
 // Merge returns the latest announcement of each peer in m and other, and reports whether the result
 // differs from m. It modifies neither argument.
 func (m Memberships) Merge(other Memberships) (union Memberships, more bool) {
-	return multicast.Merge[Announcement, overlay.MAC](m, other)
+	return multicast.Merge(m, other)
 }
 
 // MarshalBinary implements [encoding.BinaryMarshaler]. It never fails.
@@ -51,7 +51,7 @@ func (m Memberships) Merge(other Memberships) (union Memberships, more bool) {
 // All, the number of groups (2 bytes), and the sorted group addresses (6 bytes each). Integers are
 // big-endian.
 func (m Memberships) MarshalBinary() ([]byte, error) {
-	return m.internal(nil).Encode(), nil
+	return m.internal().Encode(), nil
 }
 
 // ParseMemberships parses the output of [Memberships.MarshalBinary]. It ignores unknown flags. Its
@@ -64,11 +64,11 @@ func ParseMemberships(b []byte) (Memberships, error) {
 	return exportMemberships(m), nil
 }
 
-// internal converts m. It shares the lists of groups that known already has.
-func (m Memberships) internal(known multicast.Memberships) multicast.Memberships {
+// internal converts m. The result shares the lists of groups with m.
+func (m Memberships) internal() multicast.Memberships {
 	out := make(multicast.Memberships, len(m))
 	for name, a := range m {
-		out[name] = multicast.Announcement{Version: a.Version, All: a.All, Groups: multicast.Convert(a.Groups, known[name].Groups)}
+		out[name] = multicast.Announcement(a)
 	}
 	return out
 }
@@ -76,16 +76,17 @@ func (m Memberships) internal(known multicast.Memberships) multicast.Memberships
 func exportMemberships(m multicast.Memberships) Memberships {
 	out := make(Memberships, len(m))
 	for name, a := range m {
-		out[name] = Announcement{Version: a.Version, All: a.All, Groups: multicast.Convert(a.Groups, []overlay.MAC(nil))}
+		out[name] = Announcement(a)
 	}
 	return out
 }
 
 // SetMemberships replaces the announcements of the other peers. Announcements of unreachable peers
 // have no effect. This peer's own entry in m is not adopted, but if it is newer than the local
-// announcement, the switch announces again with a higher version.
+// announcement, the switch announces again with a higher version. The Forwarder retains the
+// lists of groups.
 func (f *Forwarder) SetMemberships(m Memberships) {
-	f.snooper.SetMemberships(m.internal(f.snooper.Memberships()))
+	f.snooper.SetMemberships(m.internal())
 }
 
 // A GroupEntry lists the peers that have members of a multicast group.
@@ -96,8 +97,8 @@ type GroupEntry struct {
 
 // Groups returns the multicast groups that have members at reachable peers, sorted by address.
 func (f *Forwarder) Groups() (list []GroupEntry) {
-	f.snooper.Groups(func(group multicast.MAC, members []peer.Name) {
-		list = append(list, GroupEntry{overlay.MAC(group), members})
+	f.snooper.Groups(func(group overlay.MAC, members []peer.Name) {
+		list = append(list, GroupEntry{group, members})
 	})
 	return list
 }

@@ -97,7 +97,11 @@ func (f *Forwarder) SetRoutes(r overlay.Routes) { f.tables.SetRoutes(r) }
 // if there is no such link. A peer to which a session has found a direct path counts as a neighbour
 // for frames from this peer to that peer.
 func (f *Forwarder) Link(hop, src, dst peer.Name) overlay.Link {
-	return fromTable(f.tables.Load().Link(hop, src, dst))
+	l := f.tables.Load().Link(hop, src, dst)
+	if l == nil {
+		return nil
+	}
+	return l.Link
 }
 
 // SetsUpDatapath reports whether a preferred kernel link to a neighbour is still being established,

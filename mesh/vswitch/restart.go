@@ -50,7 +50,7 @@ func (f *Forwarder) Expect(peers ...peer.Name) {
 
 // restartState is the part of a Switch that bridges restarts.
 type restartState struct {
-	waiting     backlog.Backlog[overlay.Frame]
+	waiting     backlog.Backlog
 	wake        chan struct{} // some waiting frames may be ready
 	holdsFloods atomic.Bool
 
@@ -76,7 +76,7 @@ func (s *Switch) hold(d Decision, f *overlay.Frame) bool {
 // enqueue adds a copy of a frame to a queue of the backlog.
 func (s *Switch) enqueue(to peer.Name, f *overlay.Frame) {
 	held := overlay.Frame{Data: slices.Clone(f.Data), Segments: f.Segments}
-	if !s.restart.waiting.Add(to, held, len(held.Data)) {
+	if !s.restart.waiting.Add(to, held) {
 		s.drops[DropRestarting].Add(1)
 	}
 	if s.isReady(to) { // the queue was released after the decision

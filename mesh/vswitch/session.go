@@ -7,16 +7,15 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
-	"github.com/overweave/overweave/mesh/vswitch/internal/multicast"
 	"github.com/overweave/overweave/mesh/vswitch/internal/session"
 	"github.com/overweave/overweave/mesh/vswitch/internal/table"
 )
 
 // SessionConfig provides the streams that carry the handshakes and control messages of sessions. The
-// streams must authenticate the remote peer, and fail when it leaves the mesh. All functions are required.
+// streams must authenticate the remote peer, and fail when it leaves the mesh. The functions are
+// required, apart from DisableKeepalive.
 type SessionConfig struct {
 	// Dial opens a stream to a peer. If the peer does not support sessions, the error wraps
 	// [errors.ErrUnsupported].
@@ -24,6 +23,9 @@ type SessionConfig struct {
 	// Accept waits for a stream from another peer. It must fail once the context of
 	// [Switch.RunSessions] is done.
 	Accept func() (c net.Conn, from peer.Name, err error)
+	// DisableKeepalive stops the probes on an idle stream that Dial or Accept has returned. A sparse
+	// mesh cannot afford them for every session. It may be nil if streams send no such probes.
+	DisableKeepalive func(net.Conn)
 	// Responsive reports whether a peer is known to accept or refuse a stream promptly. Only frames to
 	// such a peer wait for the handshake. It must not block.
 	Responsive func(peer.Name) bool
@@ -64,11 +66,10 @@ func (s *Switch) RunSessions(ctx context.Context, c SessionConfig) {
 		return evicted || (c.Gone != nil && c.Gone(name))
 	}
 
-	mesh := session.Mesh{
-		Dial: c.Dial, Accept: c.Accept, Responsive: c.Responsive, Encrypted: c.Encrypted, AllowDirect: c.AllowDirect,
-	}
-	cfg := session.Config[overlay.Frame]{
-		Mesh: mesh, Tables: s.forwarder.tables, Log: s.log, Prepare: s.prepareSession, Send: s.sendHeld,
+	cfg := session.Config{
+		Dial: c.Dial, Accept: c.Accept, DisableKeepalive: c.DisableKeepalive,
+		Responsive: c.Responsive, Encrypted: c.Encrypted, AllowDirect: c.AllowDirect,
+		Tables: s.forwarder.tables, Log: s.log, Prepare: s.prepareSession, Send: s.sendHeld,
 		Evicted: isRemoved, Ended: s.forwarder.forgetIfGone,
 	}
 	for _, name := range s.names {
@@ -85,7 +86,7 @@ func (s *Switch) RunSessions(ctx context.Context, c SessionConfig) {
 
 	m := session.New(ctx, cfg)
 	s.forwarder.sessions.Store(m)
-	defer s.forwarder.sessions.Store((*session.Manager[overlay.Frame])(nil))
+	defer s.forwarder.sessions.Store(nil)
 	defer s.forwarder.watchRoutes(m.TablesChanged)()
 
 	var planning sync.WaitGroup
@@ -95,21 +96,10 @@ func (s *Switch) RunSessions(ctx context.Context, c SessionConfig) {
 	m.Run()
 }
 
-// sessionsOf returns the session manager, or nil unless Switch.RunSessions is running.
-//
-// No field or method of Forwarder has the manager's type, because every package that uses a Forwarder
-// would then compile the generic manager again. An interface would hide it too, but would cost an
-// indirect call for each frame.
-func sessionsOf(f *Forwarder) *session.Manager[overlay.Frame] {
-	m, _ := f.sessions.Load().(*session.Manager[overlay.Frame])
-	return m
-}
-
 func (s *Switch) prepareSession(p session.Params) (*table.Link, error) {
 	params := overlay.Params{
 		Self: s.self, Remote: p.Peer, Outbound: p.Outbound, ConnUID: p.ID, Key: p.Key, Features: map[string]string{},
-		FastFailover: true, SendControl: p.SendControl, IdleInterval: p.IdleInterval,
-		Report: func(e overlay.Event) { p.Report(internalEvent(e)) },
+		FastFailover: true, SendControl: p.SendControl, IdleInterval: p.IdleInterval, Report: p.Report,
 		Receive: func(frames []overlay.Frame) {
 			p.Received()
 			// The tunnels of a session and of a connection have the same addresses. While both exist, a
@@ -132,7 +122,7 @@ func (s *Switch) prepareSession(p session.Params) (*table.Link, error) {
 					copy(envelopes[i].Data, session.EnvelopeHeader)
 					envelopes[i] = overlay.Frame{Data: envelopes[i].Data, Src: s.self, Dst: p.Peer}
 				}
-				fromTable(link).Send(envelopes)
+				link.Send(envelopes)
 			}
 		},
 	})
@@ -147,14 +137,14 @@ func (s *Switch) prepareSession(p session.Params) (*table.Link, error) {
 // members of a busy multicast group. A kernel datapath calls NoteSent for the frames that bypass the
 // switch. It does not block.
 func (f *Forwarder) NoteSent(dst overlay.MAC, frames uint64) {
-	m := sessionsOf(f)
+	m := f.sessions.Load()
 	if m == nil || dst.IsGroup() && !f.tables.Load().SendsMulticastDirectly() {
 		return
 	}
 	if at, known := f.Station(dst); known {
 		m.Use(at)
 	}
-	for _, name := range f.snooper.Sent(multicast.MAC(dst), frames) {
+	for _, name := range f.snooper.Sent(dst, frames) {
 		m.Use(name)
 	}
 }
@@ -162,7 +152,7 @@ func (f *Forwarder) NoteSent(dst overlay.MAC, frames uint64) {
 // RenewSessions makes all sessions repeat their handshake, and does not block. A mesh.Router calls it
 // after a password change, because a holder of the old password could have intercepted a handshake.
 func (s *Switch) RenewSessions() {
-	if m := sessionsOf(s.forwarder); m != nil {
+	if m := s.forwarder.sessions.Load(); m != nil {
 		m.Renew()
 	}
 }
@@ -170,14 +160,14 @@ func (s *Switch) RenewSessions() {
 // Sessions returns the state of the sessions, sorted by peer. It omits peers whose frames have returned to
 // the link of a connection.
 func (s *Switch) Sessions() (list []SessionStatus) {
-	m := sessionsOf(s.forwarder)
+	m := s.forwarder.sessions.Load()
 	if m == nil {
 		return nil
 	}
 	for _, ses := range m.Status() {
 		st := SessionStatus{Peer: ses.Peer, Direct: ses.Direct, Via: ses.Via}
 		if ses.Link != nil {
-			st.Link = fromTable(ses.Link).Status()
+			st.Link = ses.Link.Status()
 		}
 		st.Reason, st.EndToEnd = cmp.Or(ses.Problem, st.Link.Reason), ses.Carries && st.Link.Encrypted
 		list = append(list, st)
@@ -200,7 +190,7 @@ func (s *Switch) receive(from peer.Name, frames []overlay.Frame) {
 		}
 		if !wrapped {
 			s.forward(from, frames[:n], true)
-		} else if m := sessionsOf(s.forwarder); m == nil || !m.Unwrap(frames[0].Src, frames[:n]) {
+		} else if m := s.forwarder.sessions.Load(); m == nil || !m.Unwrap(frames[0].Src, frames[:n]) {
 			s.drops[DropNoLink].Add(uint64(n))
 		}
 		frames = frames[n:]
@@ -209,11 +199,11 @@ func (s *Switch) receive(from peer.Name, frames []overlay.Frame) {
 
 // addOwn adds a unicast frame from this host to a batch, unless it has to wait for a session's handshake.
 func (s *Switch) addOwn(b *batch, f overlay.Frame) {
-	if m := sessionsOf(s.forwarder); m != nil {
+	if m := s.forwarder.sessions.Load(); m != nil {
 		if queue := m.Use(f.Dst); queue != nil {
 			held := f
 			held.Data = slices.Clone(f.Data)
-			taken, dropped := queue.Add(held, len(f.Data))
+			taken, dropped := queue.Add(held)
 			if dropped {
 				s.drops[DropNoLink].Add(1)
 			}
@@ -248,6 +238,6 @@ func (s *Switch) sendHeld(frames []overlay.Frame) {
 
 // isPaced reports whether the named overlay limits the rate at which it sends.
 func (s *Switch) isPaced(name string) bool {
-	o, ok := s.overlays[name].(optional.Pacing)
+	o, ok := s.overlays[name].(overlay.Pacing)
 	return ok && o.Paced()
 }

@@ -29,9 +29,14 @@ func (sessionLink) Unwrap([]overlay.Frame) {}
 
 type sparseRoutes struct{ overlaytest.Routes }
 
-func (sparseRoutes) Sparse() bool            { return true }
-func (sparseRoutes) OnDemand(peer.Name) bool { return true }
-func (sparseRoutes) Alive(peer.Name) bool    { return true }
+var _ overlay.MeshRoutes = sparseRoutes{}
+
+func (sparseRoutes) Sparse() bool    { return true }
+func (sparseRoutes) HasLeaves() bool { return false }
+
+func (sparseRoutes) PeerState(peer.Name) overlay.PeerState {
+	return overlay.PeerState{Alive: true, OnDemand: true}
+}
 
 // acceptSession opens a session from a peer of a sparse mesh to a switch, and returns the switch's link.
 func acceptSession(t *testing.T, s *vswitch.Switch, o *sessionStub, from peer.Name) *stubLink {

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/base/lifecycle"
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/vswitch/internal/fdb"
@@ -55,8 +54,8 @@ type Switch struct {
 	names     []string
 	overlays  map[string]overlay.Overlay
 	loops     []overlay.LoopingOverlay
-	port      overlay.SegmentedPort  // nil if the peer only relays
-	requeuer  optional.RequeuingPort // nil unless the port supports it
+	port      overlay.SegmentedPort // nil if the peer only relays
+	requeuer  overlay.RequeuingPort // nil unless the port supports it
 	forwarder *Forwarder
 	announce  func(Memberships) // nil if snooping is off
 	log       *slog.Logger
@@ -120,7 +119,7 @@ func NewSwitch(c SwitchConfig) (*Switch, error) {
 		s.log = slog.New(slog.DiscardHandler)
 	}
 	s.limit.read(s.port)
-	s.requeuer, _ = c.Port.(optional.RequeuingPort)
+	s.requeuer, _ = c.Port.(overlay.RequeuingPort)
 	s.scratch.New = func() any { return new(batch) }
 	s.forwarder.floods.SetSender(s.floodUpcall)
 	return s, nil
@@ -235,7 +234,7 @@ func (s *Switch) looped(dropped int, warn bool) {
 
 // replayRequests floods the recent ARP requests and neighbour solicitations when peers become reachable.
 func (s *Switch) replayRequests(ctx context.Context) {
-	s.requests.Replay(ctx, s.forwarder.watchRoutes, func() neighbour.Routes { return s.forwarder.Routes() }, func(frame []byte) {
+	s.requests.Replay(ctx, s.forwarder.watchRoutes, s.forwarder.Routes, func(frame []byte) {
 		if at, _ := s.forwarder.Station(overlay.MAC(frame[6:12])); at == s.self { // the sender has not moved away
 			b := batch{captured: true}
 			s.apply(&b, s.forwarder.resolveAgain(time.Now(), frame), &overlay.Frame{Data: frame})

@@ -48,6 +48,9 @@ func (l *fakeLink) Prepare(p overlay.Params) (overlay.Link, error) { l.params = 
 func (l *fakeLink) Confirm()                                       {}
 func (l *fakeLink) Close()                                         {}
 func (l *fakeLink) Probe()                                         {}
+func (l *fakeLink) KeepBusy()                                      {}
+func (l *fakeLink) Survey(time.Time)                               {}
+func (l *fakeLink) Quality() overlay.Quality                       { return overlay.Quality{} }
 func (l *fakeLink) Send([]overlay.Frame)                           {}
 func (l *fakeLink) Control(byte, []byte)                           {}
 func (l *fakeLink) Status() overlay.LinkStatus                     { return overlay.LinkStatus{} }
@@ -71,8 +74,17 @@ func (o fakeTunnel) Prepare(p overlay.Params) (overlay.Link, error) {
 
 func (o fakeTunnel) Tunnel() *translate.Tunnel   { return o.tunnel }
 func (o fakeTunnel) Carries(_, _ peer.Name) bool { return true }
+func (o fakeTunnel) UnicastOnly() bool           { return false }
+func (o fakeTunnel) VerifiesEncryption() bool    { return false }
+func (o fakeTunnel) SetReceiveOnly()             {}
+func (o fakeTunnel) Wake()                       {}
 func (o fakeTunnel) Confirm()                    { o.b.translator.Tunnels.Add(o.tunnel) }
 func (o fakeTunnel) Close()                      { o.b.translator.Tunnels.Remove(o.tunnel) }
+
+var (
+	_ overlay.ProbedLink   = (*fakeLink)(nil)
+	_ overlay.DatapathLink = fakeTunnel{}
+)
 
 func newBench(t *testing.T) *bench {
 	b := &bench{t: t, f: vswitch.NewForwarder(testbed.Self), now: testbed.Epoch, tunnel: &fakeLink{name: "fastdp2"}, sleeve: &fakeLink{name: "sleeve2"}}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/internal/testbed"
 	"github.com/overweave/overweave/fastdp/internal/translate"
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/odp"
@@ -16,9 +17,14 @@ import (
 
 type sparseRoutes struct{ overlaytest.Routes }
 
-func (sparseRoutes) Sparse() bool            { return true }
-func (sparseRoutes) OnDemand(peer.Name) bool { return false }
-func (sparseRoutes) Alive(peer.Name) bool    { return true }
+var _ overlay.MeshRoutes = sparseRoutes{}
+
+func (sparseRoutes) Sparse() bool    { return true }
+func (sparseRoutes) HasLeaves() bool { return false }
+
+func (sparseRoutes) PeerState(peer.Name) overlay.PeerState {
+	return overlay.PeerState{Alive: true}
+}
 
 // reportingFlows returns the number of flows in the kernel that report their frames.
 func (r *bench) reportingFlows() (n int) {

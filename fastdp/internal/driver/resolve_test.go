@@ -94,8 +94,14 @@ type withLeaf struct {
 	leaf peer.Name
 }
 
-func (r withLeaf) Leaf(name peer.Name) bool { return name == r.leaf }
-func (withLeaf) HasLeaves() bool            { return true }
+var _ overlay.MeshRoutes = withLeaf{}
+
+func (withLeaf) Sparse() bool    { return false }
+func (withLeaf) HasLeaves() bool { return true }
+
+func (r withLeaf) PeerState(name peer.Name) overlay.PeerState {
+	return overlay.PeerState{Alive: true, Leaf: name == r.leaf}
+}
 
 func TestLeafIsSparedARPRequests(t *testing.T) {
 	bubble(t, func(t *testing.T, r *bench) {

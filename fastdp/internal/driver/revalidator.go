@@ -6,7 +6,6 @@ import (
 
 	"github.com/overweave/overweave/fastdp/internal/flowtable"
 	"github.com/overweave/overweave/fastdp/internal/translate"
-	"github.com/overweave/overweave/internal/link/floodsplit"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/odp"
@@ -120,7 +119,7 @@ func (r *revalidator) sweep(ctx context.Context) error {
 	}
 	r.sweepTable(number, now)
 	r.sweepFDB(now)
-	r.floods().Prune(func(group floodsplit.MAC) bool { return len(r.flows.KeysOf(group)) > 0 })
+	r.floods().Prune(func(group overlay.MAC) bool { return len(r.flows.KeysOf(group)) > 0 })
 	r.installReflectors(now)
 	return r.writer.flush(ctx)
 }

@@ -63,9 +63,14 @@ type routes struct {
 	sparse bool
 }
 
-func (r routes) Sparse() bool          { return r.sparse }
-func (routes) OnDemand(peer.Name) bool { return false }
-func (routes) Alive(peer.Name) bool    { return true }
+var _ overlay.MeshRoutes = routes{}
+
+func (r routes) Sparse() bool  { return r.sparse }
+func (routes) HasLeaves() bool { return false }
+
+func (routes) PeerState(peer.Name) overlay.PeerState {
+	return overlay.PeerState{Alive: true}
+}
 
 // newHost returns a host whose kernel exchanges frames with B.
 func newHost(t *testing.T, newKernel func(*host) kernel, blind bool) *host {
@@ -216,6 +221,9 @@ type link struct{ _ byte }
 func (*link) Confirm()                   {}
 func (*link) Close()                     {}
 func (*link) Probe()                     {}
+func (*link) KeepBusy()                  {}
+func (*link) Survey(time.Time)           {}
+func (*link) Quality() overlay.Quality   { return overlay.Quality{} }
 func (*link) Send([]overlay.Frame)       {}
 func (*link) Control(byte, []byte)       {}
 func (*link) Status() overlay.LinkStatus { return overlay.LinkStatus{} }
@@ -243,8 +251,18 @@ type tunnelLink struct {
 	tunnel *translate.Tunnel
 }
 
+var (
+	_ overlay.ProbedLink   = (*link)(nil)
+	_ overlay.DatapathLink = (*tunnelLink)(nil)
+)
+
 func (l *tunnelLink) Tunnel() *translate.Tunnel { return l.tunnel }
 func (l *tunnelLink) Confirm()                  { l.owner.Translator().Tunnels.Add(l.tunnel) }
+
+func (*tunnelLink) UnicastOnly() bool        { return false }
+func (*tunnelLink) VerifiesEncryption() bool { return false }
+func (*tunnelLink) SetReceiveOnly()          {}
+func (*tunnelLink) Wake()                    {}
 
 func (l *tunnelLink) Carries(src, dst peer.Name) bool {
 	_, ok := l.owner.Translator().VNI(src, dst)

@@ -42,7 +42,10 @@ type tunnelLink struct {
 	tunnel *translate.Tunnel
 }
 
-var _ translate.TunnelLink = (*tunnelLink)(nil)
+var (
+	_ translate.TunnelLink = (*tunnelLink)(nil)
+	_ overlay.DatapathLink = (*tunnelLink)(nil)
+)
 
 func (l *tunnelLink) Tunnel() *translate.Tunnel { return l.tunnel }
 
@@ -61,8 +64,12 @@ func (l *tunnelLink) Close() {
 	l.owner.Changed(vswitch.Change{})
 }
 
-func (l *tunnelLink) Send([]overlay.Frame) {}
-func (l *tunnelLink) Control(byte, []byte) {}
+func (l *tunnelLink) Send([]overlay.Frame)     {}
+func (l *tunnelLink) UnicastOnly() bool        { return false }
+func (l *tunnelLink) VerifiesEncryption() bool { return false }
+func (l *tunnelLink) SetReceiveOnly()          {}
+func (l *tunnelLink) Wake()                    {}
+func (l *tunnelLink) Control(byte, []byte)     {}
 
 func (l *tunnelLink) Carries(src, dst peer.Name) bool {
 	_, ok := l.owner.Translator().VNI(src, dst)

@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/internal/echo"
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 // This file derives MAC locations and tunnel activity from flows and their statistics.
@@ -53,7 +53,7 @@ func (t *Translator) LearnAdopted(k FlowKey, actions []Action, now time.Time) bo
 
 // Sparse reports whether the mesh is sparse.
 func (t *Translator) Sparse() bool {
-	r, ok := t.Forwarder.Routes().(optional.SparseRoutes)
+	r, ok := t.Forwarder.Routes().(overlay.MeshRoutes)
 	return ok && r.Sparse()
 }
 
@@ -61,8 +61,13 @@ func (t *Translator) Sparse() bool {
 // them. That is the case in a sparse mesh, and in a mesh with leaves. In other meshes, only a tunnel that is
 // idle as a whole needs a report.
 func (t *Translator) OnDemand() bool {
-	r, ok := t.Forwarder.Routes().(optional.LeafRoutes)
-	return t.Sparse() || (ok && r.HasLeaves())
+	r, ok := t.Forwarder.Routes().(overlay.MeshRoutes)
+	return ok && (r.Sparse() || r.HasLeaves())
+}
+
+func (t *Translator) isLeaf(name peer.Name) bool {
+	r, ok := t.Forwarder.Routes().(overlay.MeshRoutes)
+	return ok && r.HasLeaves() && r.PeerState(name).Leaf
 }
 
 // Pins reports whether the kernel's state for a MAC address stays although it is idle. In a sparse mesh

@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/odp"
@@ -61,7 +60,7 @@ func (t *Translator) resolveLocal(k FlowKey, packet []byte, d vswitch.Decision, 
 	// Whether a leaf gets a request differs from frame to frame. The user port cannot carry that choice, and
 	// the switch would take the frame from the port for a retransmission.
 	via := fallbackPort
-	if routes, ok := t.Forwarder.Routes().(optional.LeafRoutes); ok && slices.ContainsFunc(d.Flood, routes.Leaf) {
+	if slices.ContainsFunc(d.Flood, t.isLeaf) {
 		via = fallbackUserspace
 	}
 	hops, _ := t.toNeighbours(resolved, k.MAC, via)

@@ -3,7 +3,6 @@ package translate
 import (
 	"slices"
 
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/vswitch"
@@ -88,9 +87,7 @@ func (t *Translator) FailsReversePath(tunnel *Tunnel, src peer.Name) bool {
 // IsStray reports whether frames for this peer fail the reverse-path check, and cannot be on a detour. A leaf's
 // tree begins with its uplink, but its unicast frames may lastingly come via its other neighbour.
 func (t *Translator) IsStray(tunnel *Tunnel, src peer.Name) bool {
-	routes, ok := t.Forwarder.Routes().(optional.LeafRoutes)
-	fromLeaf := ok && routes.Leaf(src)
-	return !fromLeaf && t.FailsReversePath(tunnel, src)
+	return !t.isLeaf(src) && t.FailsReversePath(tunnel, src)
 }
 
 // DeliverStray returns the actions for a frame that fails the reverse-path check at its destination peer.

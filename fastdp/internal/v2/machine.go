@@ -158,7 +158,7 @@ func (m *Machine) IsBusy(now time.Time) bool { return now.Before(m.busyUntil) }
 func (m *Machine) Verify(now time.Time) { m.live.Verify(now) }
 
 // Quality returns what the probes have measured.
-func (m *Machine) Quality() liveness.Quality { return m.live.Quality() }
+func (m *Machine) Quality() overlay.Quality { return m.live.Quality() }
 
 // Survey probes quickly until the given time.
 func (m *Machine) Survey(now, until time.Time) {

@@ -8,12 +8,12 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/link/optional"
+	"github.com/overweave/overweave/mesh/overlay"
 )
 
-var _ optional.RequeuingPort = (*LivePort)(nil)
+var _ overlay.RequeuingPort = (*LivePort)(nil)
 
-// Requeue implements [optional.RequeuingPort]. It transmits the frames on the device through which the
+// Requeue implements [overlay.RequeuingPort]. It transmits the frames on the device through which the
 // bridge feeds the port: the TAP device itself, or the other end of the packet socket's veth pair. It fails
 // if the device has disappeared with its last descriptor.
 func (l *LivePort) Requeue(frames [][]byte) error {

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/internal/packet/netmac"
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -28,7 +29,7 @@ type Filter struct {
 }
 
 // Passes reports whether the peer needs the flooded frames from a MAC address.
-func (f *Filter) Passes(source [6]byte) bool {
+func (f *Filter) Passes(source overlay.MAC) bool {
 	if f == nil {
 		return true
 	}
@@ -91,5 +92,5 @@ type Filters interface {
 	Announce(*Filter)
 	// LeavesToSwitch reports whether a kernel datapath must leave it to the switch to flood the frames
 	// for dst to a neighbour, because the neighbour's filter depends on each frame's source.
-	LeavesToSwitch(hop peer.Name, dst [6]byte) bool
+	LeavesToSwitch(hop peer.Name, dst overlay.MAC) bool
 }

@@ -16,6 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -29,10 +30,7 @@ const (
 	maxRecords = 4096
 )
 
-// A MAC is the destination address of a flooded frame.
-type MAC = [6]byte
-
-var broadcast = MAC{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
+var broadcast = overlay.MAC{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
 
 // A SendFunc sends a flooded frame that entered the overlay at src to the given hops. It must not
 // retain the frame.
@@ -44,7 +42,7 @@ type Table struct {
 	send atomic.Pointer[SendFunc]
 
 	mu      sync.RWMutex
-	records map[MAC]record
+	records map[overlay.MAC]record
 }
 
 type record struct {
@@ -64,7 +62,7 @@ func (t *Table) Send(src peer.Name, hops Hops, frame []byte) {
 
 // keyOf returns the key of the record for a destination. Frames to unknown unicast addresses and to
 // solicited-node groups go wherever broadcasts go, and are too diverse for a record each.
-func keyOf(dst MAC) MAC {
+func keyOf(dst overlay.MAC) overlay.MAC {
 	unicast := dst[0]&1 == 0
 	solicitedNode := [3]byte(dst[:]) == [3]byte{0x33, 0x33, 0xff}
 	if unicast || solicitedNode {
@@ -76,7 +74,7 @@ func keyOf(dst MAC) MAC {
 
 // Claim reports whether the datapath may output frames for dst to the switch's port, for the switch
 // to send them to hops. If not, the datapath has to use upcalls until [Table.Expire] returns true.
-func (t *Table) Claim(dst MAC, hops Hops, now time.Time) bool {
+func (t *Table) Claim(dst overlay.MAC, hops Hops, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
@@ -94,7 +92,7 @@ func (t *Table) Claim(dst MAC, hops Hops, now time.Time) bool {
 	}
 
 	if t.records == nil {
-		t.records = map[MAC]record{}
+		t.records = map[overlay.MAC]record{}
 	}
 	t.records[key] = record{hops: hops}
 	return true
@@ -102,7 +100,7 @@ func (t *Table) Claim(dst MAC, hops Hops, now time.Time) bool {
 
 // Lookup returns the hops for a flooded frame that the switch has read from its port. ok is false
 // if no datapath has claimed the destination.
-func (t *Table) Lookup(dst MAC) (hops Hops, ok bool) {
+func (t *Table) Lookup(dst overlay.MAC) (hops Hops, ok bool) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 
@@ -127,7 +125,7 @@ func (t *Table) Expire(now time.Time) (removed bool) {
 
 // Prune removes the records of the groups for which hasFlows returns false. hasFlows must not call
 // the Table.
-func (t *Table) Prune(hasFlows func(group MAC) bool) {
+func (t *Table) Prune(hasFlows func(group overlay.MAC) bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 

@@ -7,12 +7,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
 var (
 	start = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	group = MAC{0x01, 0x00, 0x5e, 1, 2, 3}
+	group = overlay.MAC{0x01, 0x00, 0x5e, 1, 2, 3}
 )
 
 func TestHops(t *testing.T) {
@@ -49,15 +50,15 @@ func TestRecordsAreBounded(t *testing.T) {
 	var table Table
 	hops := NewHops(1)
 	for i := range 2 * maxRecords {
-		require.True(t, table.Claim(MAC{0x02, 0, 0, 0, byte(i >> 8), byte(i)}, hops, start))
-		require.True(t, table.Claim(MAC{0x33, 0x33, 0xff, 0, byte(i >> 8), byte(i)}, hops, start))
+		require.True(t, table.Claim(overlay.MAC{0x02, 0, 0, 0, byte(i >> 8), byte(i)}, hops, start))
+		require.True(t, table.Claim(overlay.MAC{0x33, 0x33, 0xff, 0, byte(i >> 8), byte(i)}, hops, start))
 	}
 	for i := range maxRecords - 1 {
-		require.True(t, table.Claim(MAC{0x03, 0, 0, 0, byte(i >> 8), byte(i)}, hops, start))
+		require.True(t, table.Claim(overlay.MAC{0x03, 0, 0, 0, byte(i >> 8), byte(i)}, hops, start))
 	}
 	require.False(t, table.Claim(group, hops, start))
 
-	table.Prune(func(MAC) bool { return false })
+	table.Prune(func(overlay.MAC) bool { return false })
 	require.True(t, table.Claim(group, hops, start))
 	_, kept := table.Lookup(broadcast)
 	require.True(t, kept)

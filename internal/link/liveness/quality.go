@@ -4,6 +4,8 @@ import (
 	"math/bits"
 	"sync"
 	"time"
+
+	"github.com/overweave/overweave/mesh/overlay"
 )
 
 const (
@@ -24,56 +26,30 @@ const (
 	falseAlarmWindow = 10 * time.Second
 )
 
-// Quality is what the probes of a path have measured. The zero value means that nothing is known.
-type Quality struct {
-	Base     time.Duration // the round trip without queues
-	Smoothed time.Duration // the recent round trip, with queues
-	Queue    time.Duration // see [Monitor.QueueDelay]
-	Recent   Count         // the last 256 probes
-	Total    Count         // all probes; it wraps around
-	Carried  uint64        // see [Monitor.Carried]
-	// Congested is true if the path has a queue while it carries enough frames to have caused that queue.
-	Congested bool
-	Answered  time.Time // when the last answer arrived
-	// Suspect is true if the path still counts as up, but two probes in a row have timed out.
-	Suspect bool
-}
-
-// A Count is a number of probes, and how many of them got no answer. An outage counts as two lost probes.
-type Count struct{ Probes, Lost uint32 }
-
-// Loss returns the share of lost probes.
-func (c Count) Loss() float64 { return float64(c.Lost) / float64(max(c.Probes, 1)) }
-
-// Since returns the probes that were added to an earlier count.
-func (c Count) Since(earlier Count) Count {
-	return Count{Probes: c.Probes - earlier.Probes, Lost: c.Lost - earlier.Lost}
-}
-
-// A Gauge holds a Quality for other goroutines. It is safe for concurrent use, and the zero value is empty.
+// A Gauge holds an overlay.Quality for other goroutines. It is safe for concurrent use, and the zero value is empty.
 type Gauge struct {
 	mu      sync.Mutex
-	quality Quality
+	quality overlay.Quality
 }
 
 // Set replaces the value.
-func (g *Gauge) Set(q Quality) {
+func (g *Gauge) Set(q overlay.Quality) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.quality = q
 }
 
 // Get returns the value.
-func (g *Gauge) Get() Quality {
+func (g *Gauge) Get() overlay.Quality {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.quality
 }
 
 // Quality returns the measurements so far.
-func (m *Monitor) Quality() Quality {
+func (m *Monitor) Quality() overlay.Quality {
 	f := &m.delay
-	return Quality{
+	return overlay.Quality{
 		Base: f.base, Smoothed: m.srtt, Queue: m.QueueDelay(), Recent: m.window.count(), Total: m.window.total,
 		Congested: f.loaded && f.hasQueue(max(m.srtt, f.current())), Answered: m.lastReply,
 		Carried: f.carried, Suspect: m.suspect(),
@@ -156,7 +132,7 @@ func (q *queueMemory) remember(now time.Time) {
 type lossWindow struct {
 	lost  [recentProbes / 64]uint64 // a ring with one bit for each probe
 	size  uint32                    // the number of valid bits
-	total Count
+	total overlay.ProbeCount
 }
 
 // add records an answer, and the number of probes that were lost before it.
@@ -177,8 +153,8 @@ func (w *lossWindow) record(lost uint32) {
 	w.total.Lost += lost
 }
 
-func (w *lossWindow) count() Count {
-	c := Count{Probes: w.size}
+func (w *lossWindow) count() overlay.ProbeCount {
+	c := overlay.ProbeCount{Probes: w.size}
 	for _, word := range w.lost {
 		c.Lost += uint32(bits.OnesCount64(word))
 	}

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/mesh/overlay"
 )
 
 // carry is like run, but the path also carries frames at the given number of bytes per second.
@@ -27,7 +29,7 @@ func TestQualityMeasuresLoss(t *testing.T) {
 
 	p.loss = 0
 	p.run(time.Minute)
-	require.Equal(t, Count{Probes: recentProbes}, p.Quality().Recent)
+	require.Equal(t, overlay.ProbeCount{Probes: recentProbes}, p.Quality().Recent)
 }
 
 func TestLateAnswersAreNotLoss(t *testing.T) {

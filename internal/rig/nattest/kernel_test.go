@@ -41,8 +41,17 @@ type kernelLink struct {
 	c *cluster
 }
 
+var _ overlay.DatapathLink = kernelLink{}
+
+func (kernelLink) VerifiesEncryption() bool    { return false }
+func (kernelLink) SetReceiveOnly()             {}
 func (kernelLink) Carries(_, _ peer.Name) bool { return true }
 func (l kernelLink) UnicastOnly() bool         { return !l.c.bypass }
+
+// Wake wakes the sleeve link that stands in for the tunnel.
+func (l kernelLink) Wake() { l.Link.(waker).Wake() }
+
+type waker interface{ Wake() }
 
 // joinByTunnel is like join, but waits until the peer has a kernel tunnel to the hub.
 func (c *cluster) joinByTunnel(h *Host, options ...func(*mesh.Config)) *member {

@@ -10,11 +10,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/peer"
 )
-
-var _ optional.KeepaliveConn = (*Conn)(nil)
 
 // A Conn is one end of a stream. It implements net.Conn.
 type Conn struct {

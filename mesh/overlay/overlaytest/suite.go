@@ -63,6 +63,7 @@ func (c Carrier) runAll(t *testing.T, sealed bool) {
 		{"frames both ways", (*trial).frames},
 		{"relayed frames keep their peers", (*trial).relayed},
 		{"status", (*trial).status},
+		{"optional interfaces are complete", (*trial).optionalInterfaces},
 		{"garbage control messages", (*trial).garbage},
 		{"close is idempotent", (*trial).closeTwice},
 		{"close waits for calls", (*trial).closeWaits},

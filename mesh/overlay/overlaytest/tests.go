@@ -8,7 +8,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -115,10 +114,25 @@ func (x *trial) refusesKey() {
 	require.Error(x, c.A.Prepare(), "an overlay without encryption must refuse Params.Key")
 }
 
+// optionalInterfaces finds a link that has only some methods of an optional interface. The switch
+// would ignore those methods without an error.
+func (x *trial) optionalInterfaces() {
+	type prober interface{ Probe() }
+	type carrier interface{ Carries(src, dst peer.Name) bool }
+
+	link := x.connect().A.Link
+	if _, ok := link.(prober); ok {
+		require.Implements(x, (*overlay.ProbedLink)(nil), link)
+	}
+	if _, ok := link.(carrier); ok {
+		require.Implements(x, (*overlay.DatapathLink)(nil), link)
+	}
+}
+
 func (x *trial) status() {
 	c := x.connect()
 	require.False(x, c.A.Link.Status().Established)
-	if !optional.VerifiesEncryption(c.A.Link) {
+	if d, ok := c.A.Link.(overlay.DatapathLink); !ok || !d.VerifiesEncryption() {
 		require.Equal(x, x.sealed, c.A.Link.Status().Encrypted, "LinkStatus.Encrypted before Confirm, which is when a switch checks it")
 	}
 

@@ -14,7 +14,10 @@ import (
 	"github.com/overweave/overweave/sleeve/internal/udp"
 )
 
-var _ overlay.SegmentedLink = (*Link)(nil)
+var (
+	_ overlay.SegmentedLink = (*Link)(nil)
+	_ overlay.Pacing        = (*Link)(nil)
+)
 
 // Link is the local end of the data path to a neighbour. It implements [overlay.SegmentedLink].
 type Link struct {

@@ -3,10 +3,10 @@ package v2
 import (
 	"time"
 
-	"github.com/overweave/overweave/internal/link/liveness"
+	"github.com/overweave/overweave/mesh/overlay"
 )
 
-// KeepBusy implements optional.BusyLink.
+// KeepBusy implements [overlay.ProbedLink].
 func (l *Link) KeepBusy() {
 	const sent = sentFrames | sentUnicast
 	if l.Params.FastFailover && l.demand.Or(sent)&sent != sent {
@@ -14,10 +14,10 @@ func (l *Link) KeepBusy() {
 	}
 }
 
-// Quality implements optional.MeasuredLink.
-func (l *Link) Quality() liveness.Quality { return l.quality.Get() }
+// Quality implements [overlay.ProbedLink].
+func (l *Link) Quality() overlay.Quality { return l.quality.Get() }
 
-// Survey implements optional.MeasuredLink.
+// Survey implements [overlay.ProbedLink].
 func (l *Link) Survey(until time.Time) {
 	l.input(func(m *machine, now time.Time) {
 		if m.fast && m.state.Established() {

@@ -11,16 +11,14 @@ import (
 
 	"github.com/overweave/overweave/internal/base/aeshw"
 	"github.com/overweave/overweave/internal/link/liveness"
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/sleeve/internal/link"
 )
 
 var (
 	_ overlay.SegmentedLink = (*Link)(nil)
+	_ overlay.Pacing        = (*Link)(nil)
 	_ overlay.ProbedLink    = (*Link)(nil)
-	_ optional.BusyLink     = (*Link)(nil)
-	_ optional.MeasuredLink = (*Link)(nil)
 )
 
 // Link is the local end of the data path to a neighbour, or to the other peer of a session. It implements [overlay.SegmentedLink].

@@ -56,7 +56,7 @@ func (o *Overlay) Name() string { return Name }
 // MeshPort implements [overlay.PortedOverlay]: peers send datagrams to the port number that they have dialled.
 func (o *Overlay) MeshPort() uint16 { return o.local.Conn.LocalAddr().Port() }
 
-// Paced implements [optional.Pacing].
+// Paced implements [overlay.Pacing].
 func (o *Overlay) Paced() bool { return o.local.Pacer != nil }
 
 // UplinkQueue returns the counters of the queue that both protocols share if the uplink has a rate.

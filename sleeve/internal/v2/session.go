@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/internal/link/paths"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/sleeve/internal/link"
@@ -17,9 +16,9 @@ import (
 )
 
 var (
-	_ overlay.SessionOverlay   = (*Overlay)(nil)
-	_ overlay.SessionLink      = (*Link)(nil)
-	_ optional.TunnelCompanion = (*Link)(nil)
+	_ overlay.SessionOverlay  = (*Overlay)(nil)
+	_ overlay.Pacing          = (*Overlay)(nil)
+	_ overlay.TunnelCompanion = (*Link)(nil)
 )
 
 // openerTTL takes a datagram through the host's own NAT router, but not as far as the peer's. The

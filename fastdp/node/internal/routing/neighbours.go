@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/base/backoff"
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -21,8 +20,8 @@ func (m *Manager) watchNeighbours(ctx context.Context) {
 	f := m.cfg.Forwarder
 	for pause := busyInterval; backoff.Sleep(ctx, pause) == nil; {
 		pause = time.Second
-		routes := f.Routes()
-		if mesh, ok := routes.(optional.SparseRoutes); !ok || !mesh.Sparse() {
+		routes, ok := f.Routes().(overlay.MeshRoutes)
+		if !ok || !routes.Sparse() {
 			continue
 		}
 
@@ -38,8 +37,8 @@ func (m *Manager) watchNeighbours(ctx context.Context) {
 
 // relaysBetween reports whether two peers are neighbours whose link may carry the traffic of other peers. The link of
 // a leaf does not, and the leaf pays for each probe.
-func relaysBetween(routes overlay.Routes, self, other peer.Name) bool {
-	if leaves, ok := routes.(optional.LeafRoutes); ok && (leaves.Leaf(self) || leaves.Leaf(other)) {
+func relaysBetween(routes overlay.MeshRoutes, self, other peer.Name) bool {
+	if routes.PeerState(self).Leaf || routes.PeerState(other).Leaf {
 		return false
 	}
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/fastdp"
-	"github.com/overweave/overweave/internal/link/optional"
+	"github.com/overweave/overweave/mesh/overlay"
 )
 
 // tapName is the name of the device between the kernel and the daemon's switch.
@@ -15,7 +15,7 @@ const tapName = "vethwe-tap"
 // tap implements overlay.Port for a process.
 type tap struct{ handle }
 
-var _ optional.RequeuingPort = tap{}
+var _ overlay.RequeuingPort = tap{}
 
 func (tap) Name() string { return tapName }
 func (tap) MTU() int     { return fastdp.DefaultMTU }

@@ -4,6 +4,7 @@ package backlog
 import (
 	"sync"
 
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -17,23 +18,23 @@ const (
 	frameOverhead = 64
 )
 
-// A Backlog has one queue of frames of type F for each peer. It is safe for concurrent use, and the zero
+// A Backlog has one queue of frames for each peer. It is safe for concurrent use, and the zero
 // value is empty.
-type Backlog[F any] struct {
+type Backlog struct {
 	mu     sync.Mutex
-	queues map[peer.Name]queue[F]
+	queues map[peer.Name]queue
 	bytes  int
 }
 
-type queue[F any] struct {
-	frames []F
+type queue struct {
+	frames []overlay.Frame
 	bytes  int
 }
 
-// Add appends a frame of the given size to the queue of a peer, and takes ownership of the frame. It
+// Add appends a frame to the queue of a peer, and takes ownership of the frame. It
 // returns false if the queue is full.
-func (b *Backlog[F]) Add(to peer.Name, frame F, size int) bool {
-	size += frameOverhead
+func (b *Backlog) Add(to peer.Name, frame overlay.Frame) bool {
+	size := len(frame.Data) + frameOverhead
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	q := b.queues[to]
@@ -41,16 +42,16 @@ func (b *Backlog[F]) Add(to peer.Name, frame F, size int) bool {
 		return false
 	}
 	if b.queues == nil {
-		b.queues = map[peer.Name]queue[F]{}
+		b.queues = map[peer.Name]queue{}
 	}
-	b.queues[to] = queue[F]{frames: append(q.frames, frame), bytes: q.bytes + size}
+	b.queues[to] = queue{frames: append(q.frames, frame), bytes: q.bytes + size}
 	b.bytes += size
 	return true
 }
 
 // Take removes and returns the frames of the peers for which ready returns true. The frames of each peer
 // keep their order.
-func (b *Backlog[F]) Take(ready func(peer.Name) bool) (frames []F) {
+func (b *Backlog) Take(ready func(peer.Name) bool) (frames []overlay.Frame) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for name, q := range b.queues {

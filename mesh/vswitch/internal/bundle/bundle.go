@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/link/floodfilter"
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/internal/link/paths"
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/vswitch/internal/table"
 )
@@ -52,9 +52,9 @@ type Config struct {
 	Legacy       bool // the peer has only Weave Net's sleeve, whose control messages have mesh tags of their own
 	BPDUs        bool
 	FastFailover bool
-	HasFallback  bool             // the connection may carry frames itself
-	Report       func(Event)      // must not block or close the bundle
-	ReportLoss   func(lossy bool) // likewise; may be nil
+	HasFallback  bool                // the connection may carry frames itself
+	Report       func(overlay.Event) // must not block or close the bundle
+	ReportLoss   func(lossy bool)    // likewise; may be nil
 
 	// Send sends a mesh message, and Receive handles the messages of package detour. Both may be nil.
 	Send    func(tag byte, payload []byte) error
@@ -97,18 +97,18 @@ func (b *Bundle) tell(tag byte, payload []byte) {
 }
 
 // Add appends the link of the next common overlay. If it could not be prepared, l is nil and err says why.
-func (b *Bundle) Add(overlay string, l *table.Link, err error) {
-	p, facts := table.Path{Overlay: overlay, Cost: paths.Cost(len(b.links)), Handle: l}, link{err: err}
+func (b *Bundle) Add(name string, l *table.Link, err error) {
+	p, facts := table.Path{Overlay: name, Cost: paths.Cost(len(b.links)), Handle: l}, link{err: err}
 	if err != nil {
 		facts.failed = true
-	} else if fallback, ok := l.Methods.(table.FallbackLink); ok {
+	} else if fallback, ok := l.Link.(overlay.FallbackLink); ok {
 		facts.fallback = fallback
 		p.Kind = paths.TCP
 		if b.cfg.HasFallback && b.tcp == paths.None {
 			b.tcp = len(b.links)
 		}
 	} else if b.cfg.FastFailover {
-		facts.prober, _ = l.Methods.(table.ProbedLink)
+		facts.prober = l.Probed
 	}
 	b.entries.Paths, b.links = append(b.entries.Paths, p), append(b.links, facts)
 }
@@ -131,7 +131,7 @@ func isPaced(p table.Path) bool {
 	if p.Handle == nil {
 		return false
 	}
-	l, ok := p.Handle.Methods.(optional.Pacing)
+	l, ok := p.Handle.Link.(overlay.Pacing)
 	return ok && l.Paced()
 }
 
@@ -140,12 +140,9 @@ func isPaced(p table.Path) bool {
 func (b *Bundle) restrictTunnels() {
 	b.receiveOnly = true
 	for i, p := range b.entries.Paths {
-		if !p.Handle.InKernel() {
-			continue
-		}
-		b.links[i].err = errReceiveOnly
-		if tunnel, ok := p.Handle.Methods.(optional.KernelLink); ok {
-			tunnel.SetReceiveOnly()
+		if p.Handle.InKernel() {
+			b.links[i].err = errReceiveOnly
+			p.Handle.Datapath.SetReceiveOnly()
 		}
 	}
 }
@@ -205,7 +202,7 @@ func (b *Bundle) Confirm() {
 	}
 	b.publish(true)
 	b.mu.Unlock()
-	b.Each(table.Methods.Confirm)
+	b.Each((*table.Link).Confirm)
 
 	if c := b.Entries(); c.Tell != nil && c.HasTunnel() {
 		c.Tell(table.TagWarning, nil)
@@ -214,21 +211,21 @@ func (b *Bundle) Confirm() {
 
 // endWaiting lets the fallback link start, unless the mesh has turned out to be sparse and needs more patience.
 func (b *Bundle) endWaiting() {
-	b.update(func() Event {
+	b.update(func() overlay.Event {
 		if left := sparseFallbackDelay - time.Since(b.created); left > 0 && b.cfg.Tables.Load().Sparse() {
 			b.waiting.Reset(left)
 		} else {
 			b.waiting = nil
 		}
-		return Event{}
+		return overlay.Event{}
 	})
 }
 
 // Each calls f for the links that have not failed.
-func (b *Bundle) Each(f func(table.Methods)) {
+func (b *Bundle) Each(f func(*table.Link)) {
 	for _, p := range b.Entries().Paths {
 		if p.State != paths.Failed && !b.closed.Load() {
-			f(p.Handle.Methods)
+			f(p.Handle)
 		}
 	}
 }
@@ -294,7 +291,7 @@ func (b *Bundle) reasons(all bool) (joined error) {
 		case err != nil:
 			joined = fmt.Errorf("%s: %w", p.Overlay, err)
 		default:
-			if remote, _ := p.Handle.Measure(); remote.IsValid() {
+			if remote := p.Handle.Status().Remote; remote.IsValid() {
 				silent = append(silent, fmt.Sprintf("%s: no answer from %s (UDP)", p.Overlay, remote))
 			} else {
 				silent = append(silent, p.Overlay+": nothing received from the peer (UDP)")

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/link/paths"
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/vswitch/internal/table"
 )
 
@@ -21,31 +22,12 @@ const (
 	relayGrace = 60 * time.Millisecond
 )
 
-// An Event mirrors overlay.Event.
-type Event struct {
-	Kind     EventKind
-	Err      error
-	Fallback bool
-}
-
-// EventKind mirrors overlay.EventKind, and has the same values.
-type EventKind uint8
-
-const (
-	Established EventKind = iota + 1
-	OnHold
-	Healthy
-	Failed
-	Down
-	Up
-)
-
 // Handle handles an event of the link with an index.
-func (b *Bundle) Handle(index int, e Event) {
-	b.update(func() Event {
+func (b *Bundle) Handle(index int, e overlay.Event) {
+	b.update(func() overlay.Event {
 		l := &b.links[index]
-		if l.failed || (l.err == errReceiveOnly && e.Kind != Failed) {
-			return Event{}
+		if l.failed || (l.err == errReceiveOnly && e.Kind != overlay.Failed) {
+			return overlay.Event{}
 		}
 		wasInUse := index == b.entries.Current && l.works()
 		l.apply(e)
@@ -54,15 +36,15 @@ func (b *Bundle) Handle(index int, e Event) {
 		}
 		if l.fallback != nil {
 			l.established = l.established && index == b.tcp
-			return Event{}
+			return overlay.Event{}
 		}
 		b.entries.Established = b.entries.Established || l.established
 		b.endVerification()
 		if wasInUse && !l.works() {
 			b.demandProof()
 		}
-		if e.Kind == Healthy && l.prober != nil && index == slices.IndexFunc(b.links, link.works) {
-			return Event{Kind: Up} // the link may have moved to other addresses
+		if e.Kind == overlay.Healthy && l.prober != nil && index == slices.IndexFunc(b.links, link.works) {
+			return overlay.Event{Kind: overlay.Up} // the link may have moved to other addresses
 		}
 		return e
 	})
@@ -70,9 +52,9 @@ func (b *Bundle) Handle(index int, e Event) {
 
 // SetLossy records whether the link with an index loses many probes.
 func (b *Bundle) SetLossy(index int, lossy bool) {
-	b.update(func() Event {
+	b.update(func() overlay.Event {
 		b.links[index].lossy = lossy
-		return Event{}
+		return overlay.Event{}
 	})
 }
 
@@ -89,7 +71,7 @@ func (b *Bundle) demandProof() {
 
 // update calls change with mu held, chooses again, and tells the mesh what has become of the connection.
 // The result of change is the event that caused it, if any.
-func (b *Bundle) update(change func() Event) {
+func (b *Bundle) update(change func() overlay.Event) {
 	b.mu.Lock()
 	before, after := b.Entries(), &b.entries
 	if before.Current == paths.None { // closed or failed
@@ -108,18 +90,18 @@ func (b *Bundle) update(change func() Event) {
 	}
 	switch {
 	case after.Current == paths.None:
-		b.cfg.Report(Event{Kind: Failed, Err: fmt.Errorf("no working overlay to %s: %w", b.cfg.Remote, b.reasons(true))})
+		b.cfg.Report(overlay.Event{Kind: overlay.Failed, Err: fmt.Errorf("no working overlay to %s: %w", b.cfg.Remote, b.reasons(true))})
 	case after.Down():
 		if !before.Down() || after.OverTCP() != before.OverTCP() {
-			b.cfg.Report(Event{Kind: Down, Err: b.reasons(false), Fallback: after.OverTCP()})
+			b.cfg.Report(overlay.Event{Kind: overlay.Down, Err: b.reasons(false), Fallback: after.OverTCP()})
 		}
-	case before.Down() || cause.Kind == Up:
-		b.cfg.Report(Event{Kind: Up})
-	case after.Current != before.Current && (cause.Kind == OnHold || cause.Kind == Healthy):
+	case before.Down() || cause.Kind == overlay.Up:
+		b.cfg.Report(overlay.Event{Kind: overlay.Up})
+	case after.Current != before.Current && (cause.Kind == overlay.OnHold || cause.Kind == overlay.Healthy):
 		b.cfg.Report(cause)
 	}
 	if after.Established && !before.Established {
-		b.cfg.Report(Event{Kind: Established})
+		b.cfg.Report(overlay.Event{Kind: overlay.Established})
 	}
 	fellBack := after.OverTCP() && !before.OverTCP()
 	b.mu.Unlock()
@@ -180,14 +162,14 @@ func (b *Bundle) Verify() <-chan struct{} {
 		close(b.verified)
 		return b.verified
 	}
-	_, rtt := b.entries.Paths[index].Handle.Measure()
+	rtt := b.entries.Paths[index].Handle.Status().RTT
 	var timer *time.Timer
 	timer = time.AfterFunc(relayGrace+2*rtt, func() {
-		b.update(func() Event {
+		b.update(func() overlay.Event {
 			if b.verifying == timer {
 				b.links[index].late = true
 			}
-			return Event{}
+			return overlay.Event{}
 		})
 	})
 	b.verifying = timer

@@ -1,7 +1,6 @@
 package bundle
 
 import (
-	"net/netip"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -9,22 +8,32 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/internal/link/paths"
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/vswitch/internal/table"
 )
 
 type silentLink struct{}
 
-func (silentLink) Confirm()             {}
-func (silentLink) Control(byte, []byte) {}
-func (silentLink) Close()               {}
+func (silentLink) Confirm()                   {}
+func (silentLink) Control(byte, []byte)       {}
+func (silentLink) Send([]overlay.Frame)       {}
+func (silentLink) Status() overlay.LinkStatus { return overlay.LinkStatus{} }
+func (silentLink) Close()                     {}
 
 type udpLink struct{ silentLink }
 
-func (udpLink) Probe() {}
+func (udpLink) Probe()                   {}
+func (udpLink) KeepBusy()                {}
+func (udpLink) Survey(time.Time)         {}
+func (udpLink) Quality() overlay.Quality { return overlay.Quality{} }
 
 type kernelLink struct{ udpLink }
 
+func (kernelLink) UnicastOnly() bool           { return false }
+func (kernelLink) VerifiesEncryption() bool    { return false }
+func (kernelLink) SetReceiveOnly()             {}
+func (kernelLink) Wake()                       {}
 func (kernelLink) Carries(_, _ peer.Name) bool { return true }
 
 type tcpLink struct {
@@ -42,10 +51,10 @@ const (
 )
 
 func startBundle(t *testing.T) (*Bundle, *tcpLink) {
-	b := New(Config{Tables: table.NewSet(1, func() {}), Remote: 2, FastFailover: true, HasFallback: true, Report: func(Event) {}})
+	b := New(Config{Tables: table.NewSet(1, func() {}), Remote: 2, FastFailover: true, HasFallback: true, Report: func(overlay.Event) {}})
 	tcp := &tcpLink{}
-	for _, m := range []table.Methods{kernelLink{}, udpLink{}, tcp} {
-		b.Add("test", table.NewLink(m, func() (netip.AddrPort, time.Duration) { return netip.AddrPort{}, 0 }), nil)
+	for _, m := range []overlay.Link{kernelLink{}, udpLink{}, tcp} {
+		b.Add("test", table.NewLink(m), nil)
 	}
 	require.NoError(t, b.Start())
 	b.Confirm()
@@ -69,15 +78,15 @@ func TestUntestedLinksYieldToTCPUntilOneWorks(t *testing.T) {
 		b, tcp := startBundle(t)
 		time.Sleep(fallbackDelay)
 		synctest.Wait()
-		b.Handle(overTCP, Event{Kind: Established})
+		b.Handle(overTCP, overlay.Event{Kind: overlay.Established})
 		requireStates(t, b, overTCP, paths.Down, paths.Down, paths.Up)
 		require.True(t, tcp.active)
 
-		b.Handle(sleeve, Event{Kind: Established})
+		b.Handle(sleeve, overlay.Event{Kind: overlay.Established})
 		requireStates(t, b, sleeve, paths.Down, paths.Up, paths.Held)
 		require.False(t, tcp.active)
 
-		b.Handle(kernel, Event{Kind: Established})
+		b.Handle(kernel, overlay.Event{Kind: overlay.Established})
 		requireStates(t, b, kernel, paths.Up, paths.Up, paths.Held)
 	})
 }
@@ -88,10 +97,10 @@ func TestSlowTunnelIsStillBeingSetUp(t *testing.T) {
 		time.Sleep(fallbackDelay)
 		synctest.Wait()
 		for _, faster := range []int{overTCP, sleeve} {
-			b.Handle(faster, Event{Kind: Established})
+			b.Handle(faster, overlay.Event{Kind: overlay.Established})
 			require.True(t, b.Entries().SetsUpKernel)
 		}
-		b.Handle(kernel, Event{Kind: OnHold})
+		b.Handle(kernel, overlay.Event{Kind: overlay.OnHold})
 		require.False(t, b.Entries().SetsUpKernel)
 	})
 }
@@ -100,13 +109,13 @@ func TestSlowTunnelIsStillBeingSetUp(t *testing.T) {
 func TestOnlyUDPLinksEndVerification(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, _ := startBundle(t)
-		b.Handle(kernel, Event{Kind: Established})
+		b.Handle(kernel, overlay.Event{Kind: overlay.Established})
 		b.Verify()
-		b.Handle(overTCP, Event{Kind: Failed})
+		b.Handle(overTCP, overlay.Event{Kind: overlay.Failed})
 		time.Sleep(relayGrace)
 		requireStates(t, b, kernel, paths.Late, paths.Untested, paths.Failed)
 
-		b.Handle(kernel, Event{Kind: Healthy})
+		b.Handle(kernel, overlay.Event{Kind: overlay.Healthy})
 		requireStates(t, b, kernel, paths.Up, paths.Untested, paths.Failed)
 	})
 }

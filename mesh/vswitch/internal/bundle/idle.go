@@ -60,9 +60,7 @@ func (b *Bundle) Wake() {
 	if time.Duration(b.awakeUntil.Swap(int64(now+table.AwakeTime))) > now {
 		return
 	}
-	go b.Each(func(l table.Methods) { // the caller may hold the lock of a link
-		if l, ok := l.(table.ProbedLink); ok && b.cfg.FastFailover {
-			l.Probe()
-		}
-	})
+	if b.cfg.FastFailover {
+		go b.Each((*table.Link).Probe) // the caller may hold the lock of a link
+	}
 }

@@ -5,14 +5,14 @@ import (
 	"errors"
 
 	"github.com/overweave/overweave/internal/link/paths"
-	"github.com/overweave/overweave/mesh/vswitch/internal/table"
+	"github.com/overweave/overweave/mesh/overlay"
 )
 
 // link holds the facts about a link. Events and timers change only these facts, and the link's state in
 // the table follows from them.
 type link struct {
-	prober   table.ProbedLink   // nil if the link cannot be probed, or the peer lacks fast failover
-	fallback table.FallbackLink // nil unless the link uses the connection itself
+	prober   overlay.ProbedLink   // nil if the link cannot be probed, or the peer lacks fast failover
+	fallback overlay.FallbackLink // nil unless the link uses the connection itself
 
 	established bool // it has worked at some time; a fallback link has worked since it became active
 	failed      bool
@@ -31,18 +31,18 @@ var (
 // errReceiveOnly holds a kernel link for good; see Bundle.restrictTunnels.
 var errReceiveOnly = errors.New("only receives, because this host has an uplink rate")
 
-func (l *link) apply(e Event) {
+func (l *link) apply(e overlay.Event) {
 	l.doubted = false
 	switch {
-	case e.Kind == Failed:
+	case e.Kind == overlay.Failed:
 		l.failed, l.err = true, cmp.Or(e.Err, errFailed)
 	case l.fallback != nil:
-		l.established = e.Kind == Established || e.Kind == Healthy
-	case e.Kind == Established:
+		l.established = e.Kind == overlay.Established || e.Kind == overlay.Healthy
+	case e.Kind == overlay.Established:
 		l.established = true
-	case e.Kind == OnHold:
+	case e.Kind == overlay.OnHold:
 		l.err = cmp.Or(e.Err, errOnHold)
-	case e.Kind == Healthy:
+	case e.Kind == overlay.Healthy:
 		l.err = nil
 	}
 }

@@ -3,7 +3,6 @@ package bundle
 import (
 	"time"
 
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/internal/link/paths"
 	"github.com/overweave/overweave/mesh/vswitch/internal/table"
 )
@@ -26,7 +25,7 @@ func (b *Bundle) fullMeshInterval(index int, busy bool) time.Duration {
 	if link.Handle == watcher(c) {
 		return b.watcherInterval()
 	}
-	if _, canWake := link.Handle.Methods.(optional.KernelLink); !canWake {
+	if !link.Handle.InKernel() {
 		return 0
 	}
 
@@ -60,7 +59,7 @@ func watcher(c *table.Connection) *table.Link {
 		if p.State != paths.Up || p.Kind == paths.TCP || p.Handle.InKernel() {
 			continue
 		}
-		if _, probed := p.Handle.Methods.(table.ProbedLink); probed {
+		if p.Handle.Probed != nil {
 			return p.Handle
 		}
 	}
@@ -108,9 +107,9 @@ func (b *Bundle) WakeTunnel() {
 
 // repaceTunnel makes the kernel tunnel ask for its idle interval again.
 func (b *Bundle) repaceTunnel() {
-	b.Each(func(l table.Methods) {
-		if tunnel, ok := l.(optional.KernelLink); ok {
-			tunnel.Wake()
+	b.Each(func(l *table.Link) {
+		if l.InKernel() {
+			l.Datapath.Wake()
 		}
 	})
 }

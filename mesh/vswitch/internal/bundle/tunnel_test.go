@@ -1,7 +1,6 @@
 package bundle
 
 import (
-	"net/netip"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -10,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/internal/link/liveness"
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/vswitch/internal/table"
 )
@@ -20,16 +19,14 @@ type restingLink struct {
 	wakes atomic.Int32
 }
 
-func (*restingLink) SetReceiveOnly() {}
-func (l *restingLink) Wake()         { l.wakes.Add(1) }
+func (l *restingLink) Wake() { l.wakes.Add(1) }
 
 type measuredLink struct {
 	udpLink
-	quality liveness.Quality
+	quality overlay.Quality
 }
 
-func (l *measuredLink) Quality() liveness.Quality { return l.quality }
-func (*measuredLink) Survey(time.Time)            {}
+func (l *measuredLink) Quality() overlay.Quality { return l.quality }
 
 // A neighbour is a connection in a full mesh, with a working tunnel and a working link in user space.
 type neighbour struct {
@@ -59,16 +56,16 @@ func connect(t *testing.T, count int) (list []*neighbour) {
 
 func addNeighbour(t *testing.T, tables *table.Set, name peer.Name) *neighbour {
 	n := new(neighbour)
-	n.Bundle = New(Config{Tables: tables, Remote: name, FastFailover: true, Report: func(Event) {}, Send: n.send})
-	for _, m := range []table.Methods{&n.tunnel, &n.watcher} {
-		n.Add("test", table.NewLink(m, func() (netip.AddrPort, time.Duration) { return netip.AddrPort{}, 0 }), nil)
+	n.Bundle = New(Config{Tables: tables, Remote: name, FastFailover: true, Report: func(overlay.Event) {}, Send: n.send})
+	for _, m := range []overlay.Link{&n.tunnel, &n.watcher} {
+		n.Add("test", table.NewLink(m), nil)
 	}
 	require.NoError(t, n.Start())
 	n.Confirm()
 	t.Cleanup(n.Close)
 
-	n.Handle(kernel, Event{Kind: Established})
-	n.Handle(sleeve, Event{Kind: Established})
+	n.Handle(kernel, overlay.Event{Kind: overlay.Established})
+	n.Handle(sleeve, overlay.Event{Kind: overlay.Established})
 	return n
 }
 
@@ -99,8 +96,8 @@ func (n *neighbour) fallSilent() {
 func TestReasonsToWakeTunnel(t *testing.T) {
 	reasons := map[string]func(n, other *neighbour){
 		"its watcher is unanswered": func(n, _ *neighbour) { n.fallSilent() },
-		"its watcher is on hold":    func(n, _ *neighbour) { n.Handle(sleeve, Event{Kind: OnHold}) },
-		"it is on hold":             func(n, _ *neighbour) { n.Handle(kernel, Event{Kind: OnHold}) },
+		"its watcher is on hold":    func(n, _ *neighbour) { n.Handle(sleeve, overlay.Event{Kind: overlay.OnHold}) },
+		"it is on hold":             func(n, _ *neighbour) { n.Handle(kernel, overlay.Event{Kind: overlay.OnHold}) },
 		"it is verified":            func(n, _ *neighbour) { n.Verify() },
 		"a warning":                 func(n, other *neighbour) { other.receiveWarning(n.cfg.Remote.AppendBytes(nil)) },
 		"a longer warning":          func(n, other *neighbour) { other.receiveWarning(append(n.cfg.Remote.AppendBytes(nil), 1)) },
@@ -147,7 +144,7 @@ func TestWarningsAreLimited(t *testing.T) {
 func TestCongestedLineCarriesNoWarnings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		list := connect(t, 2)
-		list[0].watcher.quality = liveness.Quality{Queue: time.Second, Answered: time.Now()}
+		list[0].watcher.quality = overlay.Quality{Queue: time.Second, Answered: time.Now()}
 		require.Equal(t, time.Second, list[0].QueueDelay(), "the watcher measures the line of a resting tunnel")
 
 		list[0].fallSilent()
@@ -182,8 +179,8 @@ func TestEachHostHasOnePartner(t *testing.T) {
 
 						// The first and the last host have no tunnel between them.
 						if min(self, name) == 1 && max(self, name) == size {
-							n.Handle(kernel, Event{Kind: OnHold})
-							n.Handle(sleeve, Event{Kind: Established})
+							n.Handle(kernel, overlay.Event{Kind: overlay.OnHold})
+							n.Handle(sleeve, overlay.Event{Kind: overlay.Established})
 						}
 					}
 				}
@@ -207,8 +204,8 @@ func TestDeadPartnerIsReplaced(t *testing.T) {
 		list := connect(t, 3)
 		require.Zero(t, list[1].IdleInterval(sleeve, false))
 
-		list[0].Handle(kernel, Event{Kind: OnHold})
-		list[0].Handle(sleeve, Event{Kind: OnHold})
+		list[0].Handle(kernel, overlay.Event{Kind: overlay.OnHold})
+		list[0].Handle(sleeve, overlay.Event{Kind: overlay.OnHold})
 		require.Equal(t, table.PartnerHeartbeat, list[1].IdleInterval(sleeve, false))
 	})
 }

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/base/backoff"
-	"github.com/overweave/overweave/internal/link/liveness"
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/vswitch/internal/table"
 )
@@ -49,7 +49,7 @@ type situation struct {
 
 // A report is a relay's statement about its link to the destination.
 type report struct {
-	liveness.Quality
+	overlay.Quality
 	asked, received time.Time
 }
 
@@ -75,10 +75,10 @@ type chooser struct {
 	nextTrial time.Time
 	tolerated float64 // the cost of the route in use up to which nextTrial applies
 
-	left      time.Time      // when frames left the direct path
-	leftCost  float64        // what the direct path cost in that trial
-	lastLoss  liveness.Count // the counters of the direct path after its last loss
-	lostSince bool           // the direct path has lost probes after the frames left
+	left      time.Time          // when frames left the direct path
+	leftCost  float64            // what the direct path cost in that trial
+	lastLoss  overlay.ProbeCount // the counters of the direct path after its last loss
+	lostSince bool               // the direct path has lost probes after the frames left
 	hold      backoff.Delay
 	heldUntil time.Time
 }
@@ -93,7 +93,7 @@ func newChooser() *chooser {
 }
 
 // receive records a report, unless the relay has not been asked.
-func (c *chooser) receive(now time.Time, via peer.Name, q liveness.Quality) {
+func (c *chooser) receive(now time.Time, via peer.Name, q overlay.Quality) {
 	if r := c.reports[via]; r != nil {
 		r.Quality, r.received = q, now
 	}

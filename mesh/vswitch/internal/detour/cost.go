@@ -4,7 +4,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/overweave/overweave/internal/link/liveness"
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -27,9 +27,9 @@ const (
 
 // A route is a direct path or a path via one relay, together with the measurements of its links.
 type route struct {
-	via   peer.Name        // zero for the direct path
-	first liveness.Quality // from this peer to the relay or to the destination
-	last  liveness.Quality // from the relay to the destination; zero if the relay has not reported it
+	via   peer.Name       // zero for the direct path
+	first overlay.Quality // from this peer to the relay or to the destination
+	last  overlay.Quality // from the relay to the destination; zero if the relay has not reported it
 
 	// floor is the round trip of the direct path, if that path works. No relay counts as shorter, because
 	// probes do not show capacity: a shorter route may lead through a slow office. Only loss can thus
@@ -58,7 +58,7 @@ func (r route) restartedSince(earlier route) bool {
 	return r.first.Total.Probes < earlier.first.Total.Probes || r.last.Total.Probes < earlier.last.Total.Probes
 }
 
-func (r route) estimate(first, last liveness.Count) estimate {
+func (r route) estimate(first, last overlay.ProbeCount) estimate {
 	e := estimate{
 		base:     max(r.first.Base+r.last.Base, r.floor),
 		smoothed: r.first.Smoothed + r.last.Smoothed,

@@ -21,8 +21,8 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/base/chans"
-	"github.com/overweave/overweave/internal/link/liveness"
 	"github.com/overweave/overweave/internal/link/paths"
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/vswitch/internal/table"
 )
@@ -195,7 +195,7 @@ func (p *Planner) answer(asker, dst peer.Name, survey bool) {
 	tables.Tell(asker, tagReport, appendReport(nil, dst, link.Quality()))
 }
 
-func (p *Planner) record(via, dst peer.Name, q liveness.Quality) {
+func (p *Planner) record(via, dst peer.Name, q overlay.Quality) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 

@@ -7,13 +7,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/internal/link/liveness"
+	"github.com/overweave/overweave/mesh/overlay"
 )
 
 // wins returns how many of 2,000 trials a relay wins against a direct path of the same length.
 func wins(directLoss, firstLoss, lastLoss float64) (n int) {
 	random := rand.New(rand.NewPCG(1, 2))
-	probe := func(q *liveness.Quality, loss float64) {
+	probe := func(q *overlay.Quality, loss float64) {
 		for range 20 {
 			q.Total.Probes++
 			if random.Float64() < loss {
@@ -27,8 +27,8 @@ func wins(directLoss, firstLoss, lastLoss float64) (n int) {
 		now := time.Unix(0, 0)
 		t := trial{began: now, challenger: 3}
 		s := sample{
-			current:    route{first: liveness.Quality{Base: 30 * ms}},
-			challenger: route{via: 3, first: liveness.Quality{Base: 30 * ms}, last: liveness.Quality{Base: ms}},
+			current:    route{first: overlay.Quality{Base: 30 * ms}},
+			challenger: route{via: 3, first: overlay.Quality{Base: 30 * ms}, last: overlay.Quality{Base: ms}},
 		}
 
 		v := undecided

@@ -5,7 +5,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/overweave/overweave/internal/link/liveness"
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -36,7 +36,7 @@ func parseQuery(b []byte) (dst peer.Name, survey, ok bool) {
 	return leadingName(b), b[peer.NameSize]&flagSurvey != 0, true
 }
 
-func appendReport(b []byte, dst peer.Name, q liveness.Quality) []byte {
+func appendReport(b []byte, dst peer.Name, q overlay.Quality) []byte {
 	var flags byte
 	if q.Congested {
 		flags = flagCongested
@@ -57,17 +57,17 @@ func microseconds(d time.Duration) uint32 {
 }
 
 // parseReport ignores unknown flags, and bytes after the last field.
-func parseReport(b []byte) (dst peer.Name, q liveness.Quality, ok bool) {
+func parseReport(b []byte) (dst peer.Name, q overlay.Quality, ok bool) {
 	if len(b) < reportLen {
 		return 0, q, false
 	}
 
 	fields, order := b[queryLen:], binary.BigEndian
-	q = liveness.Quality{
+	q = overlay.Quality{
 		Base:      time.Duration(order.Uint32(fields)) * time.Microsecond,
 		Smoothed:  time.Duration(order.Uint32(fields[4:])) * time.Microsecond,
-		Recent:    liveness.Count{Probes: uint32(order.Uint16(fields[8:])), Lost: uint32(order.Uint16(fields[10:]))},
-		Total:     liveness.Count{Probes: order.Uint32(fields[12:]), Lost: order.Uint32(fields[16:])},
+		Recent:    overlay.ProbeCount{Probes: uint32(order.Uint16(fields[8:])), Lost: uint32(order.Uint16(fields[10:]))},
+		Total:     overlay.ProbeCount{Probes: order.Uint32(fields[12:]), Lost: order.Uint32(fields[16:])},
 		Congested: b[peer.NameSize]&flagCongested != 0,
 	}
 	return leadingName(b), q, q.Recent.Lost <= q.Recent.Probes

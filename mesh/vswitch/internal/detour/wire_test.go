@@ -8,15 +8,15 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/internal/link/liveness"
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
 func TestMessageFormats(t *testing.T) {
 	const dst = peer.Name(0x020000000007)
-	q := liveness.Quality{
+	q := overlay.Quality{
 		Base: 30 * time.Millisecond, Smoothed: time.Nanosecond, Congested: true,
-		Recent: liveness.Count{Probes: 256, Lost: 3}, Total: liveness.Count{Probes: 1000, Lost: 16},
+		Recent: overlay.ProbeCount{Probes: 256, Lost: 3}, Total: overlay.ProbeCount{Probes: 1000, Lost: 16},
 	}
 
 	require.Equal(t, "02000000000701", hex.EncodeToString(appendQuery(nil, dst, true)))
@@ -27,11 +27,11 @@ func TestReportsRoundTrip(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 1000 {
 		probes := random.Uint32N(257)
-		dst, q := peer.Name(random.Uint64()>>16), liveness.Quality{
+		dst, q := peer.Name(random.Uint64()>>16), overlay.Quality{
 			Base:      time.Duration(random.Uint32()) * time.Microsecond,
 			Smoothed:  time.Duration(random.Uint32()) * time.Microsecond,
-			Recent:    liveness.Count{Probes: probes, Lost: random.Uint32N(probes + 1)},
-			Total:     liveness.Count{Probes: random.Uint32(), Lost: random.Uint32()},
+			Recent:    overlay.ProbeCount{Probes: probes, Lost: random.Uint32N(probes + 1)},
+			Total:     overlay.ProbeCount{Probes: random.Uint32(), Lost: random.Uint32()},
 			Congested: random.IntN(2) == 0,
 		}
 		msg := appendReport(nil, dst, q)
@@ -48,7 +48,7 @@ func TestReportsRoundTrip(t *testing.T) {
 
 func FuzzMessages(f *testing.F) {
 	f.Add(appendQuery(nil, 7, true))
-	f.Add(appendReport(nil, 7, liveness.Quality{Base: time.Millisecond, Recent: liveness.Count{Probes: 9, Lost: 2}}))
+	f.Add(appendReport(nil, 7, overlay.Quality{Base: time.Millisecond, Recent: overlay.ProbeCount{Probes: 9, Lost: 2}}))
 
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if dst, survey, ok := parseQuery(b); ok {

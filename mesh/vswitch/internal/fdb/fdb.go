@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -14,11 +15,8 @@ import (
 // containers that are long gone thus leave room for new addresses.
 const maxKept = 4096
 
-// A MAC is an Ethernet address.
-type MAC = [6]byte
-
 // isUnicast reports whether m can be the source address of a frame.
-func isUnicast(m MAC) bool { return m[0]&1 == 0 && m != MAC{} }
+func isUnicast(m overlay.MAC) bool { return m[0]&1 == 0 && m != overlay.MAC{} }
 
 // An FDB is safe for concurrent use. Only learning a new or moved address takes a lock.
 type FDB struct {
@@ -30,7 +28,7 @@ type FDB struct {
 
 // New returns the empty FDB of the peer self. It calls changed, without holding a lock, after an address
 // has been added, moved or removed.
-func New(self peer.Name, changed func(MAC)) *FDB {
+func New(self peer.Name, changed func(overlay.MAC)) *FDB {
 	f := &FDB{self: self}
 	f.changed = changed
 	f.mobility.init()
@@ -39,7 +37,7 @@ func New(self peer.Name, changed func(MAC)) *FDB {
 
 // Admit checks a source address before it is learned. probe is true for a loop probe from this host, and
 // limited is true if the address is new and its peer has introduced too many addresses.
-func (f *FDB) Admit(now time.Time, src MAC, at peer.Name) (probe, limited bool) {
+func (f *FDB) Admit(now time.Time, src overlay.MAC, at peer.Name) (probe, limited bool) {
 	if f.mobility.probeReturned(now, src) {
 		return true, false
 	}
@@ -49,12 +47,12 @@ func (f *FDB) Admit(now time.Time, src MAC, at peer.Name) (probe, limited bool) 
 
 // LearnLocal records that an address is on this host. It refuses, and returns false, if the address was
 // recently seen at another peer.
-func (f *FDB) LearnLocal(now time.Time, src MAC) bool {
+func (f *FDB) LearnLocal(now time.Time, src overlay.MAC) bool {
 	return !f.mobility.probeReturned(now, src) && f.learn(src, f.self, now, false)
 }
 
 // LearnRemote records that an address is at another peer. It ignores a claim that the address is local.
-func (f *FDB) LearnRemote(now time.Time, src MAC, at peer.Name) {
+func (f *FDB) LearnRemote(now time.Time, src overlay.MAC, at peer.Name) {
 	if at != f.self {
 		f.learn(src, at, now, true)
 	}
@@ -65,7 +63,7 @@ func (f *FDB) LearnRemote(now time.Time, src MAC, at peer.Name) {
 func (f *FDB) Expire(now time.Time, keep func(peer.Name) bool) {
 	f.limits.expire(now)
 	var kept []time.Duration
-	f.removeIf(func(_ MAC, e *entry) bool {
+	f.removeIf(func(_ overlay.MAC, e *entry) bool {
 		aged := e.silence(now) > MaxAge
 		if aged && keep(e.peer) {
 			kept = append(kept, e.silence(now))
@@ -74,16 +72,16 @@ func (f *FDB) Expire(now time.Time, keep func(peer.Name) bool) {
 		return aged
 	})
 	if slices.Sort(kept); len(kept) > maxKept {
-		f.removeIf(func(_ MAC, e *entry) bool { return e.silence(now) >= kept[maxKept] })
+		f.removeIf(func(_ overlay.MAC, e *entry) bool { return e.silence(now) >= kept[maxKept] })
 	}
 }
 
 // ForgetPeer removes the entries of a peer.
 func (f *FDB) ForgetPeer(name peer.Name) {
-	f.removeIf(func(_ MAC, e *entry) bool { return e.peer == name })
+	f.removeIf(func(_ overlay.MAC, e *entry) bool { return e.peer == name })
 }
 
 // ForgetIf removes the entries for which drop returns true.
-func (f *FDB) ForgetIf(drop func(mac [6]byte, at peer.Name) bool) {
-	f.removeIf(func(m MAC, e *entry) bool { return drop(m, e.peer) })
+func (f *FDB) ForgetIf(drop func(mac overlay.MAC, at peer.Name) bool) {
+	f.removeIf(func(m overlay.MAC, e *entry) bool { return drop(m, e.peer) })
 }

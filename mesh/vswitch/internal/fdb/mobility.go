@@ -13,6 +13,7 @@ import (
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/internal/packet/ether"
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -43,7 +44,7 @@ const (
 
 // mobility holds the frames from addresses that may have moved to this host.
 type mobility struct {
-	probeSource MAC           // constant
+	probeSource overlay.MAC   // constant
 	wake        chan struct{} // signals a deferred frame or a returned probe
 	running     atomic.Bool   // a switch sends probes
 	loopSeen    atomic.Int64  // when a probe last returned, in Unix nanoseconds
@@ -54,13 +55,13 @@ type mobility struct {
 }
 
 type deferredFrame struct {
-	src  MAC
+	src  overlay.MAC
 	tags string // VLAN tags
 	data []byte // nil if the frame cannot be replayed
 }
 
 type move struct {
-	addr MAC
+	addr overlay.MAC
 	from peer.Name
 	at   time.Time
 }
@@ -74,7 +75,7 @@ func (m *mobility) init() {
 func (m *mobility) signal() { chans.Wake(m.wake) }
 
 // probeReturned reports whether src is the source address of our probes, and if so records the loop.
-func (m *mobility) probeReturned(now time.Time, src MAC) bool {
+func (m *mobility) probeReturned(now time.Time, src overlay.MAC) bool {
 	if src != m.probeSource {
 		return false
 	}
@@ -89,7 +90,7 @@ func (m *mobility) looped(now time.Time) bool {
 
 // probe returns a loop probe for the VLAN with the given tags.
 func (m *mobility) probe(tags string) []byte {
-	f := slices.Concat(bytes.Repeat([]byte{0xff}, len(MAC{})), m.probeSource[:], []byte(tags))
+	f := slices.Concat(bytes.Repeat([]byte{0xff}, len(overlay.MAC{})), m.probeSource[:], []byte(tags))
 	f = append(binary.BigEndian.AppendUint16(f, typeProbe), "overweave loop probe"...)
 	return append(f, make([]byte, max(0, minFrame-len(f)))...)
 }
@@ -100,7 +101,7 @@ func (f *FDB) Defer(now time.Time, frame []byte, replay bool) bool {
 	if len(frame) < ether.HeaderLen {
 		return false
 	}
-	m, src := &f.mobility, MAC(frame[6:12])
+	m, src := &f.mobility, overlay.MAC(frame[6:12])
 	if at, known := f.Lookup(src); !known || at == f.self || !m.running.Load() || m.looped(now) {
 		return false
 	}
@@ -120,7 +121,7 @@ func (f *FDB) Defer(now time.Time, frame []byte, replay bool) bool {
 }
 
 // countMoves returns how often an address has recently moved here. The caller must hold mu.
-func (m *mobility) countMoves(now time.Time, addr MAC) (n int) {
+func (m *mobility) countMoves(now time.Time, addr overlay.MAC) (n int) {
 	for len(m.recent) > 0 && now.Sub(m.recent[0].at) >= macHold {
 		m.recent = m.recent[1:]
 	}
@@ -157,7 +158,7 @@ func (m *mobility) take(vlans map[string]bool) (taken []deferredFrame) {
 }
 
 // moveHere records that an address has moved to this host.
-func (f *FDB) moveHere(now time.Time, addr MAC) {
+func (f *FDB) moveHere(now time.Time, addr overlay.MAC) {
 	if from, known := f.Lookup(addr); known && from != f.self {
 		f.mobility.mu.Lock()
 		f.mobility.recent = append(f.mobility.recent, move{addr, from, now})

@@ -6,13 +6,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
 const (
 	// MaxAge is how long an entry is kept after the last frame from its address.
 	MaxAge = 10 * time.Minute
-	// MaxEntries limits the size of the table; see overlay.MaxEntries.
+	// MaxEntries limits the size of the table; see vswitch.MaxMACs.
 	MaxEntries = 1 << 16
 
 	macShards   = 256 // selected by one byte
@@ -35,11 +36,11 @@ const (
 // copy-on-write map: readers load one pointer, and writers copy one shard.
 type table struct {
 	shards  [macShards]shard
-	changed func(MAC) // may be nil
+	changed func(overlay.MAC) // may be nil
 }
 
 type shard struct {
-	entries atomic.Pointer[map[MAC]*entry]
+	entries atomic.Pointer[map[overlay.MAC]*entry]
 	mu      sync.Mutex // serializes writers, and guards the fields below
 	refused peer.Name  // the peer that last found no room
 	until   time.Time  // when to search for room for that peer again
@@ -50,11 +51,11 @@ type entry struct {
 	seen atomic.Int64 // Unix nanoseconds
 }
 
-func (t *table) shardOf(m MAC) *shard {
+func (t *table) shardOf(m overlay.MAC) *shard {
 	return &t.shards[m[5]^m[4]>>2^m[3]>>4]
 }
 
-func (s *shard) load() map[MAC]*entry {
+func (s *shard) load() map[overlay.MAC]*entry {
 	if p := s.entries.Load(); p != nil {
 		return *p
 	}
@@ -62,7 +63,7 @@ func (s *shard) load() map[MAC]*entry {
 }
 
 // Lookup returns the peer of an address, even if its entry is due to expire.
-func (t *table) Lookup(m MAC) (peer.Name, bool) {
+func (t *table) Lookup(m overlay.MAC) (peer.Name, bool) {
 	if e := t.shardOf(m).load()[m]; e != nil {
 		return e.peer, true
 	}
@@ -70,7 +71,7 @@ func (t *table) Lookup(m MAC) (peer.Name, bool) {
 }
 
 // Refresh reports whether m is already known at p, and if so updates its age.
-func (t *table) Refresh(m MAC, p peer.Name, now time.Time) bool {
+func (t *table) Refresh(m overlay.MAC, p peer.Name, now time.Time) bool {
 	e := t.shardOf(m).load()[m]
 	if e == nil || e.peer != p {
 		return false
@@ -81,7 +82,7 @@ func (t *table) Refresh(m MAC, p peer.Name, now time.Time) bool {
 
 // learn records that m was seen at p. If m is known at another peer, it moves only if move is set or if it
 // has been idle there for macHold; otherwise learn returns false. It ignores group addresses and zero.
-func (t *table) learn(m MAC, p peer.Name, now time.Time, move bool) bool {
+func (t *table) learn(m overlay.MAC, p peer.Name, now time.Time, move bool) bool {
 	if !isUnicast(m) {
 		return true
 	}
@@ -98,7 +99,7 @@ func (t *table) learn(m MAC, p peer.Name, now time.Time, move bool) bool {
 	learned, gone, ok := s.insert(m, p, now, move)
 	if learned && t.changed != nil {
 		t.changed(m)
-		if gone != (MAC{}) {
+		if gone != (overlay.MAC{}) {
 			t.changed(gone)
 		}
 	}
@@ -107,7 +108,7 @@ func (t *table) learn(m MAC, p peer.Name, now time.Time, move bool) bool {
 
 // insert adds or moves an address, and returns the address that it has evicted, if any. ok is false if the
 // address may not move.
-func (s *shard) insert(m MAC, p peer.Name, now time.Time, move bool) (learned bool, gone MAC, ok bool) {
+func (s *shard) insert(m overlay.MAC, p peer.Name, now time.Time, move bool) (learned bool, gone overlay.MAC, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	old := s.load()
@@ -121,7 +122,7 @@ func (s *shard) insert(m MAC, p peer.Name, now time.Time, move bool) (learned bo
 	}
 	e := &entry{peer: p}
 	e.seen.Store(now.UnixNano())
-	s.replace(old, func(entries map[MAC]*entry) {
+	s.replace(old, func(entries map[overlay.MAC]*entry) {
 		delete(entries, gone)
 		entries[m] = e
 	})
@@ -129,7 +130,7 @@ func (s *shard) insert(m MAC, p peer.Name, now time.Time, move bool) (learned bo
 }
 
 // makeRoom selects the address to evict in favour of an address of p. The caller holds mu.
-func (s *shard) makeRoom(p peer.Name, now time.Time) (oldest MAC, ok bool) {
+func (s *shard) makeRoom(p peer.Name, now time.Time) (oldest overlay.MAC, ok bool) {
 	if p == s.refused && now.Before(s.until) {
 		return oldest, false // avoid a search for each invented address
 	}
@@ -171,15 +172,15 @@ func (e *entry) touch(now time.Time) {
 }
 
 // replace publishes a changed copy of the shard. The caller holds mu.
-func (s *shard) replace(old map[MAC]*entry, change func(map[MAC]*entry)) {
-	entries := make(map[MAC]*entry, len(old)+1)
+func (s *shard) replace(old map[overlay.MAC]*entry, change func(map[overlay.MAC]*entry)) {
+	entries := make(map[overlay.MAC]*entry, len(old)+1)
 	maps.Copy(entries, old)
 	change(entries)
 	s.entries.Store(&entries)
 }
 
 // removeIf removes the entries for which drop returns true.
-func (t *table) removeIf(drop func(MAC, *entry) bool) {
+func (t *table) removeIf(drop func(overlay.MAC, *entry) bool) {
 	for i := range t.shards {
 		gone := t.shards[i].removeIf(drop)
 		for _, m := range gone {
@@ -190,7 +191,7 @@ func (t *table) removeIf(drop func(MAC, *entry) bool) {
 	}
 }
 
-func (s *shard) removeIf(drop func(MAC, *entry) bool) (gone []MAC) {
+func (s *shard) removeIf(drop func(overlay.MAC, *entry) bool) (gone []overlay.MAC) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	old := s.load()
@@ -200,7 +201,7 @@ func (s *shard) removeIf(drop func(MAC, *entry) bool) (gone []MAC) {
 		}
 	}
 	if len(gone) > 0 {
-		s.replace(old, func(entries map[MAC]*entry) {
+		s.replace(old, func(entries map[overlay.MAC]*entry) {
 			for _, m := range gone {
 				delete(entries, m)
 			}
@@ -210,7 +211,7 @@ func (s *shard) removeIf(drop func(MAC, *entry) bool) (gone []MAC) {
 }
 
 // Each calls f for all entries, in no particular order.
-func (t *table) Each(f func(m MAC, at peer.Name, seen time.Time)) {
+func (t *table) Each(f func(m overlay.MAC, at peer.Name, seen time.Time)) {
 	for i := range t.shards {
 		for m, e := range t.shards[i].load() {
 			f(m, e.peer, time.Unix(0, e.seen.Load()))

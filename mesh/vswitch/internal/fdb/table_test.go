@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -20,10 +21,10 @@ const (
 
 var epoch = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
-func testMAC(i int) MAC {
+func testMAC(i int) overlay.MAC {
 	var b [8]byte
 	binary.BigEndian.PutUint64(b[:], uint64(i))
-	return MAC{2, b[3], b[4], b[5], b[6], b[7]}
+	return overlay.MAC{2, b[3], b[4], b[5], b[6], b[7]}
 }
 
 func TestMACTableLearnsAndMoves(t *testing.T) {
@@ -45,7 +46,7 @@ func TestMACTableLearnsAndMoves(t *testing.T) {
 	require.True(t, db.learn(m, here, epoch, false))
 	requireAt(here)
 
-	group := MAC{1, 0, 0x5e, 0, 0, 1}
+	group := overlay.MAC{1, 0, 0x5e, 0, 0, 1}
 	require.True(t, db.learn(group, there, epoch, true))
 	_, known := db.Lookup(group)
 	require.False(t, known, "a group address belongs to no station")
@@ -62,9 +63,9 @@ func TestMACTableAges(t *testing.T) {
 	f.Expire(epoch.Add(MaxAge), keepNone)
 	require.Len(t, f.list(), 3, "ten minutes old, not older")
 	f.Expire(epoch.Add(MaxAge+1), keepNone)
-	require.Equal(t, []MAC{testMAC(2), testMAC(3)}, macsOf(f))
+	require.Equal(t, []overlay.MAC{testMAC(2), testMAC(3)}, macsOf(f))
 	f.ForgetPeer(there)
-	require.Equal(t, []MAC{testMAC(3)}, macsOf(f))
+	require.Equal(t, []overlay.MAC{testMAC(3)}, macsOf(f))
 	require.Equal(t, epoch.Add(time.Minute).UnixNano(), f.list()[0].LastSeen.UnixNano())
 	f.Expire(epoch.Add(MaxAge+time.Minute+1), keepNone)
 	require.Empty(t, f.list())
@@ -80,22 +81,22 @@ func TestMACTableClockSetBack(t *testing.T) {
 	require.True(t, f.LearnLocal(now, testMAC(1)))
 	f.LearnRemote(now, testMAC(2), there)
 	f.Expire(now, keepNone)
-	require.Equal(t, []MAC{testMAC(1), testMAC(2)}, macsOf(f))
+	require.Equal(t, []overlay.MAC{testMAC(1), testMAC(2)}, macsOf(f))
 }
 
 type listed struct {
-	MAC      MAC
+	MAC      overlay.MAC
 	Peer     peer.Name
 	LastSeen time.Time
 }
 
 func (t *table) list() (list []listed) {
-	t.Each(func(m MAC, at peer.Name, seen time.Time) { list = append(list, listed{m, at, seen}) })
+	t.Each(func(m overlay.MAC, at peer.Name, seen time.Time) { list = append(list, listed{m, at, seen}) })
 	slices.SortFunc(list, func(a, b listed) int { return slices.Compare(a.MAC[:], b.MAC[:]) })
 	return list
 }
 
-func macsOf(f *FDB) (out []MAC) {
+func macsOf(f *FDB) (out []overlay.MAC) {
 	for _, e := range f.list() {
 		out = append(out, e.MAC)
 	}
@@ -123,9 +124,9 @@ func TestMACTableIsBounded(t *testing.T) {
 func TestMACTableIsShared(t *testing.T) {
 	var db table
 	var changes int
-	db.changed = func(MAC) { changes++ }
+	db.changed = func(overlay.MAC) { changes++ }
 	const third peer.Name = 0x020000000003
-	inShard := func(i int) MAC { return MAC{2, byte(i >> 8), byte(i)} } // all in one
+	inShard := func(i int) overlay.MAC { return overlay.MAC{2, byte(i >> 8), byte(i)} } // all in one
 	knows := func(i int, p peer.Name) bool {
 		at, known := db.Lookup(inShard(i))
 		return known && at == p
@@ -158,8 +159,8 @@ func TestMACTableIsShared(t *testing.T) {
 	now = now.Add(macIdle)
 	db.learn(inShard(late), here, now, false)
 	require.True(t, knows(late, here), "in the place of one that is silent")
-	db.learn(MAC{}, here, now, false)
-	_, known := db.Lookup(MAC{})
+	db.learn(overlay.MAC{}, here, now, false)
+	_, known := db.Lookup(overlay.MAC{})
 	require.False(t, known)
 }
 

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -23,7 +24,7 @@ const (
 func (m Memberships) Encode() []byte {
 	if len(m) > MaxAnnouncers {
 		m = clone(m)
-		dropOldest[Announcement, MAC](m)
+		dropOldest(m)
 	}
 	out := binary.BigEndian.AppendUint16([]byte{membershipsFormat}, uint16(len(m)))
 	for _, name := range slices.Sorted(maps.Keys(m)) {
@@ -78,15 +79,15 @@ func parseAnnouncement(b []byte) (name peer.Name, a Announcement, rest []byte, e
 	a.Version, a.All = binary.BigEndian.Uint64(b[6:]), b[14]&flagAll != 0
 	count := int(binary.BigEndian.Uint16(b[15:]))
 	b = b[announcementHeader:]
-	if count > MaxGroups || count*len(MAC{}) > len(b) {
+	if count > MaxGroups || count*len(overlay.MAC{}) > len(b) {
 		return 0, a, nil, fmt.Errorf("%d groups of %s in %d bytes", count, name, len(b))
 	}
 	for i := range count {
-		g := MAC(b[i*len(MAC{}):])
-		if !g.snooped() || i > 0 && compareMACs(a.Groups[i-1], g) >= 0 {
-			return 0, a, nil, fmt.Errorf("invalid or unsorted group %x of peer %s", g, name)
+		g := overlay.MAC(b[i*len(overlay.MAC{}):])
+		if !isSnooped(g) || i > 0 && compareMACs(a.Groups[i-1], g) >= 0 {
+			return 0, a, nil, fmt.Errorf("invalid or unsorted group %x of peer %s", g[:], name)
 		}
 		a.Groups = append(a.Groups, g)
 	}
-	return name, a, b[count*len(MAC{}):], nil
+	return name, a, b[count*len(overlay.MAC{}):], nil
 }

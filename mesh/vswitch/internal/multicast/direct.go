@@ -3,6 +3,7 @@ package multicast
 import (
 	"slices"
 
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -17,15 +18,15 @@ const (
 
 // Sent counts the frames that this host has sent to a group. Each time that they amount to sustained
 // traffic, it returns the peers that should get them over direct paths.
-func (s *Snooper) Sent(group MAC, frames uint64) []peer.Name {
-	if !group.snooped() || group.solicitedNode() || s.sent[int(group[5])%len(s.sent)].Add(frames)%sustained >= frames {
+func (s *Snooper) Sent(group overlay.MAC, frames uint64) []peer.Name {
+	if !isSnooped(group) || isSolicitedNode(group) || s.sent[int(group[5])%len(s.sent)].Add(frames)%sustained >= frames {
 		return nil
 	}
 	return s.view().directReceivers(group)
 }
 
 // directReceivers returns the other peers that receive a group, or nil if it has to use the tree.
-func (v *view) directReceivers(group MAC) []peer.Name {
+func (v *view) directReceivers(group overlay.MAC) []peer.Name {
 	members := v.reachableMembers(group)
 	list := slices.Compact(slices.Sorted(slices.Values(append(members, v.wantAll()...))))
 	if len(members) == 0 || len(list) > maxDirect {
@@ -36,7 +37,7 @@ func (v *view) directReceivers(group MAC) []peer.Name {
 
 // bypassTree replaces next hops of this peer's frames to a group by the receivers behind them. A neighbour
 // floods a frame to all receivers in its branch of the tree, so a branch is bypassed only as a whole.
-func (v *view) bypassTree(hops []peer.Name, group MAC) (result []peer.Name) {
+func (v *view) bypassTree(hops []peer.Name, group overlay.MAC) (result []peer.Name) {
 	branches := map[peer.Name][]peer.Name{}
 	for _, p := range v.directReceivers(group) {
 		hop, _ := v.tables.Routes.FloodHop(v.tables.Self, p)

@@ -4,31 +4,21 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
 // maxChanges is how many changed groups are reported one by one.
 const maxChanges = 64
 
-// A MAC is an Ethernet address.
-type MAC [6]byte
-
-// Memberships mirrors vswitch.Memberships. It is immutable.
+// Memberships holds the announcement of each peer. It is immutable.
 type Memberships map[peer.Name]Announcement
 
-// An Announcement mirrors vswitch.Announcement.
-type Announcement = announcement[MAC]
-
-// Convert returns a list of groups with another element type. If known has the same groups, it returns
-// known instead of allocating.
-func Convert[From, To address](list []From, known []To) (converted []To) {
-	if slices.EqualFunc(list, known, func(a From, b To) bool { return To(a) == b }) {
-		return known
-	}
-	for _, group := range list {
-		converted = append(converted, To(group))
-	}
-	return converted
+// An Announcement has the fields of vswitch.Announcement, which documents them.
+type Announcement struct {
+	Version uint64
+	All     bool
+	Groups  []overlay.MAC // sorted
 }
 
 // with returns a copy of m in which a peer has the given announcement.
@@ -42,15 +32,15 @@ func (m Memberships) with(name peer.Name, a Announcement) Memberships {
 // groups holds the memberships of all peers, by peer and by group. It is immutable.
 type groups struct {
 	announced Memberships
-	members   map[MAC][]peer.Name
+	members   map[overlay.MAC][]peer.Name
 }
 
 // with returns the result of replacing the memberships, and the groups whose members have changed. A zero
 // MAC stands for all groups. If nothing has changed apart from versions, the result is g itself.
-func (g *groups) with(announced Memberships) (next *groups, changes []MAC) {
+func (g *groups) with(announced Memberships) (next *groups, changes []overlay.MAC) {
 	next = &groups{announced: announced, members: g.members}
-	changed, all := map[MAC]bool{}, false
-	set := func(group MAC, members []peer.Name) {
+	changed, all := map[overlay.MAC]bool{}, false
+	set := func(group overlay.MAC, members []peer.Name) {
 		if len(changed) == 0 {
 			next.members = maps.Clone(next.members)
 		}
@@ -82,7 +72,7 @@ func (g *groups) with(announced Memberships) (next *groups, changes []MAC) {
 	}
 	switch {
 	case all || len(changed) > maxChanges:
-		return next, []MAC{{}}
+		return next, []overlay.MAC{{}}
 	case len(changed) == 0:
 		return g, nil
 	}
@@ -90,8 +80,8 @@ func (g *groups) with(announced Memberships) (next *groups, changes []MAC) {
 }
 
 // without returns the elements of a that are not in b. Both are sorted.
-func without(a, b []MAC) []MAC {
-	return slices.DeleteFunc(slices.Clone(a), func(group MAC) bool {
+func without(a, b []overlay.MAC) []overlay.MAC {
+	return slices.DeleteFunc(slices.Clone(a), func(group overlay.MAC) bool {
 		_, found := slices.BinarySearchFunc(b, group, compareMACs)
 		return found
 	})

@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"github.com/overweave/overweave/mesh/overlay"
 )
 
 const (
@@ -28,10 +30,10 @@ type localGroups struct {
 	disabled bool // snooping is off, so the peer always requests all groups
 	hasPort  bool // to send queries
 	members  map[netip.Addr]*localGroup
-	macs     []MAC     // of members, sorted and never modified; nil after a change
-	router   time.Time // until when a router counts as present
-	overflow time.Time // until when there may be groups that are not in members
-	settled  time.Time // when containers have had time to report after the start
+	macs     []overlay.MAC // of members, sorted and never modified; nil after a change
+	router   time.Time     // until when a router counts as present
+	overflow time.Time     // until when there may be groups that are not in members
+	settled  time.Time     // when containers have had time to report after the start
 
 	nextGeneral time.Time
 	startup     int // general queries that remain to be sent at the shorter interval
@@ -42,7 +44,7 @@ type localGroups struct {
 }
 
 type localGroup struct {
-	mac       MAC
+	mac       overlay.MAC
 	expires   time.Time
 	queries   int // queries that remain to be sent after a container has left
 	nextQuery time.Time

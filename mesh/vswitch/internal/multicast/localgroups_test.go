@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -135,7 +136,7 @@ func TestGroupsAreBounded(t *testing.T) {
 }
 
 func TestRouterGetsAll(t *testing.T) {
-	other := querier{mac: MAC{2, 9}, v6: netip.MustParseAddr("fe80::9")}
+	other := querier{mac: overlay.MAC{2, 9}, v6: netip.MustParseAddr("fe80::9")}
 	asks := map[string][]byte{"MLD": other.mld(netip.IPv6Unspecified()), "IGMP": routerQuery()}
 	for name, frame := range asks {
 		g, now := quiet(t)
@@ -249,7 +250,7 @@ func TestPeersThatLeave(t *testing.T) {
 	f.ForgetPeer(there)
 	_, news := f.tend(epoch)
 	require.Equal(t, Memberships{there: {Version: 6, All: true}}, news)
-	require.Equal(t, news[there], f.Memberships()[there])
+	require.Equal(t, news[there], f.memberships()[there])
 
 	f.ForgetPeer(there)
 	f.ForgetPeer(there + 1)

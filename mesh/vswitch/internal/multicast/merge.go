@@ -5,40 +5,31 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// Every gossip message is merged into the memberships of all peers. The functions in this file are generic
-// so that they work on vswitch.Memberships itself, which would otherwise have to be converted each time.
+// Every gossip message is merged into the memberships of all peers. Merge is generic
+// so that it works on vswitch.Memberships itself, which would otherwise have to be converted each time.
 
-type address interface{ ~[6]byte }
-
-// announcement has the fields of vswitch.Announcement, whose groups have the type M. It has no
-// methods, because every importer of package overlay would compile them again.
-type announcement[M address] struct {
-	Version uint64
-	All     bool
-	Groups  []M // sorted
-}
-
-// exported matches vswitch.Announcement.
-type exported[M address] interface {
+// announcement matches Announcement and vswitch.Announcement.
+type announcement interface {
 	~struct {
 		Version uint64
 		All     bool
-		Groups  []M
+		Groups  []overlay.MAC
 	}
 }
 
-func compareMACs[M address](a, b M) int { return slices.Compare(a[:], b[:]) }
+func compareMACs(a, b overlay.MAC) int { return slices.Compare(a[:], b[:]) }
 
 // sameGroups reports whether two announcements are equal apart from their versions.
-func sameGroups[M address](a, b announcement[M]) bool {
+func sameGroups(a, b Announcement) bool {
 	return a.All == b.All && slices.Equal(a.Groups, b.Groups)
 }
 
 // mergeAnnouncements returns the later announcement, or the union of two with the same version.
-func mergeAnnouncements[M address](a, b announcement[M]) announcement[M] {
+func mergeAnnouncements(a, b Announcement) Announcement {
 	switch {
 	case a.Version > b.Version || a.Version == b.Version && sameGroups(a, b):
 		return a
@@ -47,21 +38,21 @@ func mergeAnnouncements[M address](a, b announcement[M]) announcement[M] {
 	}
 	groups := slices.Compact(slices.SortedFunc(slices.Values(slices.Concat(a.Groups, b.Groups)), compareMACs))
 	all := a.All || b.All || len(groups) > MaxGroups
-	return announcement[M]{Version: a.Version, All: all, Groups: groups[:min(len(groups), MaxGroups)]}
+	return Announcement{Version: a.Version, All: all, Groups: groups[:min(len(groups), MaxGroups)]}
 }
 
 // Merge returns the latest announcement of each peer in m and other, and reports whether the result
 // differs from m. It modifies neither argument.
-func Merge[A exported[M], M address](m, other map[peer.Name]A) (union map[peer.Name]A, more bool) {
+func Merge[A announcement](m, other map[peer.Name]A) (union map[peer.Name]A, more bool) {
 	equal := func(a, b A) bool {
-		x, y := announcement[M](a), announcement[M](b)
+		x, y := Announcement(a), Announcement(b)
 		return x.Version == y.Version && sameGroups(x, y)
 	}
 	var changed []peer.Name
 	union = m
 	for name, b := range other {
 		a, known := m[name]
-		if merged := A(mergeAnnouncements(announcement[M](a), announcement[M](b))); !known || !equal(merged, a) {
+		if merged := A(mergeAnnouncements(Announcement(a), Announcement(b))); !known || !equal(merged, a) {
 			changed = append(changed, name)
 			if len(changed) == 1 {
 				union = clone(m)
@@ -75,7 +66,7 @@ func Merge[A exported[M], M address](m, other map[peer.Name]A) (union map[peer.N
 	if len(changed) == 0 {
 		union = clone(m)
 	}
-	dropOldest[A, M](union)
+	dropOldest(union)
 	return union, len(union) != len(m) || slices.ContainsFunc(changed, func(name peer.Name) bool {
 		_, kept := union[name]
 		return kept
@@ -91,7 +82,7 @@ func clone[A any](m map[peer.Name]A) map[peer.Name]A {
 }
 
 // dropOldest deletes all but the MaxAnnouncers most recent announcements from a map that has more.
-func dropOldest[A exported[M], M address](m map[peer.Name]A) {
+func dropOldest[A announcement](m map[peer.Name]A) {
 	type stamp struct {
 		name    peer.Name
 		version uint64
@@ -99,7 +90,7 @@ func dropOldest[A exported[M], M address](m map[peer.Name]A) {
 	newestFirst := func(a, b stamp) int { return cmp.Or(cmp.Compare(b.version, a.version), cmp.Compare(a.name, b.name)) }
 	stamps := make([]stamp, 0, len(m))
 	for name, a := range m {
-		stamps = append(stamps, stamp{name, announcement[M](a).Version})
+		stamps = append(stamps, stamp{name, Announcement(a).Version})
 	}
 	if len(m) == MaxAnnouncers+1 { // a single new announcement, which needs no sorting
 		delete(m, slices.MaxFunc(stamps, newestFirst).name)

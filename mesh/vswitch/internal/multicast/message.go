@@ -6,6 +6,7 @@ import (
 
 	"github.com/overweave/overweave/internal/packet/checksum"
 	"github.com/overweave/overweave/internal/packet/ether"
+	"github.com/overweave/overweave/mesh/overlay"
 )
 
 // Types of membership messages: IGMP (RFC 1112, 2236, 3376) and MLD (RFC 2710, 3810).
@@ -189,27 +190,27 @@ func (m membershipMessage) records(size int, joined, left func(netip.Addr)) {
 
 // groupMAC returns the MAC address of a group. ok is false for the groups that are always flooded or never
 // leave a host: 224.0.0.0/24 and all groups with the same MAC addresses, all nodes, and interface-local groups.
-func groupMAC(group netip.Addr) (m MAC, ok bool) {
+func groupMAC(group netip.Addr) (m overlay.MAC, ok bool) {
 	if !group.IsMulticast() || group.IsInterfaceLocalMulticast() || group.Is4In6() {
 		return m, false
 	}
 	if group.Is4() {
 		a := group.As4()
-		m = MAC{0x01, 0x00, 0x5e, a[1] & 0x7f, a[2], a[3]}
+		m = overlay.MAC{0x01, 0x00, 0x5e, a[1] & 0x7f, a[2], a[3]}
 	} else {
 		a := group.As16()
-		m = MAC{0x33, 0x33, a[12], a[13], a[14], a[15]}
+		m = overlay.MAC{0x33, 0x33, a[12], a[13], a[14], a[15]}
 	}
-	return m, m.snooped()
+	return m, isSnooped(m)
 }
 
 var (
-	allNodes    = MAC{0x33, 0x33, 0, 0, 0, 0x01} // ff02::1
-	mldReporter = MAC{0x33, 0x33, 0, 0, 0, 0x16} // ff02::16
+	allNodes    = overlay.MAC{0x33, 0x33, 0, 0, 0, 0x01} // ff02::1
+	mldReporter = overlay.MAC{0x33, 0x33, 0, 0, 0, 0x16} // ff02::16
 )
 
-// snooped reports whether frames to m go to members only. Frames to other groups are flooded (RFC 4541, 2.1.2 and 3).
-func (m MAC) snooped() bool {
+// isSnooped reports whether frames to m go to members only. Frames to other groups are flooded (RFC 4541, 2.1.2 and 3).
+func isSnooped(m overlay.MAC) bool {
 	switch {
 	case m[0] == 0x01:
 		return m[1] == 0x00 && m[2] == 0x5e && m[3] < 0x80 && (m[3] != 0 || m[4] != 0)
@@ -219,6 +220,6 @@ func (m MAC) snooped() bool {
 	return false
 }
 
-// solicitedNode reports whether m carries neighbour solicitations (RFC 4291, 2.7.1). These groups are
+// isSolicitedNode reports whether m carries neighbour solicitations (RFC 4291, 2.7.1). These groups are
 // announced like other groups, but never pruned: many firewalls drop MLD, and unicast must work anyway.
-func (m MAC) solicitedNode() bool { return m[0] == 0x33 && m[1] == 0x33 && m[2] == 0xff }
+func isSolicitedNode(m overlay.MAC) bool { return m[0] == 0x33 && m[1] == 0x33 && m[2] == 0xff }

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/internal/packet/checksum"
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -46,8 +47,6 @@ func linuxFrame(name string) []byte {
 	}
 	return b
 }
-
-func (m MAC) String() string { return net.HardwareAddr(m[:]).String() }
 
 // says lists what a frame says was joined and left.
 func says(frame []byte) (out []string) {
@@ -192,7 +191,7 @@ func TestGroupMAC(t *testing.T) {
 	for _, s := range []string{"ff:ff:ff:ff:ff:ff", "01:80:c2:00:00:00", "01:00:5e:80:00:01", "01:00:5f:01:01:01", "33:34:00:00:00:09", "02:00:5e:01:01:01"} {
 		m, err := net.ParseMAC(s)
 		require.NoError(t, err)
-		require.False(t, MAC(m).snooped(), s)
+		require.False(t, isSnooped(overlay.MAC(m)), s)
 	}
 }
 
@@ -207,7 +206,7 @@ func TestQueries(t *testing.T) {
 	} {
 		addr := netip.MustParseAddr(group)
 		frame := q.specific(addr)
-		to, from := MAC(frame), MAC(frame[6:])
+		to, from := overlay.MAC(frame), overlay.MAC(frame[6:])
 		require.Equal(t, dst, to.String())
 		require.Equal(t, q.mac, from)
 		m, ok := parseMembership(frame)
@@ -257,7 +256,7 @@ func FuzzMembership(f *testing.F) {
 			t.Fatal("too much")
 		}
 		for _, mac := range a.Groups {
-			if !mac.snooped() {
+			if !isSnooped(mac) {
 				t.Fatal("no group:", mac)
 			}
 		}

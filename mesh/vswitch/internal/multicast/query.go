@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/packet/igmp"
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -24,8 +25,8 @@ const (
 // A querier creates the membership queries that a switch sends to its host in place of a router. It uses
 // IGMPv3 and MLDv2, because older hosts understand them, whereas an older query would downgrade all hosts.
 type querier struct {
-	mac MAC        // source of the frames
-	v6  netip.Addr // source of the packets of MLD
+	mac overlay.MAC // source of the frames
+	v6  netip.Addr  // source of the packets of MLD
 }
 
 // newQuerier returns the querier of a peer.

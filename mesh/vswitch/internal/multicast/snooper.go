@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/base/chans"
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/vswitch/internal/table"
 )
@@ -29,7 +30,7 @@ const (
 type Snooper struct {
 	self    peer.Name
 	tables  *table.Set
-	changed func(MAC)
+	changed func(overlay.MAC)
 	due     chan struct{} // signals work before the next tick
 	on      atomic.Bool
 
@@ -44,9 +45,9 @@ type Snooper struct {
 
 // New returns a Snooper that does not snoop until Run is called. It calls changed with each group whose
 // members have changed, or with the zero MAC if that may affect all groups.
-func New(tables *table.Set, changed func(MAC)) *Snooper {
+func New(tables *table.Set, changed func(overlay.MAC)) *Snooper {
 	s := &Snooper{self: tables.Load().Self, tables: tables, changed: changed, due: make(chan struct{}, 1)}
-	s.groups.Store(&groups{members: map[MAC][]peer.Name{}})
+	s.groups.Store(&groups{members: map[overlay.MAC][]peer.Name{}})
 	return s
 }
 
@@ -100,7 +101,7 @@ func (s *Snooper) signal() { chans.Wake(s.due) }
 // update replaces the memberships with the result of change, which it calls with mu held.
 func (s *Snooper) update(change func(Memberships) Memberships) {
 	s.mu.Lock()
-	next, changes := s.groups.Load().with(change(s.Memberships()))
+	next, changes := s.groups.Load().with(change(s.memberships()))
 	s.groups.Store(next)
 	s.mu.Unlock()
 	for _, group := range changes {
@@ -108,8 +109,8 @@ func (s *Snooper) update(change func(Memberships) Memberships) {
 	}
 }
 
-// Memberships returns the announcements in effect. The caller must not modify them.
-func (s *Snooper) Memberships() Memberships { return s.groups.Load().announced }
+// memberships returns the announcements in effect. The caller must not modify them.
+func (s *Snooper) memberships() Memberships { return s.groups.Load().announced }
 
 // Disable makes this peer request all groups and ignore the memberships of other peers.
 func (s *Snooper) Disable() {
@@ -158,7 +159,7 @@ func (s *Snooper) departed(known Memberships) (news Memberships) {
 func (s *Snooper) ForgetPeer(name peer.Name) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if a := s.Memberships()[name]; s.on.Load() && a.Version > 0 && !a.All {
+	if a := s.memberships()[name]; s.on.Load() && a.Version > 0 && !a.All {
 		s.left[name] = a.Version
 	}
 }

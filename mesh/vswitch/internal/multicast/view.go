@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/vswitch/internal/table"
 )
@@ -31,7 +32,7 @@ type view struct {
 // floodKey identifies frames that are flooded alike. Without a group, it stands for membership reports.
 type floodKey struct {
 	src   peer.Name
-	group MAC
+	group overlay.MAC
 }
 
 // view returns the current view. The readers replace an outdated view, so a change of the routes does
@@ -66,10 +67,10 @@ func newView(g *groups, tables *table.Snapshot) *view {
 
 // Flood returns the next hops of a frame that src floods to dst. These are all of this peer's children in
 // the broadcast tree, unless dst is a snooped group.
-func (s *Snooper) Flood(src peer.Name, dst MAC) []peer.Name {
+func (s *Snooper) Flood(src peer.Name, dst overlay.MAC) []peer.Name {
 	tables := s.tables.Load()
 	all := tables.Flood(src)
-	if len(all) == 0 || !dst.snooped() || dst.solicitedNode() {
+	if len(all) == 0 || !isSnooped(dst) || isSolicitedNode(dst) {
 		return all
 	}
 	if len(s.groups.Load().members[dst]) == 0 && !slices.ContainsFunc(all, tables.Leaf) {
@@ -89,7 +90,7 @@ func (s *Snooper) FloodReport(src peer.Name) []peer.Name {
 }
 
 // HasJoined reports whether a peer has announced a member of a group.
-func (s *Snooper) HasJoined(name peer.Name, group MAC) bool {
+func (s *Snooper) HasJoined(name peer.Name, group overlay.MAC) bool {
 	return slices.Contains(s.groups.Load().members[group], name)
 }
 
@@ -97,7 +98,7 @@ func (s *Snooper) HasJoined(name peer.Name, group MAC) bool {
 func (s *Snooper) WantAll() []peer.Name { return slices.Clone(s.view().wantAll()) }
 
 // Groups calls f for each group that has reachable members, in the order of the addresses.
-func (s *Snooper) Groups(f func(group MAC, members []peer.Name)) {
+func (s *Snooper) Groups(f func(group overlay.MAC, members []peer.Name)) {
 	v := s.view()
 	for _, group := range slices.SortedFunc(maps.Keys(v.members), compareMACs) {
 		if members := v.reachableMembers(group); len(members) > 0 {
@@ -106,7 +107,7 @@ func (s *Snooper) Groups(f func(group MAC, members []peer.Name)) {
 	}
 }
 
-func (v *view) reachableMembers(group MAC) []peer.Name {
+func (v *view) reachableMembers(group overlay.MAC) []peer.Name {
 	return slices.DeleteFunc(slices.Sorted(slices.Values(v.members[group])), func(p peer.Name) bool { return !v.reachable()[p] })
 }
 
@@ -135,7 +136,7 @@ func (v *view) set(k floodKey) []peer.Name {
 func (v *view) compute(k floodKey) []peer.Name {
 	all, receivers := v.tables.Flood(k.src), v.wantAll()
 	var wanted []peer.Name
-	if k.group != (MAC{}) {
+	if k.group != (overlay.MAC{}) {
 		if receivers = v.reachableMembers(k.group); len(receivers) == 0 {
 			return v.spareLeaves(all)
 		}

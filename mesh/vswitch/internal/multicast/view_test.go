@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/vswitch/internal/table"
 )
@@ -90,11 +91,13 @@ const (
 
 var epoch = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
-func groupNo(i int) MAC { return MAC{0x33, 0x33, 1, byte(i >> 16), byte(i >> 8), byte(i)} }
+func groupNo(i int) overlay.MAC {
+	return overlay.MAC{0x33, 0x33, 1, byte(i >> 16), byte(i >> 8), byte(i)}
+}
 
 // newSnooper returns the snooper of a peer in a tree. It knows the given memberships, its own included.
 func newSnooper(self peer.Name, edges map[peer.Name][]peer.Name, said Memberships) *Snooper {
-	s := New(table.NewSet(self, func() {}), func(MAC) {})
+	s := New(table.NewSet(self, func() {}), func(overlay.MAC) {})
 	s.tables.SetRoutes(tree{self: self, edges: edges})
 	s.update(func(Memberships) Memberships { return said })
 	return s
@@ -108,14 +111,14 @@ func newNetwork(edges map[peer.Name][]peer.Name, said Memberships) map[peer.Name
 	return out
 }
 
-func (s *Snooper) listGroups() map[MAC][]peer.Name {
-	list := map[MAC][]peer.Name{}
-	s.Groups(func(group MAC, members []peer.Name) { list[group] = members })
+func (s *Snooper) listGroups() map[overlay.MAC][]peer.Name {
+	list := map[overlay.MAC][]peer.Name{}
+	s.Groups(func(group overlay.MAC, members []peer.Name) { list[group] = members })
 	return list
 }
 
 // spread sends a frame to dst through a network and returns how often each peer got it, which is not the one it came from.
-func spread(forwarders map[peer.Name]*Snooper, src peer.Name, dst MAC) map[peer.Name]int {
+func spread(forwarders map[peer.Name]*Snooper, src peer.Name, dst overlay.MAC) map[peer.Name]int {
 	got := map[peer.Name]int{}
 	var carry func(hops []peer.Name)
 	carry = func(hops []peer.Name) {
@@ -144,9 +147,9 @@ func TestGroupFramesReachMembers(t *testing.T) {
 			case 1:
 				said[p], wants[p] = Announcement{All: true}, true
 			case 2:
-				said[p], wants[p], known = Announcement{Groups: []MAC{groupNo(1), groupNo(2)}}, true, true
+				said[p], wants[p], known = Announcement{Groups: []overlay.MAC{groupNo(1), groupNo(2)}}, true, true
 			default:
-				said[p] = Announcement{Groups: []MAC{groupNo(2)}}
+				said[p] = Announcement{Groups: []overlay.MAC{groupNo(2)}}
 			}
 		}
 		forwarders := newNetwork(edges, said)
@@ -164,8 +167,8 @@ func TestGroupFramesReachMembers(t *testing.T) {
 			saved += len(edges) - 1 - len(got)
 			require.Len(t, spread(forwarders, src, groupNo(3)), len(edges)-1, "of a group that no peer has announced")
 			require.Len(t, spread(forwarders, src, allNodes), len(edges)-1)
-			require.Len(t, spread(forwarders, src, MAC{255, 255, 255, 255, 255, 255}), len(edges)-1)
-			require.Len(t, spread(forwarders, src, MAC{2, 1}), len(edges)-1)
+			require.Len(t, spread(forwarders, src, overlay.MAC{255, 255, 255, 255, 255, 255}), len(edges)-1)
+			require.Len(t, spread(forwarders, src, overlay.MAC{2, 1}), len(edges)-1)
 		}
 	}
 	require.Greater(t, saved, 500)
@@ -174,21 +177,21 @@ func TestGroupFramesReachMembers(t *testing.T) {
 // TestMembersOutOfReach do not make a group known, and do not get frames.
 func TestMembersOutOfReach(t *testing.T) {
 	edges := map[peer.Name][]peer.Name{1: {2, 3}, 2: {1}, 3: {1}}
-	said := Memberships{1: {}, 2: {}, 3: {}, 4: {Groups: []MAC{groupNo(1)}}}
+	said := Memberships{1: {}, 2: {}, 3: {}, 4: {Groups: []overlay.MAC{groupNo(1)}}}
 	f := newNetwork(edges, said)[1]
 	require.Equal(t, []peer.Name{2, 3}, f.Flood(1, groupNo(1)))
 	require.Empty(t, f.listGroups())
-	said = said.with(3, Announcement{Version: 1, Groups: []MAC{groupNo(1)}})
+	said = said.with(3, Announcement{Version: 1, Groups: []overlay.MAC{groupNo(1)}})
 	f.SetMemberships(said)
 	require.Equal(t, []peer.Name{3}, f.Flood(1, groupNo(1)))
-	require.Equal(t, map[MAC][]peer.Name{groupNo(1): {3}}, f.listGroups())
+	require.Equal(t, map[overlay.MAC][]peer.Name{groupNo(1): {3}}, f.listGroups())
 	require.Empty(t, f.WantAll())
-	require.Empty(t, newNetwork(edges, Memberships{1: {Groups: []MAC{groupNo(1)}}, 2: {}, 3: {}})[1].Flood(1, groupNo(1)))
+	require.Empty(t, newNetwork(edges, Memberships{1: {Groups: []overlay.MAC{groupNo(1)}}, 2: {}, 3: {}})[1].Flood(1, groupNo(1)))
 	f.SetMemberships(nil)
 	require.Equal(t, []peer.Name{2, 3}, f.Flood(1, groupNo(1)))
 	require.Equal(t, []peer.Name{2, 3}, f.WantAll(), "no peer announces groups any more")
 	f = newNetwork(edges, nil)[1]
-	f.SetMemberships(Memberships{1: {Groups: []MAC{groupNo(1)}}, 2: {}, 3: {}})
+	f.SetMemberships(Memberships{1: {Groups: []overlay.MAC{groupNo(1)}}, 2: {}, 3: {}})
 	require.Equal(t, []peer.Name{2, 3}, f.Flood(1, groupNo(1)), "of ourselves we do not learn from others")
 }
 
@@ -235,7 +238,7 @@ func TestFloodSetsAreKept(t *testing.T) {
 	}
 	for k := range kept(f) {
 		require.LessOrEqual(t, k.src, peer.Name(10))
-		require.True(t, k.group == MAC{} || k.group[4] < 2)
+		require.True(t, k.group == overlay.MAC{} || k.group[4] < 2)
 	}
 }
 
@@ -270,28 +273,28 @@ func TestFloodSetsAreBounded(t *testing.T) {
 // TestMembershipChangesAreReported: watchers are told of changes of memberships.
 func TestMembershipChangesAreReported(t *testing.T) {
 	f := newSnooper(1, nil, nil)
-	var told []MAC
-	f.changed = func(group MAC) { told = append(told, group) }
-	tells := func(m Memberships, want ...MAC) {
+	var told []overlay.MAC
+	f.changed = func(group overlay.MAC) { told = append(told, group) }
+	tells := func(m Memberships, want ...overlay.MAC) {
 		t.Helper()
 		told = nil
 		f.SetMemberships(m)
 		require.ElementsMatch(t, want, told)
 	}
 	a, b := groupNo(1), groupNo(2)
-	tells(Memberships{2: {Groups: []MAC{a}}}, MAC{})
-	tells(Memberships{2: {Version: 1, Groups: []MAC{a}}})
-	tells(Memberships{2: {Groups: []MAC{a, b}}}, b)
-	tells(Memberships{2: {Groups: []MAC{b}}}, a)
-	tells(Memberships{2: {Groups: []MAC{a}}}, a, b)
-	tells(Memberships{2: {Groups: []MAC{a}, All: true}}, MAC{})
-	tells(Memberships{2: {Groups: []MAC{a}, All: true}, 3: {}}, MAC{})
-	tells(Memberships{3: {}}, MAC{})
-	var many []MAC
+	tells(Memberships{2: {Groups: []overlay.MAC{a}}}, overlay.MAC{})
+	tells(Memberships{2: {Version: 1, Groups: []overlay.MAC{a}}})
+	tells(Memberships{2: {Groups: []overlay.MAC{a, b}}}, b)
+	tells(Memberships{2: {Groups: []overlay.MAC{b}}}, a)
+	tells(Memberships{2: {Groups: []overlay.MAC{a}}}, a, b)
+	tells(Memberships{2: {Groups: []overlay.MAC{a}, All: true}}, overlay.MAC{})
+	tells(Memberships{2: {Groups: []overlay.MAC{a}, All: true}, 3: {}}, overlay.MAC{})
+	tells(Memberships{3: {}}, overlay.MAC{})
+	var many []overlay.MAC
 	for i := range maxChanges + 1 {
 		many = append(many, groupNo(i))
 	}
-	tells(Memberships{3: {Groups: many}}, MAC{})
+	tells(Memberships{3: {Groups: many}}, overlay.MAC{})
 	tells(Memberships{3: {Groups: many}})
 	tells(Memberships{3: {Groups: many[1:]}}, many[0])
 }
@@ -313,7 +316,7 @@ func TestViewConcurrency(t *testing.T) {
 	wg.Go(func() {
 		f.start(epoch, true)
 		for i := range 200 {
-			f.SetMemberships(Memberships{peer.Name(2 + i%7): {Version: uint64(i), Groups: []MAC{groupNo(i % 8)}}})
+			f.SetMemberships(Memberships{peer.Name(2 + i%7): {Version: uint64(i), Groups: []overlay.MAC{groupNo(i % 8)}}})
 			f.tables.SetRoutes(tree{self: 1, edges: edges})
 			f.tend(epoch)
 			_ = f.listGroups()

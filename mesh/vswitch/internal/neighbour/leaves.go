@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/base/ratelimit"
+	"github.com/overweave/overweave/mesh/overlay"
 )
 
 const (
@@ -35,7 +36,7 @@ type Throttle struct {
 
 	// senders has the buckets that lack tokens. Only a request that scans has allowed takes a token, and
 	// a bucket is full after 32 s, so there are never more than about 600 entries.
-	senders map[MAC]ratelimit.Limiter
+	senders map[overlay.MAC]ratelimit.Limiter
 
 	// The requests of the current and the previous retryWindow.
 	current, previous map[request]series
@@ -61,7 +62,7 @@ func (t *Throttle) Allow(now time.Time, m Message) bool {
 		t.current = map[request]series{}
 		t.rotated = now
 		t.scans.Interval, t.scans.Burst = scanInterval, scanBurst
-		maps.DeleteFunc(t.senders, func(_ MAC, l ratelimit.Limiter) bool { return l.Full(now) })
+		maps.DeleteFunc(t.senders, func(_ overlay.MAC, l ratelimit.Limiter) bool { return l.Full(now) })
 	}
 
 	key := request{m.Source, m.Target}
@@ -84,7 +85,7 @@ func (t *Throttle) Allow(now time.Time, m Message) bool {
 
 // takeTokens takes a token from the bucket of a sender and a token from the shared bucket. If either bucket is
 // empty, it takes nothing and returns false. The caller must hold t.mu.
-func (t *Throttle) takeTokens(now time.Time, sender MAC) bool {
+func (t *Throttle) takeTokens(now time.Time, sender overlay.MAC) bool {
 	own, known := t.senders[sender]
 	if !known {
 		own = ratelimit.Limiter{Interval: senderInterval, Burst: senderBurst}
@@ -94,7 +95,7 @@ func (t *Throttle) takeTokens(now time.Time, sender MAC) bool {
 	}
 
 	if t.senders == nil {
-		t.senders = map[MAC]ratelimit.Limiter{}
+		t.senders = map[overlay.MAC]ratelimit.Limiter{}
 	}
 	t.senders[sender] = own
 	return true

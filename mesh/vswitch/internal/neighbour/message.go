@@ -6,10 +6,9 @@ package neighbour
 import (
 	"encoding/binary"
 	"net/netip"
-)
 
-// A MAC is an Ethernet address.
-type MAC = [6]byte
+	"github.com/overweave/overweave/mesh/overlay"
+)
 
 const (
 	headerLen = 14
@@ -30,12 +29,12 @@ const (
 	arpRequest      = 1
 )
 
-var broadcast = MAC{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
+var broadcast = overlay.MAC{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
 
 // A Message is the part of an ARP or neighbour discovery message that a [Table] needs.
 type Message struct {
 	// Source is the source address of the frame.
-	Source MAC
+	Source overlay.MAC
 	// Claim is the IP address that the sender says it has.
 	Claim netip.Addr
 	// Indirect is set if an ARP packet names another hardware address than Source, as some load
@@ -67,9 +66,9 @@ func Parse(frame []byte) (m Message, ok bool) {
 	default:
 		return m, false
 	}
-	m.Source = MAC(frame[6:12])
+	m.Source = overlay.MAC(frame[6:12])
 	usable := m.Claim.IsGlobalUnicast() || m.Claim.Is4() && m.Claim.IsLinkLocalUnicast()
-	return m, usable && !m.Claim.Is4In6() && m.Source[0]&1 == 0 && m.Source != MAC{}
+	return m, usable && !m.Claim.Is4In6() && m.Source[0]&1 == 0 && m.Source != overlay.MAC{}
 }
 
 func parseARP(frame, p []byte) (m Message) {
@@ -77,9 +76,9 @@ func parseARP(frame, p []byte) (m Message) {
 		return m
 	}
 	m.Claim = netip.AddrFrom4([4]byte(p[14:18]))
-	m.Indirect = MAC(p[8:14]) != MAC(frame[6:12])
+	m.Indirect = overlay.MAC(p[8:14]) != overlay.MAC(frame[6:12])
 	target := netip.AddrFrom4([4]byte(p[24:28]))
-	if binary.BigEndian.Uint16(p[6:]) == arpRequest && MAC(frame) == broadcast && target != m.Claim {
+	if binary.BigEndian.Uint16(p[6:]) == arpRequest && overlay.MAC(frame) == broadcast && target != m.Claim {
 		m.Target = target
 	}
 	return m

@@ -6,13 +6,15 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/mesh/overlay"
 )
 
-var sender = MAC{2, 0, 0, 0, 0, 1}
+var sender = overlay.MAC{2, 0, 0, 0, 0, 1}
 
 func ip(s string) []byte { return netip.MustParseAddr(s).AsSlice() }
 
-func arp(dst, hw MAC, op byte, from, target string) []byte {
+func arp(dst, hw overlay.MAC, op byte, from, target string) []byte {
 	return slices.Concat(dst[:], sender[:], []byte("\x08\x06"+arpEthernetIPv4), []byte{0, op}, hw[:], ip(from), make([]byte, 6), ip(target))
 }
 
@@ -28,10 +30,10 @@ var frames = []struct {
 	indirect      bool
 }{
 	{"request", arp(broadcast, sender, 1, "10.0.0.1", "10.0.0.2"), "10.0.0.1", "10.0.0.2", false},
-	{"unicast request", arp(MAC{2, 2}, sender, 1, "10.0.0.1", "10.0.0.2"), "10.0.0.1", "", false},
+	{"unicast request", arp(overlay.MAC{2, 2}, sender, 1, "10.0.0.1", "10.0.0.2"), "10.0.0.1", "", false},
 	{"broadcast reply", arp(broadcast, sender, 2, "10.0.0.1", "10.0.0.2"), "10.0.0.1", "", false},
 	{"gratuitous", arp(broadcast, sender, 1, "10.0.0.1", "10.0.0.1"), "10.0.0.1", "", false},
-	{"load balancer", arp(MAC{2, 2}, MAC{3, 0xbf}, 2, "10.0.0.1", "10.0.0.2"), "10.0.0.1", "", true},
+	{"load balancer", arp(overlay.MAC{2, 2}, overlay.MAC{3, 0xbf}, 2, "10.0.0.1", "10.0.0.2"), "10.0.0.1", "", true},
 	{"probe", arp(broadcast, sender, 1, "0.0.0.0", "10.0.0.2"), "", "", false},
 	{"VLAN", slices.Insert(arp(broadcast, sender, 1, "10.0.0.1", "10.0.0.2"), 12, 0x81, 0, 0, 5), "", "", false},
 	{"solicitation", nd(solicitation, 0, 255, "fd00::1", "fd00::2"), "fd00::1", "fd00::2", false},

@@ -8,7 +8,7 @@ import (
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/internal/packet/ether"
-	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/overlay"
 )
 
 // A container that cannot resolve an address repeats its ARP request or neighbour solicitation only once
@@ -77,7 +77,7 @@ func (r *Recent) recent(now time.Time) (frames [][]byte) {
 // Replay passes the recent requests to flood whenever more peers have become reachable, until ctx is done.
 // watch registers a function to call when the routes have changed. Counting the peers of a large mesh is
 // expensive, so it is done only while there are recent requests.
-func (r *Recent) Replay(ctx context.Context, watch func(func()) (stop func()), routes func() Routes, flood func(frame []byte)) {
+func (r *Recent) Replay(ctx context.Context, watch func(func()) (stop func()), routes func() overlay.Routes, flood func(frame []byte)) {
 	changed := make(chan struct{}, 1)
 	defer watch(func() { chans.Wake(changed) })()
 	for current := routes(); ; {
@@ -98,6 +98,3 @@ func (r *Recent) Replay(ctx context.Context, watch func(func()) (stop func()), r
 		}
 	}
 }
-
-// Routes is an immutable snapshot of the reachable peers.
-type Routes interface{ Peers() []peer.Name }

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -34,7 +35,7 @@ const (
 
 // A Binding is the place of an IP address.
 type Binding struct {
-	MAC  MAC
+	MAC  overlay.MAC
 	Peer peer.Name
 }
 
@@ -49,7 +50,7 @@ type entry struct {
 }
 
 type request struct {
-	source MAC
+	source overlay.MAC
 	target netip.Addr
 }
 
@@ -225,7 +226,7 @@ func (t *Table) ForgetPeer(name peer.Name) {
 }
 
 // ForgetIf removes the bindings for which drop returns true.
-func (t *Table) ForgetIf(drop func(mac [6]byte, at peer.Name) bool) {
+func (t *Table) ForgetIf(drop func(mac overlay.MAC, at peer.Name) bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 

@@ -7,12 +7,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
 func numbered(i int) Message {
 	n := [4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)}
-	return Message{Source: MAC{2, 0, n[0], n[1], n[2], n[3]}, Claim: netip.AddrFrom4(n)}
+	return Message{Source: overlay.MAC{2, 0, n[0], n[1], n[2], n[3]}, Claim: netip.AddrFrom4(n)}
 }
 
 func TestTableIsBounded(t *testing.T) {
@@ -61,6 +62,6 @@ func TestReports(t *testing.T) {
 	require.Equal(t, Result{New: true, Report: true}, table.Handle(now, m, 1, false))
 	require.Equal(t, Result{}, table.Handle(now, m, 1, false))
 	require.Equal(t, Result{Report: true}, table.Handle(now.Add(reportInterval), m, 1, false))
-	other := Message{Source: MAC{2, 9}, Claim: m.Claim}
+	other := Message{Source: overlay.MAC{2, 9}, Claim: m.Claim}
 	require.Equal(t, Result{New: true, Report: true, Previous: Binding{m.Source, 1}}, table.Handle(now.Add(reportInterval), other, 2, false))
 }

@@ -9,9 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/overweave/overweave/internal/link/optional"
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
-	"github.com/overweave/overweave/mesh/vswitch/internal/bundle"
 	"github.com/overweave/overweave/mesh/vswitch/internal/handshake"
 	"github.com/overweave/overweave/mesh/vswitch/internal/table"
 )
@@ -29,9 +28,10 @@ const (
 )
 
 // A link is a session's link together with the stream that controls it.
-type link[F any] struct {
+type link struct {
 	*table.Link
-	session    *session[F]
+	companion  overlay.TunnelCompanion // nil if the link cannot vouch for a tunnel
+	session    *session
 	stream     *handshake.Stream
 	overlay    string
 	encrypted  bool
@@ -47,25 +47,25 @@ type link[F any] struct {
 	localKernel, remoteKernel atomic.Bool
 
 	established atomic.Bool
-	lastEvent   atomic.Pointer[bundle.Event]
+	lastEvent   atomic.Pointer[overlay.Event]
 
 	// These fields belong to serve.
-	entry         table.Session // the link's entry in the peer's path table
-	doubted       *bundle.Event // the link is not used until it reports again after this event
-	failure       failure       // what the mesh last said about the peer
-	relay         peer.Name     // the last relay that worked
-	streamErr     error         // the error of the closed stream, if the link has outlived it
-	outdated      bool          // the peer may have restarted, and would then not know the link's key
-	announced     bool          // the kernel flag that the peer has last been sent
+	entry         table.Session  // the link's entry in the peer's path table
+	doubted       *overlay.Event // the link is not used until it reports again after this event
+	failure       failure        // what the mesh last said about the peer
+	relay         peer.Name      // the last relay that worked
+	streamErr     error          // the error of the closed stream, if the link has outlived it
+	outdated      bool           // the peer may have restarted, and would then not know the link's key
+	announced     bool           // the kernel flag that the peer has last been sent
 	idle, silence time.Duration
 	indirect      time.Duration // for how long the link has had no direct path
 	adjacent      time.Duration // for how long frames have taken the link of a connection instead
-	succession    succession[F] // replaces the link if it has outlived its stream
+	succession    succession    // replaces the link if it has outlived its stream
 }
 
 // handshake agrees on an overlay and a key, and prepares the link. It closes conn if it fails.
-func (s *session[F]) handshake(ctx context.Context, conn net.Conn, outbound bool) (_ *link[F], err error) {
-	l := &link[F]{session: s, stream: handshake.NewStream(conn), encrypted: s.cfg.Encrypted(), failedLink: s.hasFailedLink()}
+func (s *session) handshake(ctx context.Context, conn net.Conn, outbound bool) (_ *link, err error) {
+	l := &link{session: s, stream: handshake.NewStream(conn), encrypted: s.cfg.Encrypted(), failedLink: s.hasFailedLink()}
 	defer func() {
 		if err != nil {
 			_ = conn.Close()
@@ -100,7 +100,7 @@ func (s *session[F]) handshake(ctx context.Context, conn net.Conn, outbound bool
 	l.sealsOnly = !direct && !outbound
 	l.remoteKernel.Store(r.Remote.Kernel)
 	l.announceKernel(tables) // precedes the link's hello, after which the peer may send envelopes
-	l.lastEvent.Store(&bundle.Event{})
+	l.lastEvent.Store(&overlay.Event{})
 	p := Params{
 		Result: r, Peer: s.remote, Outbound: outbound, AllowDirect: direct, OnDemand: l.onDemand, IdleInterval: l.idleInterval,
 		SendControl: l.stream.SendControl, Report: l.report, Received: s.touch, CanRelay: l.canRelay,
@@ -108,17 +108,18 @@ func (s *session[F]) handshake(ctx context.Context, conn net.Conn, outbound bool
 	if l.Link, err = s.cfg.Prepare(p); err != nil {
 		return nil, err
 	}
+	l.companion, _ = l.Link.Link.(overlay.TunnelCompanion)
 	if direct && own.Tunnel.IsValid() && r.Remote.Tunnel.IsValid() {
 		l.prepareTunnel(p)
 	}
-	if c, ok := conn.(optional.KeepaliveConn); ok && l.onDemand {
-		c.DisableKeepalive()
+	if l.onDemand && s.cfg.DisableKeepalive != nil {
+		s.cfg.DisableKeepalive(conn)
 	}
 	return l, nil
 }
 
 // Close closes the link and the tunnel.
-func (l *link[F]) Close() {
+func (l *link) Close() {
 	l.Link.Close()
 	if l.tunnel.Link != nil {
 		l.tunnel.Close()
@@ -126,15 +127,15 @@ func (l *link[F]) Close() {
 }
 
 // discard closes a link that has never been served, and its stream.
-func (l *link[F]) discard() {
+func (l *link) discard() {
 	l.stream.Close()
 	l.Close()
 }
 
-func (l *link[F]) canRelay() bool { return !l.localKernel.Load() && !l.remoteKernel.Load() }
+func (l *link) canRelay() bool { return !l.localKernel.Load() && !l.remoteKernel.Load() }
 
 // announceKernel tells the peer whether this host reaches the relay through a kernel tunnel.
-func (l *link[F]) announceKernel(tables *table.Snapshot) {
+func (l *link) announceKernel(tables *table.Snapshot) {
 	kernel := tables.RoutedLink(l.session.remote).InKernel()
 	l.localKernel.Store(kernel)
 	if kernel != l.announced {
@@ -143,15 +144,15 @@ func (l *link[F]) announceKernel(tables *table.Snapshot) {
 	}
 }
 
-func (l *link[F]) report(e bundle.Event) {
-	l.established.CompareAndSwap(false, e.Kind == bundle.Established)
+func (l *link) report(e overlay.Event) {
+	l.established.CompareAndSwap(false, e.Kind == overlay.Established)
 	l.lastEvent.Store(&e)
 	l.session.signal()
 }
 
 // serve runs the link until it fails or is no longer needed, and returns the cause. If the link has found a
 // successor, the caller must serve that next.
-func (l *link[F]) serve() (successor *link[F], err error) {
+func (l *link) serve() (successor *link, err error) {
 	s := l.session
 	s.link.Store(l)
 	defer func() { l.retire(err) }()
@@ -212,7 +213,7 @@ func hasRelay(t *table.Table) bool {
 // relayIsLost reports whether this peer has lost the first relay of the session, or a later relay has announced
 // its stop. A direct path then outlives the stream. Otherwise the stream may have been closed because a relay
 // no longer admits the peer.
-func (l *link[F]) relayIsLost() bool {
+func (l *link) relayIsLost() bool {
 	tables := l.session.cfg.Tables.Load()
 	if tables.BehindRestart(l.session.remote) {
 		return true
@@ -223,7 +224,7 @@ func (l *link[F]) relayIsLost() bool {
 }
 
 // tick counts how long the link has been idle, and how long its relayed path has been silent.
-func (l *link[F]) tick() {
+func (l *link) tick() {
 	s := l.session
 	l.idle += tickInterval
 	if s.used.Swap(false) {
@@ -240,13 +241,13 @@ func (l *link[F]) tick() {
 	if l.onDemand && l.idle == 0 {
 		s.cfg.Tables.Load().WakeRelays(s.remote)
 	}
-	if l.lastEvent.Load().Kind == bundle.OnHold && s.cfg.Tables.Load().Table(s.remote).Reachable() {
+	if l.lastEvent.Load().Kind == overlay.OnHold && s.cfg.Tables.Load().Table(s.remote).Reachable() {
 		l.silence += tickInterval
 	}
 }
 
 // feed enters the link into the peer's table, or removes it while it can carry no frames.
-func (l *link[F]) feed(tables *table.Snapshot) {
+func (l *link) feed(tables *table.Snapshot) {
 	s := l.session
 	if tables.Table(s.remote).Waiting && !l.outdated {
 		l.outdated = true
@@ -257,19 +258,19 @@ func (l *link[F]) feed(tables *table.Snapshot) {
 		return
 	}
 	l.announceKernel(tables)
-	if b, ok := l.Methods.(optional.TunnelCompanion); ok {
+	if l.companion != nil {
 		// A datapath that floods by itself also sends frames to a relay without the switch.
-		b.SetBypassed(tables.RoutedLink(s.remote).KernelFloods())
+		l.companion.SetBypassed(tables.RoutedLink(s.remote).KernelFloods())
 	}
 	if t := tables.Table(s.remote); hasRelay(t) {
 		l.relay = t.Routed.Via
 	}
-	if l.lastEvent.Load().Kind != bundle.OnHold {
+	if l.lastEvent.Load().Kind != overlay.OnHold {
 		l.silence = 0
 	}
 	l.entry = table.Session{OnDemand: l.onDemand, Tunnel: l.tunnelPath(), Refutes: l.verifyFailure(tables)}
 	usable := l.established.Load() && l.lastEvent.Load() != l.doubted
-	remote, _ := l.Measure()
+	remote := l.Status().Remote
 	if sealed := l.encrypted && l.canRelay() && l.silence < maxSilence; usable && (sealed || remote.IsValid()) {
 		l.entry.Overlay, l.entry.Link, l.entry.Direct = l.overlay, l.Link, remote.IsValid()
 	}
@@ -280,11 +281,11 @@ func (l *link[F]) feed(tables *table.Snapshot) {
 }
 
 // check returns an error if the link has to be closed.
-func (l *link[F]) check(tables *table.Snapshot) error {
+func (l *link) check(tables *table.Snapshot) error {
 	s := l.session
 	t, last := tables.Table(s.remote), l.lastEvent.Load()
 	switch {
-	case last.Kind == bundle.Failed:
+	case last.Kind == overlay.Failed:
 		return cmp.Or(last.Err, errors.New("failed"))
 	case t.Adjacent && !l.servesDetour() && !l.handsOver():
 		return errIdle
@@ -311,17 +312,17 @@ func (l *link[F]) check(tables *table.Snapshot) error {
 
 // servesDetour reports whether the peer may need the session although this end uses the link of their
 // connection. Each end measures its paths by itself, and the peer ends the session when it no longer needs it.
-func (l *link[F]) servesDetour() bool { return l.sealsOnly && l.streamErr == nil }
+func (l *link) servesDetour() bool { return l.sealsOnly && l.streamErr == nil }
 
 // handsOver reports whether the peer may still be sending frames over the direct path, although this end uses
 // the link of a new connection.
-func (l *link[F]) handsOver() bool {
+func (l *link) handsOver() bool {
 	inUse := l.onDemand && l.entry.Direct && l.idle < table.AwakeTime
 	return inUse && l.streamErr == nil && l.adjacent < handover
 }
 
 // retire stops sending over the link, and closes it once the frames in flight have arrived.
-func (l *link[F]) retire(cause error) {
+func (l *link) retire(cause error) {
 	s := l.session
 	if l.entry.Link != nil && cause == errReplaced {
 		s.startHolding()

@@ -17,8 +17,8 @@ import (
 	"github.com/overweave/overweave/internal/base/ratelimit"
 	"github.com/overweave/overweave/internal/link/paths"
 	"github.com/overweave/overweave/internal/packet/ether"
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
-	"github.com/overweave/overweave/mesh/vswitch/internal/bundle"
 	"github.com/overweave/overweave/mesh/vswitch/internal/handshake"
 	"github.com/overweave/overweave/mesh/vswitch/internal/table"
 )
@@ -27,18 +27,16 @@ import (
 // it may run any version.
 const EnvelopeHeader = ether.EnvelopeHeader
 
-// Mesh mirrors vswitch.SessionConfig.
-type Mesh struct {
-	Dial        func(ctx context.Context, to peer.Name) (net.Conn, error)
-	Accept      func() (c net.Conn, from peer.Name, err error)
-	Responsive  func(peer.Name) bool
-	Encrypted   func() bool
-	AllowDirect bool
-}
+// Config connects a Manager to its switch.
+type Config struct {
+	// These fields are documented at vswitch.SessionConfig.
+	Dial             func(ctx context.Context, to peer.Name) (net.Conn, error)
+	Accept           func() (c net.Conn, from peer.Name, err error)
+	DisableKeepalive func(net.Conn)
+	Responsive       func(peer.Name) bool
+	Encrypted        func() bool
+	AllowDirect      bool
 
-// Config connects a Manager to its switch. F is the type of a frame.
-type Config[F any] struct {
-	Mesh
 	Overlays []string // that support sessions, in order of preference
 	Tables   *table.Set
 	Log      *slog.Logger
@@ -46,10 +44,10 @@ type Config[F any] struct {
 	// TunnelPort is the port of the mesh if the switch has the TunnelOverlay, and otherwise 0.
 	TunnelPort uint16
 
-	// Prepare creates a link. Unless it is a tunnel, it also has a method Unwrap([]F).
+	// Prepare creates a link. Unless it is a tunnel, it is an overlay.SessionLink.
 	Prepare func(Params) (*table.Link, error)
 	// Send sends frames that have waited for a handshake.
-	Send func([]F)
+	Send func([]overlay.Frame)
 	// Evicted reports whether the operator has removed a peer.
 	Evicted func(peer.Name) bool
 	// Ended is called when the session with a peer has ended.
@@ -65,16 +63,16 @@ type Params struct {
 	Local                 netip.AddrPort // of a tunnel; its other end is Remote.Tunnel
 	IdleInterval          func(busy bool) time.Duration
 	SendControl           func(tag byte, payload []byte) error
-	Report                func(bundle.Event)
+	Report                func(overlay.Event)
 	Received              func()      // must be called when frames arrive
 	CanRelay              func() bool // reports whether envelopes may be sent
 }
 
 // A Manager holds the sessions of a switch. It is safe for concurrent use.
-type Manager[F any] struct {
-	cfg      Config[F]
+type Manager struct {
+	cfg      Config
 	ctx      context.Context
-	sessions cowmap.Map[peer.Name, *session[F]]
+	sessions cowmap.Map[peer.Name, *session]
 	// retired holds the previous link of each session for a moment, for the frames that are in flight.
 	retired cowmap.Map[peer.Name, *table.Link]
 
@@ -84,14 +82,14 @@ type Manager[F any] struct {
 }
 
 // New returns a Manager whose sessions end when ctx is done.
-func New[F any](ctx context.Context, c Config[F]) *Manager[F] {
+func New(ctx context.Context, c Config) *Manager {
 	// A host that addresses all peers at once must not stall the mesh with handshakes. Its frames are
 	// relayed until their turn comes.
-	return &Manager[F]{cfg: c, ctx: ctx, dials: ratelimit.Limiter{Interval: 20 * time.Millisecond, Burst: 128}}
+	return &Manager{cfg: c, ctx: ctx, dials: ratelimit.Limiter{Interval: 20 * time.Millisecond, Burst: 128}}
 }
 
 // Run accepts the sessions of other peers. It returns when the context is done and all sessions are closed.
-func (m *Manager[F]) Run() {
+func (m *Manager) Run() {
 	for {
 		conn, from, err := m.cfg.Accept()
 		if err != nil {
@@ -105,7 +103,7 @@ func (m *Manager[F]) Run() {
 	m.mu.Unlock()
 }
 
-func (m *Manager[F]) accept(conn net.Conn, from peer.Name) {
+func (m *Manager) accept(conn net.Conn, from peer.Name) {
 	if from == m.cfg.Tables.Load().Self || m.open(from, conn) == nil {
 		_ = conn.Close()
 	}
@@ -113,7 +111,7 @@ func (m *Manager[F]) accept(conn net.Conn, from peer.Name) {
 
 // open returns the session with a peer, and creates it if necessary. conn is a stream from the peer, or
 // nil. The result is nil if the switch is stopping, has no overlay for sessions, or opens them too fast.
-func (m *Manager[F]) open(remote peer.Name, conn net.Conn) *session[F] {
+func (m *Manager) open(remote peer.Name, conn net.Conn) *session {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.ctx.Err() != nil || len(m.cfg.Overlays) == 0 || conn == nil && !m.dials.Allow(time.Now()) {
@@ -121,10 +119,10 @@ func (m *Manager[F]) open(remote peer.Name, conn net.Conn) *session[F] {
 	}
 	s := m.sessions.Get(remote)
 	if s == nil {
-		s = &session[F]{Manager: m, remote: remote, incoming: make(chan net.Conn, 1), wake: make(chan struct{}, 1)}
+		s = &session{Manager: m, remote: remote, incoming: make(chan net.Conn, 1), wake: make(chan struct{}, 1)}
 		s.problem.Store(&errHandshakePending)
 		s.startHolding()
-		m.sessions.Update(func(all map[peer.Name]*session[F]) { all[remote] = s })
+		m.sessions.Update(func(all map[peer.Name]*session) { all[remote] = s })
 		defer m.running.Go(s.run)
 	}
 	if conn != nil {
@@ -136,20 +134,20 @@ func (m *Manager[F]) open(remote peer.Name, conn net.Conn) *session[F] {
 }
 
 // remove removes a session, unless its peer has just opened a stream.
-func (m *Manager[F]) remove(s *session[F]) bool {
+func (m *Manager) remove(s *session) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if len(s.incoming) > 0 && m.ctx.Err() == nil {
 		return false
 	}
 	s.dropIncoming()
-	m.sessions.Update(func(all map[peer.Name]*session[F]) { delete(all, s.remote) })
+	m.sessions.Update(func(all map[peer.Name]*session) { delete(all, s.remote) })
 	return true
 }
 
 // Use records that a frame is about to be sent to a peer. If the frame needs a relay, it opens a session.
 // If frames have to wait for the session's key, it returns their queue.
-func (m *Manager[F]) Use(remote peer.Name) *Queue[F] {
+func (m *Manager) Use(remote peer.Name) *Queue {
 	tables := m.cfg.Tables.Load()
 	t := tables.Table(remote)
 	if t.Adjacent || t.Best == nil || t.Best.Kind != paths.Relay && t.Best.Kind != paths.Session {
@@ -172,10 +170,10 @@ func (m *Manager[F]) Use(remote peer.Name) *Queue[F] {
 
 // Retired returns the link of a session that has just ended, or nil. Both ends keep that link open for
 // the frames that are in flight.
-func (m *Manager[F]) Retired(remote peer.Name) *table.Link { return m.retired.Get(remote) }
+func (m *Manager) Retired(remote peer.Name) *table.Link { return m.retired.Get(remote) }
 
 // Unwrap passes envelopes from a peer to its session. It returns false if no link receives them.
-func (m *Manager[F]) Unwrap(from peer.Name, envelopes []F) (received bool) {
+func (m *Manager) Unwrap(from peer.Name, envelopes []overlay.Frame) (received bool) {
 	links := [2]*table.Link{m.retired.Get(from)}
 	if s := m.sessions.Get(from); s != nil {
 		if l := s.link.Load(); l != nil && l.Link != links[0] {
@@ -184,7 +182,7 @@ func (m *Manager[F]) Unwrap(from peer.Name, envelopes []F) (received bool) {
 	}
 	for _, l := range links {
 		if l != nil {
-			l.Methods.(table.SessionLink[F]).Unwrap(envelopes)
+			l.Link.(overlay.SessionLink).Unwrap(envelopes)
 			received = true
 		}
 	}
@@ -192,14 +190,14 @@ func (m *Manager[F]) Unwrap(from peer.Name, envelopes []F) (received bool) {
 }
 
 // TablesChanged makes all sessions look at the path tables again. It does not block.
-func (m *Manager[F]) TablesChanged() {
+func (m *Manager) TablesChanged() {
 	for _, s := range m.sessions.All() {
 		s.signal()
 	}
 }
 
 // Renew makes all sessions repeat their handshake. It does not block.
-func (m *Manager[F]) Renew() {
+func (m *Manager) Renew() {
 	for _, s := range m.sessions.All() {
 		s.renew.Store(true)
 		s.signal()
@@ -217,7 +215,7 @@ type Status struct {
 }
 
 // Status returns the state of the sessions with peers that are not adjacent, in no particular order.
-func (m *Manager[F]) Status() (list []Status) {
+func (m *Manager) Status() (list []Status) {
 	tables := m.cfg.Tables.Load()
 	for name, s := range m.sessions.All() {
 		t := tables.Table(name)

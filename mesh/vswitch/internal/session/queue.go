@@ -4,6 +4,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/overweave/overweave/mesh/overlay"
 )
 
 // The first frames to a peer wait for the session's key, so that relays cannot read them. The handshake
@@ -15,18 +17,18 @@ const (
 )
 
 // A Queue holds the frames that wait for a handshake. It is safe for concurrent use.
-type Queue[F any] struct {
+type Queue struct {
 	holding atomic.Bool // changed with mu held
 
 	mu     sync.Mutex
-	frames []F
+	frames []overlay.Frame
 	bytes  int
 	timer  *time.Timer
-	send   func([]F)
+	send   func([]overlay.Frame)
 }
 
 // hold makes frames wait until release is called, or for maxHold. They are then passed to send.
-func (q *Queue[F]) hold(send func([]F)) {
+func (q *Queue) hold(send func([]overlay.Frame)) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if !q.holding.Swap(true) {
@@ -34,23 +36,23 @@ func (q *Queue[F]) hold(send func([]F)) {
 	}
 }
 
-// Add takes ownership of a frame with the given size. taken is false if frames no longer have to wait, and
+// Add takes ownership of a frame. taken is false if frames no longer have to wait, and
 // dropped is true if the queue is full.
-func (q *Queue[F]) Add(frame F, size int) (taken, dropped bool) {
+func (q *Queue) Add(frame overlay.Frame) (taken, dropped bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if !q.holding.Load() {
 		return false, false
 	}
-	if q.bytes+size > maxHeldBytes {
+	if q.bytes+len(frame.Data) > maxHeldBytes {
 		return true, true
 	}
-	q.frames, q.bytes = append(q.frames, frame), q.bytes+size
+	q.frames, q.bytes = append(q.frames, frame), q.bytes+len(frame.Data)
 	return true, false
 }
 
 // release sends the frames that have waited, ahead of any later frame.
-func (q *Queue[F]) release() {
+func (q *Queue) release() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.holding.Load() {

@@ -36,20 +36,20 @@ func (e unsupportedError) Error() string { return string(e) }
 func (unsupportedError) Unwrap() error   { return errors.ErrUnsupported }
 
 // A session is the state for one peer. It outlives the individual streams and links.
-type session[F any] struct {
-	*Manager[F]
+type session struct {
+	*Manager
 	remote   peer.Name
 	incoming chan net.Conn // a stream that the peer has opened
 	wake     chan struct{} // the tables or the link have changed
-	queue    Queue[F]
+	queue    Queue
 
 	used    atomic.Bool
 	renew   atomic.Bool           // the key has to be replaced
 	problem atomic.Pointer[error] // why the last link or handshake ended
-	link    atomic.Pointer[link[F]]
+	link    atomic.Pointer[link]
 }
 
-func (s *session[F]) dropIncoming() {
+func (s *session) dropIncoming() {
 	select {
 	case conn := <-s.incoming:
 		_ = conn.Close()
@@ -57,10 +57,10 @@ func (s *session[F]) dropIncoming() {
 	}
 }
 
-func (s *session[F]) signal() { chans.Wake(s.wake) }
+func (s *session) signal() { chans.Wake(s.wake) }
 
 // touch records that the session is in use. It avoids writing to a cache line that CPUs share.
-func (s *session[F]) touch() {
+func (s *session) touch() {
 	if !s.used.Load() {
 		s.used.Store(true)
 		s.signal()
@@ -68,7 +68,7 @@ func (s *session[F]) touch() {
 }
 
 // startHolding makes frames wait for the next link, so that relays cannot read them.
-func (s *session[F]) startHolding() {
+func (s *session) startHolding() {
 	if !s.cfg.Encrypted() || !s.cfg.Responsive(s.remote) {
 		return
 	}
@@ -88,13 +88,13 @@ func (s *session[F]) startHolding() {
 
 // hasLostConnection reports whether the connection to the peer has just failed. A restart, a sparse mesh and
 // a leaf close connections on purpose.
-func (s *session[F]) hasLostConnection() bool {
+func (s *session) hasLostConnection() bool {
 	tables := s.cfg.Tables.Load()
 	return tables.JustDisconnected(s.remote) && !tables.Expects(s.remote) && !tables.OnDemand(s.remote)
 }
 
 // releaseIfAdjacent sends the waiting frames if a connection has made the session unnecessary.
-func (s *session[F]) releaseIfAdjacent() {
+func (s *session) releaseIfAdjacent() {
 	if s.cfg.Tables.Load().Table(s.remote).Adjacent {
 		s.queue.release()
 	}
@@ -103,7 +103,7 @@ func (s *session[F]) releaseIfAdjacent() {
 // hasFailedLink reports whether the peer is a neighbour whose link has worked before. That link keeps
 // probing for a direct path. The session leaves the search to it, and so respects its hold-down. A
 // sparse mesh also withdraws connections that work, shortly before it closes them.
-func (s *session[F]) hasFailedLink() bool {
+func (s *session) hasFailedLink() bool {
 	tables := s.cfg.Tables.Load()
 	c := tables.Connection(s.remote)
 	if c == nil || !c.Established {
@@ -113,7 +113,7 @@ func (s *session[F]) hasFailedLink() bool {
 }
 
 // run sets up one link after another, until the session is idle or the switch stops.
-func (s *session[F]) run() {
+func (s *session) run() {
 	defer s.queue.release()
 	retry := backoff.Delay{Min: minRetry, Max: maxRetry}
 	for {
@@ -146,7 +146,7 @@ func (s *session[F]) run() {
 // pause waits before the next handshake, and reports whether the session is still needed. Frames keep
 // waiting for up to maxHold, because the peer may have refused this stream in favour of its own. If the
 // peer has left, the session ends, so that frames wait again when the peer returns.
-func (s *session[F]) pause(d time.Duration) bool {
+func (s *session) pause(d time.Duration) bool {
 	if d > time.Second || !s.cfg.Tables.Load().Sparse() { // an idle tunnel is restored without any further frame
 		s.used.Store(false)
 	}
@@ -175,7 +175,7 @@ func (s *session[F]) pause(d time.Duration) bool {
 
 // connect performs the handshake on a stream from the peer, or else on a new stream. If both peers dial at
 // once, the stream of the peer with the lower name survives. wake is nil if a link is watching the tables.
-func (s *session[F]) connect(ctx context.Context, wake <-chan struct{}) (*link[F], error) {
+func (s *session) connect(ctx context.Context, wake <-chan struct{}) (*link, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -193,7 +193,7 @@ func (s *session[F]) connect(ctx context.Context, wake <-chan struct{}) (*link[F
 	}
 	dialling, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
-	var l *link[F]
+	var l *link
 	done := make(chan error)
 	go func() {
 		conn, err := s.cfg.Dial(dialling, s.remote)

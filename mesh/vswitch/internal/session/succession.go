@@ -13,18 +13,18 @@ const settleTime = 2 * time.Second
 
 // A succession replaces a link that has outlived its stream, once a relay is back. The link carries the frames
 // until a handshake has succeeded, because the other end may learn of the relay later, and the relay may vanish again.
-type succession[F any] struct {
+type succession struct {
 	routed time.Time // when the relay returned; zero without a relay
 	next   time.Time // when this end may dial
 
 	// These fields are set while a handshake runs.
-	result chan *link[F] // receives nil if the handshake fails
+	result chan *link // receives nil if the handshake fails
 	cancel context.CancelFunc
 }
 
 // advance starts a handshake if one is due. Without a relay, it cancels the handshake, and even a stream from
 // the peer has to wait, because frames would have no path until the new link is ready.
-func (n *succession[F]) advance(s *session[F], tables *table.Snapshot) {
+func (n *succession) advance(s *session, tables *table.Snapshot) {
 	if !hasRelay(tables.Table(s.remote)) {
 		n.routed = time.Time{}
 		if n.cancel != nil {
@@ -45,7 +45,7 @@ func (n *succession[F]) advance(s *session[F], tables *table.Snapshot) {
 	}
 
 	ctx, cancel := context.WithCancel(s.ctx)
-	result := make(chan *link[F], 1)
+	result := make(chan *link, 1)
 	n.result, n.cancel = result, cancel
 
 	go func() {
@@ -58,14 +58,14 @@ func (n *succession[F]) advance(s *session[F], tables *table.Snapshot) {
 }
 
 // finish must follow the receipt of a result.
-func (n *succession[F]) finish() {
+func (n *succession) finish() {
 	n.cancel()
 	n.result, n.cancel = nil, nil
 	n.next = time.Now().Add(settleTime)
 }
 
 // abandon ends a handshake that is still running.
-func (n *succession[F]) abandon() {
+func (n *succession) abandon() {
 	if n.result == nil {
 		return
 	}
@@ -77,6 +77,6 @@ func (n *succession[F]) abandon() {
 }
 
 // isOverdue reports whether the old link has to end without a successor. The peer or a relay may be refusing this host.
-func (n *succession[F]) isOverdue() bool {
+func (n *succession) isOverdue() bool {
 	return !n.routed.IsZero() && time.Since(n.routed) >= settleTime+handshakeTimeout
 }

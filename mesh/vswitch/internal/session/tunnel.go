@@ -5,9 +5,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/internal/link/paths"
-	"github.com/overweave/overweave/mesh/vswitch/internal/bundle"
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/vswitch/internal/table"
 )
 
@@ -36,7 +35,7 @@ type tunnel struct {
 
 // tunnelAddr returns this host's address for a tunnel, or the zero value. It is the address of the
 // connection to the first relay, so that tunnels stay on the network that the mesh uses.
-func (s *session[F]) tunnelAddr(tables *table.Snapshot) (addr netip.AddrPort) {
+func (s *session) tunnelAddr(tables *table.Snapshot) (addr netip.AddrPort) {
 	if p := tables.Table(s.remote).Routed; p != nil && tables.Connection(p.Via) != nil && tables.Sparse() && s.cfg.TunnelPort != 0 {
 		addr = netip.AddrPortFrom(tables.Connection(p.Via).Local, s.cfg.TunnelPort)
 	}
@@ -45,7 +44,7 @@ func (s *session[F]) tunnelAddr(tables *table.Snapshot) (addr netip.AddrPort) {
 
 // tunnelIsOutdated reports whether a new handshake may yield a working tunnel: this host has moved, or
 // had only just joined the mesh.
-func (l *link[F]) tunnelIsOutdated(tables *table.Snapshot) bool {
+func (l *link) tunnelIsOutdated(tables *table.Snapshot) bool {
 	if l.streamErr != nil {
 		return false // the succession replaces the link, without an outage
 	}
@@ -55,14 +54,14 @@ func (l *link[F]) tunnelIsOutdated(tables *table.Snapshot) bool {
 }
 
 // prepareTunnel creates the tunnel between the addresses in the hellos. p describes the session's link.
-func (l *link[F]) prepareTunnel(p Params) {
+func (l *link) prepareTunnel(p Params) {
 	t, s := &l.tunnel, l.session
 	p.Overlay, p.Local, p.SendControl = TunnelOverlay, t.local, l.stream.SendTunnel
-	p.Report = func(e bundle.Event) {
-		if e.Kind == bundle.Established {
+	p.Report = func(e overlay.Event) {
+		if e.Kind == overlay.Established {
 			t.established.Store(true)
 		} else {
-			t.onHold.Store(e.Kind != bundle.Healthy)
+			t.onHold.Store(e.Kind != overlay.Healthy)
 		}
 		s.signal()
 	}
@@ -83,13 +82,11 @@ func (t *tunnel) control(tag byte, payload []byte) {
 // A peer behind NAT announces a private address, which may belong to another host on this side of the
 // NAT. Keys for that address would break the tunnel to the other host. The tunnel therefore starts only
 // after the peer has answered a probe of the session's link there.
-func (l *link[F]) tunnelPath() table.Path {
+func (l *link) tunnelPath() table.Path {
 	t := &l.tunnel
-	if t.Link != nil && !t.confirmed {
-		if r, ok := l.Methods.(optional.TunnelCompanion); ok && r.Reaches(t.remote) {
-			t.confirmed = true
-			t.Confirm()
-		}
+	if t.Link != nil && !t.confirmed && l.companion != nil && l.companion.Reaches(t.remote) {
+		t.confirmed = true
+		t.Confirm()
 	}
 	switch {
 	case !t.established.Load():
@@ -99,22 +96,13 @@ func (l *link[F]) tunnelPath() table.Path {
 	case l.entry.Tunnel.State == paths.Up:
 		// The other link usually shares the path that has just failed, so it has to answer a new probe.
 		l.doubted = l.lastEvent.Load()
-		probe(l.Link)
+		l.Probe()
 	}
 	return table.Path{Overlay: TunnelOverlay, State: paths.Down, Handle: t.Link}
 }
 
-func probe(l *table.Link) {
-	if l == nil {
-		return
-	}
-	if p, ok := l.Methods.(table.ProbedLink); ok {
-		p.Probe()
-	}
-}
-
 // idleInterval implements overlay.Params.IdleInterval for both links.
-func (l *link[F]) idleInterval(busy bool) time.Duration {
+func (l *link) idleInterval(busy bool) time.Duration {
 	if busy {
 		l.session.touch()
 
@@ -130,7 +118,7 @@ func (l *link[F]) idleInterval(busy bool) time.Duration {
 
 // pace slows the probes of an idle session down, and resumes them with its first frame. It reports
 // whether the session is dormant: it then needs no timer, and lasts until the peer leaves.
-func (l *link[F]) pace() (dormant bool) {
+func (l *link) pace() (dormant bool) {
 	var interval time.Duration
 	switch {
 	case l.metered && (l.entry.Direct || l.indirect%leafSearchPeriod >= leafSearch):
@@ -143,8 +131,8 @@ func (l *link[F]) pace() (dormant bool) {
 		interval = table.IdleHeartbeat
 	}
 	if time.Duration(l.interval.Swap(int64(interval))) > interval {
-		probe(l.tunnel.Link)
-		probe(l.Link)
+		l.tunnel.Probe()
+		l.Probe()
 	}
 	return interval == dormantHeartbeat
 }

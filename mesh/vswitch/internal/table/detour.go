@@ -3,10 +3,7 @@ package table
 import (
 	"maps"
 	"slices"
-	"time"
 
-	"github.com/overweave/overweave/internal/link/liveness"
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/internal/link/paths"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -114,25 +111,3 @@ func (s *Snapshot) NoteUse(dst peer.Name, t *Table) {
 
 // Rearm lets [Snapshot.NoteUse] report the next frame.
 func (t *Table) Rearm() { t.used.Store(false) }
-
-// Quality returns what the probes of the link have measured, or the zero value. l may be nil.
-func (l *Link) Quality() liveness.Quality {
-	if m, ok := l.measured(); ok {
-		return m.Quality()
-	}
-	return liveness.Quality{}
-}
-
-// Survey makes the link probe quickly until the given time, if it can. l may be nil.
-func (l *Link) Survey(until time.Time) {
-	if m, ok := l.measured(); ok {
-		m.Survey(until)
-	}
-}
-
-func (l *Link) measured() (m optional.MeasuredLink, ok bool) {
-	if l != nil {
-		m, ok = l.Methods.(optional.MeasuredLink)
-	}
-	return m, ok
-}

@@ -1,18 +1,22 @@
 package table
 
-import "slices"
+import (
+	"slices"
 
-// An Outbox collects frames of type F by link, so that each link is called once for many frames. The zero
+	"github.com/overweave/overweave/mesh/overlay"
+)
+
+// An Outbox collects frames by link, so that each link is called once for many frames. The zero
 // value is empty. It keeps its memory between uses, and is not safe for concurrent use.
-type Outbox[F any] struct{ queues []queue[F] }
+type Outbox struct{ queues []queue }
 
-type queue[F any] struct {
+type queue struct {
 	link   *Link
-	frames []F
+	frames []overlay.Frame
 }
 
 // Add adds a frame for a link, which may be nil. An Outbox has few links, so a linear search beats a map.
-func (o *Outbox[F]) Add(link *Link, f F) {
+func (o *Outbox) Add(link *Link, f overlay.Frame) {
 	i := 0
 	for i < len(o.queues) && o.queues[i].link != link {
 		i++
@@ -25,11 +29,11 @@ func (o *Outbox[F]) Add(link *Link, f F) {
 }
 
 // Flush calls send once for each link, and empties the Outbox. send must not retain the frames.
-func (o *Outbox[F]) Flush(send func(*Link, []F)) {
+func (o *Outbox) Flush(send func(*Link, []overlay.Frame)) {
 	for i, q := range o.queues {
 		send(q.link, q.frames)
 		clear(q.frames)
-		o.queues[i] = queue[F]{frames: q.frames[:0]}
+		o.queues[i] = queue{frames: q.frames[:0]}
 	}
 	o.queues = o.queues[:0]
 }

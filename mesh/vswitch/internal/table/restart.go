@@ -74,7 +74,7 @@ func (s *Snapshot) Behind(relay peer.Name) (names []peer.Name) {
 
 // stopping reports whether the routes still lead to an instance of a peer that has announced its stop.
 func (s *Snapshot) stopping(name peer.Name) bool {
-	return s.restarts != nil && s.restarts.Stopping(name)
+	return s.mesh != nil && s.mesh.PeerState(name).Stopping
 }
 
 // BehindRestart reports whether frames to a peer are expected to wait for the restart of another peer.
@@ -85,7 +85,7 @@ func (s *Snapshot) BehindRestart(name peer.Name) bool { return s.Expects(name) &
 func (s *Snapshot) holdStopping(list []Path, dst peer.Name) {
 	for i, p := range list {
 		ofConnection := p.Handle != nil && (p.Kind == paths.Direct || p.Kind == paths.TCP)
-		if s.stopping(dst) && !(ofConnection && s.restarts.Returned(dst)) || p.Kind == paths.Relay && s.stopping(p.Via) {
+		if s.stopping(dst) && !(ofConnection && s.mesh.PeerState(dst).Returned) || p.Kind == paths.Relay && s.stopping(p.Via) {
 			list[i].State = paths.Held
 		}
 	}

@@ -15,65 +15,13 @@ import (
 
 	"github.com/overweave/overweave/internal/link/floodfilter"
 	"github.com/overweave/overweave/internal/link/paths"
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
 // A Path is an entry in a table. Its Handle is the link that the switch gives frames to, or nil if the
 // routes lead to a neighbour that has no link.
 type Path = paths.Path[*Link]
-
-// A Link is an overlay.Link, reduced to the methods that do not involve frames.
-type Link struct {
-	Methods
-	// Measure returns the address that the link sends to, and its round-trip time.
-	Measure func() (netip.AddrPort, time.Duration)
-
-	datapath DatapathLink // nil unless the link is an overlay.DatapathLink
-}
-
-// NewLink returns the Link for an overlay.Link.
-func NewLink(m Methods, measure func() (netip.AddrPort, time.Duration)) *Link {
-	d, _ := m.(DatapathLink)
-	return &Link{Methods: m, Measure: measure, datapath: d}
-}
-
-// Methods are the methods that all links have. Optional methods are found by type assertion.
-type Methods interface {
-	Confirm()
-	Control(tag byte, payload []byte)
-	Close()
-}
-
-// These interfaces mirror the interfaces of the same name in package overlay, which imports this
-// package and checks that they agree.
-type (
-	DatapathLink       interface{ Carries(src, dst peer.Name) bool }
-	UnicastLink        interface{ UnicastOnly() bool }
-	ProbedLink         interface{ Probe() }
-	FallbackLink       interface{ SetActive(bool) }
-	SessionLink[F any] interface{ Unwrap(envelopes []F) }
-	MeasuredRoutes     interface {
-		Distance(from, to peer.Name) (int, bool)
-	}
-)
-
-// InKernel reports whether the link belongs to a kernel datapath. l may be nil.
-func (l *Link) InKernel() bool {
-	return l != nil && l.datapath != nil
-}
-
-// KernelFloods reports whether the kernel sends flooded local frames over the link by itself.
-func (l *Link) KernelFloods() bool {
-	if !l.InKernel() {
-		return false
-	}
-	d, ok := l.Methods.(UnicastLink)
-	return !ok || !d.UnicastOnly()
-}
-
-func (l *Link) carries(src, dst peer.Name) bool {
-	return !l.InKernel() || l.datapath.Carries(src, dst)
-}
 
 // A Connection holds the entries that the bundle of one connection contributes. It is immutable.
 type Connection struct {
@@ -155,16 +103,6 @@ type Session struct {
 	Tunnel   Path // the kernel tunnel, once it has worked
 }
 
-// Routes has the methods of overlay.Routes.
-type Routes interface {
-	NextHop(dst peer.Name) (peer.Name, bool)
-	Flood(src peer.Name) []peer.Name
-	FloodHop(src, dst peer.Name) (peer.Name, bool)
-	Peers() []peer.Name
-	ShortID(peer.Name) (peer.ShortID, bool)
-	Named(peer.ShortID) (peer.Name, bool)
-}
-
 // NoRoutes are the routes until the mesh provides some.
 type NoRoutes struct{}
 
@@ -178,7 +116,7 @@ func (NoRoutes) Named(peer.ShortID) (peer.Name, bool)            { return 0, fal
 // inputs is everything that the tables are derived from. The maps are copied when they change.
 type inputs struct {
 	Self        peer.Name
-	Routes      Routes
+	Routes      overlay.Routes
 	connections map[peer.Name]*Connection
 	sessions    map[peer.Name]Session
 	detours     map[peer.Name]Detour
@@ -221,7 +159,7 @@ func (s *Set) update(change func(*inputs) (notify bool)) {
 }
 
 // SetRoutes replaces the routes.
-func (s *Set) SetRoutes(r Routes) {
+func (s *Set) SetRoutes(r overlay.Routes) {
 	s.update(func(in *inputs) bool {
 		in.Routes = r
 		return true

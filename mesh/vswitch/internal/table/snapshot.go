@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 
 	"github.com/overweave/overweave/internal/link/floodfilter"
-	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/internal/link/paths"
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -26,11 +26,10 @@ import (
 //     failures and so disagree about these distances.
 type Snapshot struct {
 	inputs
-	measured MeasuredRoutes         // nil if the routes have no distances, which rules out alternates
-	sparse   optional.SparseRoutes  // nil if the mesh is always full
-	watched  optional.WatchedRoutes // nil if the mesh has no failure detector
-	leaves   optional.LeafRoutes    // nil if the mesh has no leaves
-	restarts optional.RestartRoutes // nil if no peer announces its stop
+	measured  overlay.MeasuredRoutes // nil if the routes have no distances, which rules out alternates
+	mesh      overlay.MeshRoutes     // nil if the routes say nothing about the peers
+	sparse    bool
+	hasLeaves bool
 
 	tables     func() map[peer.Name]*atomic.Pointer[Table] // a slot for each known peer
 	ownFlood   func() []peer.Name
@@ -39,11 +38,13 @@ type Snapshot struct {
 
 func newSnapshot(in inputs) *Snapshot {
 	s := &Snapshot{inputs: in}
-	s.measured, _ = in.Routes.(MeasuredRoutes)
-	s.sparse, _ = in.Routes.(optional.SparseRoutes)
-	s.watched, _ = in.Routes.(optional.WatchedRoutes)
-	s.leaves, _ = in.Routes.(optional.LeafRoutes)
-	s.restarts, _ = in.Routes.(optional.RestartRoutes)
+	s.measured, _ = in.Routes.(overlay.MeasuredRoutes)
+	if mesh, ok := in.Routes.(overlay.MeshRoutes); ok {
+		s.mesh = mesh
+		s.sparse = mesh.Sparse()
+		s.hasLeaves = mesh.HasLeaves()
+	}
+
 	s.tables, s.ownFlood = sync.OnceValue(s.makeSlots), sync.OnceValue(s.floodWithLastResorts)
 	s.neighbours = sync.OnceValue(func() []peer.Name { return slices.Sorted(maps.Keys(s.connections)) })
 	return s

@@ -18,10 +18,10 @@ const (
 )
 
 // Sparse reports whether the mesh is too large for a connection between every pair of peers.
-func (s *Snapshot) Sparse() bool { return s.sparse != nil && s.sparse.Sparse() }
+func (s *Snapshot) Sparse() bool { return s.sparse }
 
 // Leaf reports whether a peer, which may be this peer, has a slow or metered link.
-func (s *Snapshot) Leaf(name peer.Name) bool { return s.leaves != nil && s.leaves.Leaf(name) }
+func (s *Snapshot) Leaf(name peer.Name) bool { return s.hasLeaves && s.mesh.PeerState(name).Leaf }
 
 // Metered reports whether this peer or the other peer is a leaf.
 func (s *Snapshot) Metered(name peer.Name) bool { return s.Leaf(s.Self) || s.Leaf(name) }
@@ -32,18 +32,18 @@ func (s *Snapshot) SendsMulticastDirectly() bool { return s.Sparse() && !s.Leaf(
 
 // OnDemand reports whether the paths to a peer are opened by traffic, and are hardly probed without it.
 func (s *Snapshot) OnDemand(name peer.Name) bool {
-	return (s.Sparse() && s.sparse.OnDemand(name)) || s.Metered(name)
+	return (s.sparse && s.mesh.PeerState(name).OnDemand) || s.Metered(name)
 }
 
 // Failed reports whether the mesh has lost a peer whose idle paths would not notice that. Either the peer is
 // [Snapshot.Dead], or all routes to it lead through peers that are.
 func (s *Snapshot) Failed(name peer.Name) bool {
-	return s.sparse != nil && s.OnDemand(name) && !s.sparse.Alive(name)
+	return s.OnDemand(name) && !s.mesh.PeerState(name).Alive
 }
 
 // Dead reports whether a peer has failed itself, according to its watchers.
 func (s *Snapshot) Dead(name peer.Name) bool {
-	return s.watched != nil && s.Failed(name) && s.watched.Dead(name)
+	return s.Failed(name) && s.mesh.PeerState(name).Dead
 }
 
 // markFailed marks the paths to dst as down that the failure detector has disproved. They are not held,

@@ -10,6 +10,7 @@ import (
 
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/internal/link/paths"
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -94,7 +95,7 @@ func connection(udp, tcp paths.State) *Connection {
 }
 
 // snapshot returns the tables of a peer whose links to its neighbours are in the given states.
-func snapshot(self peer.Name, routes Routes, links map[peer.Name]paths.State) *Snapshot {
+func snapshot(self peer.Name, routes overlay.Routes, links map[peer.Name]paths.State) *Snapshot {
 	in := inputs{Self: self, Routes: routes, connections: map[peer.Name]*Connection{}, sessions: map[peer.Name]Session{}}
 	for name, state := range links {
 		in.connections[name] = connection(state, paths.Held)
