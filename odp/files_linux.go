@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/overweave/overweave/internal/base/fdstore"
+	"github.com/overweave/overweave/internal/base/descriptor"
 )
 
 // fileConn is an inherited upcall socket. Package netlink cannot adopt a file.
@@ -18,13 +18,13 @@ func fileSocket(files []*os.File) (Socket, error) {
 	if len(files) != 1 {
 		return nil, fmt.Errorf("got %d files, want 1", len(files))
 	}
-	own, err := fdstore.Dup(files...)
+	own, err := descriptor.Dup(files...)
 	if err != nil {
 		return nil, err
 	}
 	s, err := wrapSocket(fileConn{own[0]})
 	if err != nil {
-		fdstore.Close(own)
+		descriptor.Close(own)
 		return nil, err
 	}
 	return s, nil
@@ -35,5 +35,5 @@ func socketFiles(s Socket) ([]*os.File, error) {
 	if !ok {
 		return nil, errors.ErrUnsupported
 	}
-	return fdstore.Dup(k.conn)
+	return descriptor.Dup(k.conn)
 }

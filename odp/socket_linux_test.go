@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/base/fdstore"
+	"github.com/overweave/overweave/internal/base/descriptor"
 	"github.com/overweave/overweave/odp/internal/nla"
 )
 
@@ -55,7 +55,7 @@ func TestFileSocket(t *testing.T) {
 	c, first := openControl(t, 1<<16)
 	files, err := socketFiles(first)
 	require.NoError(t, err)
-	defer fdstore.Close(files)
+	defer descriptor.Close(files)
 	c.sendControl(t)
 	require.NoError(t, first.Close())
 

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/vishvananda/netlink"
 
-	"github.com/overweave/overweave/internal/base/fdstore"
+	"github.com/overweave/overweave/internal/base/descriptor"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
@@ -81,7 +81,7 @@ func TestFileSocket(t *testing.T) {
 	require.NoError(t, err)
 	files, err := first.Files()
 	require.NoError(t, err)
-	defer fdstore.Close(files)
+	defer descriptor.Close(files)
 	require.NoError(t, first.Close())
 	sender, err := net.Dial("udp4", first.LocalAddr().String())
 	require.NoError(t, err)
@@ -105,9 +105,9 @@ func TestFileSocket(t *testing.T) {
 	}
 	require.Equal(t, "meanwhile", <-received)
 
-	other, err := fdstore.Dup(sender.(*net.UDPConn))
+	other, err := descriptor.Dup(sender.(*net.UDPConn))
 	require.NoError(t, err)
-	defer fdstore.Close(other)
+	defer descriptor.Close(other)
 	_, err = sleeve.FileSocket(append(other, files[0]))
 	require.ErrorContains(t, err, "different addresses")
 	_, err = sleeve.FileSocket(nil)

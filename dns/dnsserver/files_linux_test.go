@@ -7,14 +7,14 @@ import (
 	"github.com/miekg/dns"
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/internal/base/fdstore"
+	"github.com/overweave/overweave/internal/base/descriptor"
 )
 
 func TestFileSockets(t *testing.T) {
 	filesOf := func(s *Sockets) []*os.File {
 		files, err := s.Files()
 		require.NoError(t, err)
-		t.Cleanup(func() { fdstore.Close(files) })
+		t.Cleanup(func() { descriptor.Close(files) })
 		return files
 	}
 	first := listenLoopback(t)
@@ -40,7 +40,7 @@ func TestInheritedWildcardRefusesStrangers(t *testing.T) {
 	for addr, refused := range map[string]bool{":0": true, "[::]:0": true, "0.0.0.0:0": true, "127.0.0.1:0": false} {
 		files, err := listenOn(t, addr).Files()
 		require.NoError(t, err)
-		defer fdstore.Close(files)
+		defer descriptor.Close(files)
 
 		sockets, err := FileSockets(files)
 		require.NoError(t, err)

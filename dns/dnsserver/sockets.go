@@ -14,7 +14,7 @@ import (
 	"golang.org/x/net/ipv4"
 	"golang.org/x/net/ipv6"
 
-	"github.com/overweave/overweave/internal/base/fdstore"
+	"github.com/overweave/overweave/internal/base/descriptor"
 	"github.com/overweave/overweave/internal/base/sockerr"
 )
 
@@ -107,11 +107,11 @@ func FileSockets(files []*os.File) (*Sockets, error) {
 	if len(files) != 2 {
 		return nil, fmt.Errorf("dnsserver: got %d files, want a UDP and a TCP socket", len(files))
 	}
-	udp, err := fdstore.UDPConn(files[0])
+	udp, err := descriptor.UDPConn(files[0])
 	if err != nil {
 		return nil, fmt.Errorf("dnsserver: %w", err)
 	}
-	tcp, err := fdstore.TCPListener(files[1])
+	tcp, err := descriptor.TCPListener(files[1])
 	if err != nil {
 		_ = udp.Close()
 		return nil, fmt.Errorf("dnsserver: %w", err)
@@ -127,7 +127,7 @@ func FileSockets(files []*os.File) (*Sockets, error) {
 // Files returns duplicates of the sockets' descriptors, for [FileSockets]. While the files are open,
 // the kernel queues queries instead of refusing them, even after Close. It works only on Linux.
 func (s *Sockets) Files() ([]*os.File, error) {
-	return fdstore.Dup[syscall.Conn](s.udp, s.tcp)
+	return descriptor.Dup[syscall.Conn](s.udp, s.tcp)
 }
 
 // noteDestinations asks the kernel to report the destination address of each datagram, so that a

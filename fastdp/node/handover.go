@@ -4,13 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"syscall"
 	"time"
 
 	"github.com/overweave/overweave/internal/base/backoff"
+	"github.com/overweave/overweave/internal/base/descriptor"
 	"github.com/overweave/overweave/internal/base/fdstore"
 	"github.com/overweave/overweave/internal/compose"
+	"github.com/overweave/overweave/sleeve"
 )
 
 const (
@@ -64,14 +67,60 @@ func awaitRelease(bind func() error) error {
 	}
 }
 
-// listen opens the sockets of the mesh and of sleeve, or resumes them.
+// listen opens the sockets of the mesh and of sleeve, or resumes them if the previous run had the same address.
 func (b *builder) listen() error {
-	bind := func() (err error) {
-		b.sockets, err = compose.Resume(b.files, b.machine.Underlay, b.settings.Mesh.Listen.String())
+	const kind = "mesh "
+	address := b.settings.Mesh.Listen.String()
+	b.files.DropOutdated(kind, kind+address+" ")
+
+	open := func() (meshSockets, error) {
+		sockets, err := compose.Listen(b.machine.Underlay, address)
+		return meshSockets{Sockets: sockets, simulated: b.machine.Underlay != nil}, err
+	}
+	bind := func() error {
+		opened, err := fdstore.Open(b.files, kind+address+" tcp,udp", resumeMeshSockets, open)
+		b.sockets = opened.Sockets
 		return err
 	}
+
 	if b.files == nil {
 		return bind()
 	}
 	return awaitRelease(bind)
+}
+
+// meshSockets are one entry of the handover: the TCP listener, followed by the UDP sockets.
+type meshSockets struct {
+	*compose.Sockets
+	simulated bool
+}
+
+// Files implements [fdstore.Keepable].
+func (s meshSockets) Files() ([]*os.File, error) {
+	if s.simulated {
+		return nil, errors.ErrUnsupported
+	}
+
+	tcp, err := descriptor.Dup(s.TCP.(*net.TCPListener))
+	if err != nil {
+		return nil, err
+	}
+	udp, err := s.UDP.(*sleeve.Socket).Files()
+	if err != nil {
+		descriptor.Close(tcp)
+		return nil, err
+	}
+	return append(tcp, udp...), nil
+}
+
+func resumeMeshSockets(files []*os.File) (meshSockets, error) {
+	tcp, err := descriptor.TCPListener(files[0])
+	if err != nil {
+		return meshSockets{}, err
+	}
+	udp, err := sleeve.FileSocket(files[1:])
+	if err != nil {
+		return meshSockets{}, errors.Join(err, tcp.Close())
+	}
+	return meshSockets{Sockets: &compose.Sockets{TCP: tcp, UDP: udp}}, nil
 }

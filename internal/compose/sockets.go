@@ -6,10 +6,8 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
 	"strconv"
 
-	"github.com/overweave/overweave/internal/base/fdstore"
 	"github.com/overweave/overweave/internal/compose/simulated"
 	"github.com/overweave/overweave/sleeve"
 )
@@ -40,42 +38,6 @@ func Listen(host *simulated.Host, address string) (_ *Sockets, err error) {
 		return nil, errors.Join(fmt.Errorf("listen for overlay traffic: %w", err), s.TCP.Close())
 	}
 	return s, nil
-}
-
-// Resume is like Listen, but uses the sockets of the previous run if they have the same address.
-func Resume(files *fdstore.Store, host *simulated.Host, address string) (*Sockets, error) {
-	const kind = "mesh "
-	files.DropOutdated(kind, kind+address+" ")
-	return fdstore.Open(files, kind+address+" tcp,udp", fileSockets, func() (*Sockets, error) { return Listen(host, address) })
-}
-
-// Files implements [fdstore.Keepable].
-func (s *Sockets) Files() ([]*os.File, error) {
-	if s.host != nil {
-		return nil, errors.ErrUnsupported
-	}
-	tcp, err := fdstore.Dup(s.TCP.(*net.TCPListener))
-	if err != nil {
-		return nil, err
-	}
-	udp, err := s.UDP.(*sleeve.Socket).Files()
-	if err != nil {
-		fdstore.Close(tcp)
-		return nil, err
-	}
-	return append(tcp, udp...), nil
-}
-
-func fileSockets(files []*os.File) (*Sockets, error) {
-	tcp, err := fdstore.TCPListener(files[0])
-	if err != nil {
-		return nil, err
-	}
-	udp, err := sleeve.FileSocket(files[1:])
-	if err != nil {
-		return nil, errors.Join(err, tcp.Close())
-	}
-	return &Sockets{TCP: tcp, UDP: udp}, nil
 }
 
 func listenSimulated(host *simulated.Host, address string) (net.Listener, error) {

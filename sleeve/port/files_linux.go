@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/base/fdstore"
+	"github.com/overweave/overweave/internal/base/descriptor"
 )
 
 // Files returns duplicates of the device's descriptors, for [FileTAP]. While the files are open, the
@@ -17,7 +17,7 @@ func (t *TAP) Files() ([]*os.File, error) {
 	for i, q := range t.queues {
 		files[i] = q.file
 	}
-	return fdstore.Dup(files...)
+	return descriptor.Dup(files...)
 }
 
 // FileTAP is like [OpenTAP], but returns the device whose files [TAP.Files] has returned, usually in
@@ -28,7 +28,7 @@ func FileTAP(c TAPConfig, files []*os.File) (*TAP, error) {
 		if len(files) == 0 || len(files) > maxQueues {
 			return fmt.Errorf("got %d files, want 1 to %d", len(files), maxQueues)
 		}
-		own, err := fdstore.Dup(files...)
+		own, err := descriptor.Dup(files...)
 		for _, f := range own {
 			err = errors.Join(err, t.addQueue(f), checkTAPQueue(int(f.Fd()), c.Name))
 		}
@@ -54,7 +54,7 @@ func checkTAPQueue(fd int, name string) error {
 
 // Files returns a duplicate of the socket's descriptor, for [FilePacket]. While the file is open, the
 // kernel queues the interface's frames, even after Close.
-func (p *Packet) Files() ([]*os.File, error) { return fdstore.Dup(p.file) }
+func (p *Packet) Files() ([]*os.File, error) { return descriptor.Dup(p.file) }
 
 // FilePacket is like [OpenPacket], but returns the socket whose file [Packet.Files] has returned,
 // usually in an earlier process. It fails if the interface has been replaced since. It duplicates the
@@ -64,13 +64,13 @@ func FilePacket(c PacketConfig, files []*os.File) (*Packet, error) {
 		if len(files) != 1 {
 			return nil, fmt.Errorf("got %d files, want 1", len(files))
 		}
-		own, err := fdstore.Dup(files...)
+		own, err := descriptor.Dup(files...)
 		if err != nil {
 			return nil, err
 		}
 		sa, _ := unix.Getsockname(int(own[0].Fd())) // nil if the file is not a socket
 		if link, ok := sa.(*unix.SockaddrLinklayer); !ok || link.Ifindex != index {
-			fdstore.Close(own)
+			descriptor.Close(own)
 			return nil, errors.New("the file is not bound to this interface")
 		}
 		return own[0], nil

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/vishvananda/netlink"
 
-	"github.com/overweave/overweave/internal/base/fdstore"
+	"github.com/overweave/overweave/internal/base/descriptor"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/sleeve/port"
@@ -34,7 +34,7 @@ func TestFiles(t *testing.T) {
 	step(func() (err error) { packet, err = port.OpenPacket(packetConfig); return err })
 	step(func() (err error) { tapFiles, err = tap.Files(); return err })
 	step(func() (err error) { packetFiles, err = packet.Files(); return err })
-	defer fdstore.Close(slices.Concat(tapFiles, packetFiles))
+	defer descriptor.Close(slices.Concat(tapFiles, packetFiles))
 	frame := append(bytes.Repeat([]byte{2}, 12), append([]byte{0x88, 0xb5}, make([]byte, 50)...)...)
 	requireFrame := func(p overlay.SegmentedPort) {
 		t.Helper()

@@ -6,18 +6,18 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/base/fdstore"
+	"github.com/overweave/overweave/internal/base/descriptor"
 )
 
 // rawSocket receives the tunnel packets that the kernel does not deliver by itself.
 type rawSocket struct{ *os.File }
 
 // Files implements [fdstore.Keepable].
-func (r rawSocket) Files() ([]*os.File, error) { return fdstore.Dup(r.File) }
+func (r rawSocket) Files() ([]*os.File, error) { return descriptor.Dup(r.File) }
 
 // resumeRaw returns the socket of the previous run, with its filter and its queued packets.
 func resumeRaw(files []*os.File) (rawSocket, error) {
-	own, err := fdstore.Dup(files[0])
+	own, err := descriptor.Dup(files[0])
 	if err != nil {
 		return rawSocket{}, err
 	}

@@ -20,6 +20,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/overweave/overweave/internal/base/descriptor"
 )
 
 const (
@@ -63,7 +65,7 @@ func Load(handover *os.File, log *slog.Logger) (*Store, error) {
 		if usable && s.sizes[e.name] == 0 && s.add(e) == nil {
 			s.unclaimed[e.name] = e.files
 		} else {
-			Close(e.files)
+			descriptor.Close(e.files)
 		}
 	}
 	return s, nil
@@ -92,7 +94,7 @@ func Open[T Keepable](s *Store, name string, resume func([]*os.File) (T, error),
 	}
 	if files := s.claim(name); files != nil {
 		resumed, err := resume(files)
-		Close(files)
+		descriptor.Close(files)
 		if err == nil {
 			return resumed, nil
 		}
@@ -116,7 +118,7 @@ func (s *Store) claim(name string) []*os.File {
 
 func (s *Store) keep(name string, k Keepable) {
 	files, err := k.Files()
-	defer Close(files)
+	defer descriptor.Close(files)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.queue == nil {
@@ -207,7 +209,7 @@ func (s *Store) dropFunc(unwanted func(name string) bool) {
 func (s *Store) drop(names []string) {
 	unwanted := map[string]bool{}
 	for _, name := range names {
-		Close(s.unclaimed[name])
+		descriptor.Close(s.unclaimed[name])
 		delete(s.unclaimed, name)
 		if s.sizes[name] > 0 {
 			unwanted[name] = true
@@ -224,7 +226,7 @@ func (s *Store) drop(names []string) {
 		if unwanted[e.name] || len(e.files) == 0 || s.queue.send(e) != nil {
 			delete(s.sizes, e.name)
 		}
-		Close(e.files)
+		descriptor.Close(e.files)
 	}
 }
 
@@ -236,7 +238,7 @@ func (s *Store) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, files := range s.unclaimed {
-		Close(files)
+		descriptor.Close(files)
 	}
 	s.queue, s.sizes, s.unclaimed = nil, nil, nil
 	return nil
@@ -246,13 +248,6 @@ func (s *Store) Close() error {
 type entry struct {
 	name  string
 	files []*os.File
-}
-
-// Close closes duplicates of descriptors. That cannot lose data, so it ignores errors.
-func Close(files []*os.File) {
-	for _, f := range files {
-		_ = f.Close()
-	}
 }
 
 // A Carrier holds a Store. The public configurations between a node and its sockets embed a Carrier under

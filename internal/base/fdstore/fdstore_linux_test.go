@@ -14,14 +14,16 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/internal/base/descriptor"
 )
 
 type socket struct{ *net.UDPConn }
 
-func (s socket) Files() ([]*os.File, error) { return Dup(s.UDPConn) }
+func (s socket) Files() ([]*os.File, error) { return descriptor.Dup(s.UDPConn) }
 
 func resumeSocket(files []*os.File) (socket, error) {
-	conn, err := UDPConn(files[0])
+	conn, err := descriptor.UDPConn(files[0])
 	return socket{conn}, err
 }
 
@@ -51,7 +53,7 @@ func use(t testing.TB, s *Store, name string) uint64 {
 	defer conn.Close()
 	files, err := conn.Files()
 	require.NoError(t, err)
-	defer Close(files)
+	defer descriptor.Close(files)
 	info, err := files[0].Stat()
 	require.NoError(t, err)
 	return info.Sys().(*syscall.Stat_t).Ino
@@ -157,7 +159,7 @@ func TestRejectsOtherFiles(t *testing.T) {
 	dir, err := os.Open(t.TempDir())
 	require.NoError(t, err)
 	files := []*os.File{dir, os.NewFile(uintptr(pair[0]), "a"), os.NewFile(uintptr(pair[1]), "b")}
-	defer Close(files)
+	defer descriptor.Close(files)
 	for _, f := range files {
 		_, err := Load(f, nil)
 		require.ErrorContains(t, err, "not a handover")

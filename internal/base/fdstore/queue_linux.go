@@ -9,6 +9,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/internal/base/descriptor"
 )
 
 // queueBytes is the size of the send buffer. The kernel charges about 1 KiB for each entry.
@@ -31,7 +33,7 @@ func New() (*os.File, error) {
 		return nil, fmt.Errorf("create a handover: %w", err)
 	}
 	for _, e := range q.receiveAll() { // another process could send to the socket until it was connected
-		Close(e.files)
+		descriptor.Close(e.files)
 	}
 	return f, nil
 }
@@ -137,7 +139,7 @@ func (q *queue) receive() (e entry, err error) {
 		}
 	}
 	if flags&(unix.MSG_TRUNC|unix.MSG_CTRUNC) != 0 {
-		Close(e.files)
+		descriptor.Close(e.files)
 		e.files = nil
 	}
 	return e, nil
@@ -152,36 +154,4 @@ func (q *queue) receiveAll() (entries []entry) {
 		}
 		entries = append(entries, e)
 	}
-}
-
-// Dup duplicates the descriptors of sockets or files. Unlike the File methods of package net, it returns
-// files that are in non-blocking mode and stay so when their Fd method is called. The mode is shared with the
-// originals, and a supervisor may have changed it.
-func Dup[C syscall.Conn](conns ...C) (files []*os.File, err error) {
-	for _, c := range conns {
-		f, err := dup(c)
-		if err != nil {
-			Close(files)
-			return nil, err
-		}
-		files = append(files, f)
-	}
-	return files, nil
-}
-
-func dup(c syscall.Conn) (*os.File, error) {
-	conn, err := c.SyscallConn()
-	if err != nil {
-		return nil, err
-	}
-	var duplicate int
-	closed := conn.Control(func(fd uintptr) {
-		if err = unix.SetNonblock(int(fd), true); err == nil {
-			duplicate, err = unix.FcntlInt(fd, unix.F_DUPFD_CLOEXEC, 0)
-		}
-	})
-	if err := cmp.Or(closed, os.NewSyscallError("fcntl", err)); err != nil {
-		return nil, err
-	}
-	return os.NewFile(uintptr(duplicate), "duplicate"), nil
 }

@@ -7,16 +7,12 @@ import (
 	"fmt"
 	"os"
 	"runtime"
-	"syscall"
 )
 
 var errUnsupported = fmt.Errorf("hand over files on %s: %w", runtime.GOOS, errors.ErrUnsupported)
 
 // New returns an error that wraps [errors.ErrUnsupported].
 func New() (*os.File, error) { return nil, errUnsupported }
-
-// Dup returns an error that wraps [errors.ErrUnsupported].
-func Dup[C syscall.Conn](...C) ([]*os.File, error) { return nil, errUnsupported }
 
 type queue struct{}
 

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/base/fdstore"
+	"github.com/overweave/overweave/internal/base/descriptor"
 )
 
 // Files returns duplicates of the kernel sockets.
@@ -16,7 +16,7 @@ func (s *Socket) Files() ([]*os.File, error) {
 	for i, e := range s.endpoints {
 		conns[i] = e.conn
 	}
-	return fdstore.Dup(conns...)
+	return descriptor.Dup(conns...)
 }
 
 // FileSocket returns a Socket with duplicates of the result of [Socket.Files].
@@ -34,7 +34,7 @@ func (s *Socket) resume(files []*os.File) error {
 		return fmt.Errorf("got %d files, want 2 to %d", len(files), maxEndpoints)
 	}
 	for i, f := range files {
-		conn, err := fdstore.UDPConn(f)
+		conn, err := descriptor.UDPConn(f)
 		if err != nil {
 			return err
 		}

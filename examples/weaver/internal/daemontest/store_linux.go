@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/base/fdstore"
+	"github.com/overweave/overweave/internal/base/descriptor"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
@@ -76,7 +76,7 @@ func (s *DescriptorStore) Names() (names []string) {
 // Empty closes the stored files, as "systemctl stop" does.
 func (s *DescriptorStore) Empty() {
 	s.receive()
-	fdstore.Close(s.files)
+	descriptor.Close(s.files)
 	s.files = nil
 }
 

@@ -8,7 +8,7 @@ import (
 	"os"
 	"syscall"
 
-	"github.com/overweave/overweave/internal/base/fdstore"
+	"github.com/overweave/overweave/internal/base/descriptor"
 )
 
 // listenTries is how often listen tries to find a port that is free for all its sockets.
@@ -57,7 +57,7 @@ func (s *sockets) listen(config *net.ListenConfig, withIPv6 bool) error {
 func resume(config *net.ListenConfig, files []*os.File) (*sockets, error) {
 	s := &sockets{resumed: true}
 	for _, f := range files {
-		conn, err := fdstore.UDPConn(f)
+		conn, err := descriptor.UDPConn(f)
 		if err != nil {
 			s.close()
 			return nil, err
@@ -94,7 +94,7 @@ func (s *sockets) listenTCP(config *net.ListenConfig) error {
 func (s *sockets) port() uint16 { return s.udp[0].LocalAddr().(*net.UDPAddr).AddrPort().Port() }
 
 // Files implements [fdstore.Keepable].
-func (s *sockets) Files() ([]*os.File, error) { return fdstore.Dup(s.udp...) }
+func (s *sockets) Files() ([]*os.File, error) { return descriptor.Dup(s.udp...) }
 
 // renewLease sends an empty datagram from the relay's port to itself, which is much cheaper than an nftables
 // transaction. The table renews the lease and drops the datagram. The error that the sender gets for

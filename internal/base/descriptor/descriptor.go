@@ -1,10 +1,19 @@
-package fdstore
+// Package descriptor duplicates and closes file descriptors, and turns them back into sockets. It serves the
+// types that can pass their sockets to another process.
+package descriptor
 
 import (
 	"fmt"
 	"net"
 	"os"
 )
+
+// Close closes duplicates of descriptors. That cannot lose data, so it ignores errors.
+func Close(files []*os.File) {
+	for _, f := range files {
+		_ = f.Close()
+	}
+}
 
 // TCPListener returns a listener with a duplicate of a file, or an error if the file is not a TCP socket.
 func TCPListener(f *os.File) (*net.TCPListener, error) {
