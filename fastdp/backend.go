@@ -4,13 +4,13 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/fastdp/internal/bridged"
 	"github.com/overweave/overweave/fastdp/internal/driver"
 	"github.com/overweave/overweave/fastdp/internal/keeper"
 	"github.com/overweave/overweave/fastdp/internal/simkernel"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/fastdp/internal/v2"
-	"github.com/overweave/overweave/internal/base/fdstore"
 	"github.com/overweave/overweave/internal/kernel/prereq"
 	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/odp"
@@ -52,13 +52,13 @@ func (d *Datapath) newBackend() backend {
 		return bridged.New(bridged.Config{
 			Forwarder: c.Forwarder, Bridge: c.Bridge, Anchor: c.Name, Port: c.Port, UserPort: c.UserPort, MTU: c.MTU, NetNS: c.ODP.NetNS,
 			MaxFlows: c.MaxFlows, Retention: retention, Sweep: c.Sweep, Log: c.Log, ConnUID: v2.ConnUID, Guard: guard, CheckTunnel: checkTunnel,
-			Shortcut: c.shortcutFeed(), Files: fdstore.Of(&c.filesField), Kernel: simkernel.Of(&c.kernelField).Bridge,
+			Shortcut: c.shortcutFeed(), Files: handover.Of(&c.filesField), Kernel: simkernel.Of(&c.kernelField).Bridge,
 		})
 	}
 	return driver.New(driver.Config{
 		Forwarder: c.Forwarder, Name: c.Name, Port: c.Port, UserPort: c.UserPort, HostPort: c.HostPort, ODP: c.ODP,
 		Handlers: c.Readers, MaxFlows: c.MaxFlows, Retention: retention, Sweep: c.Sweep, Idle: c.Idle, Log: c.Log,
-		ConnUID: v2.ConnUID, Guard: guard, CheckTunnel: checkTunnel, Files: fdstore.Of(&c.filesField),
+		ConnUID: v2.ConnUID, Guard: guard, CheckTunnel: checkTunnel, Files: handover.Of(&c.filesField),
 	})
 }
 

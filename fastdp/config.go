@@ -9,10 +9,10 @@ import (
 	"runtime"
 	"time"
 
+	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/fastdp/internal/link"
 	"github.com/overweave/overweave/fastdp/internal/noprotector"
 	"github.com/overweave/overweave/fastdp/internal/simkernel"
-	"github.com/overweave/overweave/internal/base/fdstore"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/vswitch"
@@ -111,7 +111,7 @@ type Config struct {
 }
 
 type (
-	filesField  = fdstore.Carrier
+	filesField  = handover.Carrier
 	kernelField = simkernel.Carrier
 	causeField  = noprotector.Carrier
 )

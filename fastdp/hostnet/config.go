@@ -9,7 +9,7 @@ import (
 	"net/netip"
 
 	"github.com/overweave/overweave/fastdp"
-	"github.com/overweave/overweave/internal/base/fdstore"
+	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/internal/host/engine"
 	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/internal/host/wiring"
@@ -137,7 +137,7 @@ type Config struct {
 	filesField // set only by package node
 }
 
-type filesField = fdstore.Carrier
+type filesField = handover.Carrier
 
 // Validate returns the error with which [Open] would refuse c on any host. It does not touch the
 // kernel, so it needs no privileges and works on every system.
@@ -213,7 +213,7 @@ func (c Config) forEngine() (engine.Config, error) {
 			MaxPortMACs: c.MaxPortMACs,
 			Wiring:      state,
 			Save:        c.saveState,
-			Files:       fdstore.Of(&c.filesField),
+			Files:       handover.Of(&c.filesField),
 		},
 		Self:              c.Self,
 		IPv6:              c.IPv6,

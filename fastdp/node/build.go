@@ -12,6 +12,7 @@ import (
 	"os"
 	"strings"
 
+	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node/internal/adopt"
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
@@ -21,7 +22,6 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/identity"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/nodeext"
-	"github.com/overweave/overweave/internal/base/fdstore"
 	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/internal/format/boltfile"
 	"github.com/overweave/overweave/internal/host/wiring"
@@ -213,7 +213,7 @@ func (b *builder) openHost() (err error) {
 		return b.engines == nil || b.engines.Networks == nil || len(b.engines.Networks.List()) > 0
 	}
 	c.SaveState = b.store.SetWiringJSON
-	fdstore.Use(&c, b.files)
+	handover.Use(&c, b.files)
 	if c.State, err = json.Marshal(b.store.Wiring()); err != nil {
 		return err
 	}

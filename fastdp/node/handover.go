@@ -9,9 +9,9 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/base/descriptor"
-	"github.com/overweave/overweave/internal/base/fdstore"
 	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/sleeve"
 )
@@ -35,11 +35,11 @@ const (
 //
 // A node reuses only the sockets that match its settings, and closes the rest. If [Join] fails, it
 // closes all of them. NewHandover works only on Linux.
-func NewHandover() (*os.File, error) { return fdstore.New() }
+func NewHandover() (*os.File, error) { return handover.New() }
 
 // openHandover must follow the lock on the bridge, because a running node may use the same handover.
 func (b *builder) openHandover() (err error) {
-	if b.files, err = fdstore.Load(b.config.Handover, b.log); err != nil {
+	if b.files, err = handover.Load(b.config.Handover, b.log); err != nil {
 		return fmt.Errorf("invalid Config.Handover: %w", err)
 	}
 	b.onClose(b.files.Close)
@@ -78,7 +78,7 @@ func (b *builder) listen() error {
 		return meshSockets{Sockets: sockets, simulated: b.machine.Underlay != nil}, err
 	}
 	bind := func() error {
-		opened, err := fdstore.Open(b.files, kind+address+" tcp,udp", resumeMeshSockets, open)
+		opened, err := handover.Open(b.files, kind+address+" tcp,udp", resumeMeshSockets, open)
 		b.sockets = opened.Sockets
 		return err
 	}
@@ -95,7 +95,7 @@ type meshSockets struct {
 	simulated bool
 }
 
-// Files implements [fdstore.Keepable].
+// Files implements [handover.Keepable].
 func (s meshSockets) Files() ([]*os.File, error) {
 	if s.simulated {
 		return nil, errors.ErrUnsupported

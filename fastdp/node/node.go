@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/fastdp/node/internal/adopt"
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
 	"github.com/overweave/overweave/fastdp/node/internal/conflicts"
@@ -28,7 +29,6 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/targets"
 	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
-	"github.com/overweave/overweave/internal/base/fdstore"
 	"github.com/overweave/overweave/internal/base/group"
 	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/internal/host/quota"
@@ -42,7 +42,7 @@ type Node struct {
 	log          *slog.Logger
 	machine      *machine.Machine
 	store        *store.Store
-	files        *fdstore.Store // nil without Config.Handover
+	files        *handover.Store // nil without Config.Handover
 	identity     identity.Identity
 	key          ed25519.PrivateKey
 	host         machine.Host

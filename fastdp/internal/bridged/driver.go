@@ -10,11 +10,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/fastdp/internal/keeper"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/base/chans"
-	"github.com/overweave/overweave/internal/base/fdstore"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/vswitch"
@@ -59,8 +59,8 @@ type Config struct {
 	NetNS     int // file descriptor; 0 selects the namespace of the process
 	MaxFlows  int
 	Retention keeper.Config
-	Sweep     time.Duration  // interval
-	Files     *fdstore.Store // keeps the raw sockets between runs; optional
+	Sweep     time.Duration   // interval
+	Files     *handover.Store // keeps the raw sockets between runs; optional
 	Log       *slog.Logger
 
 	// ConnUID returns the connection UID in a link protocol frame.

@@ -12,7 +12,7 @@ import (
 // rawSocket receives the tunnel packets that the kernel does not deliver by itself.
 type rawSocket struct{ *os.File }
 
-// Files implements [fdstore.Keepable].
+// Files implements [handover.Keepable].
 func (r rawSocket) Files() ([]*os.File, error) { return descriptor.Dup(r.File) }
 
 // resumeRaw returns the socket of the previous run, with its filter and its queued packets.

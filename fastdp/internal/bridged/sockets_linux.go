@@ -14,9 +14,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/fastdp/internal/netdev"
 	"github.com/overweave/overweave/fastdp/internal/translate"
-	"github.com/overweave/overweave/internal/base/fdstore"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 
@@ -98,7 +98,7 @@ func sparePort(host netdev.Devices, a netip.Addr) (uint16, error) {
 // sockets are the sockets of the slow path. Only send and inject are safe for concurrent use.
 type sockets struct {
 	host    netdev.Devices
-	files   *fdstore.Store
+	files   *handover.Store
 	handler handler
 	readers sync.WaitGroup
 	raw     map[int]*os.File // by address family
@@ -124,7 +124,7 @@ func (s *sockets) open() error {
 	s.injector = os.NewFile(uintptr(fd), "packet socket")
 	for _, family := range []int{unix.AF_INET, unix.AF_INET6} {
 		name := fmt.Sprintf("tunnel packets family=%d", family)
-		raw, err := fdstore.Open(s.files, name, resumeRaw, func() (rawSocket, error) { return s.openRaw(family) })
+		raw, err := handover.Open(s.files, name, resumeRaw, func() (rawSocket, error) { return s.openRaw(family) })
 		if family == unix.AF_INET6 && errors.Is(err, unix.EAFNOSUPPORT) {
 			continue
 		}

@@ -16,10 +16,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/fastdp/internal/keeper"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/internal/base/backoff"
-	"github.com/overweave/overweave/internal/base/fdstore"
 	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/odp"
 )
@@ -42,9 +42,9 @@ type Config struct {
 	Handlers  int // number of upcall handlers for local ports
 	MaxFlows  int
 	Retention keeper.Config
-	Sweep     time.Duration  // interval
-	Idle      time.Duration  // after which an unused flow is removed
-	Files     *fdstore.Store // keeps the upcall sockets between runs; optional
+	Sweep     time.Duration   // interval
+	Idle      time.Duration   // after which an unused flow is removed
+	Files     *handover.Store // keeps the upcall sockets between runs; optional
 	Log       *slog.Logger
 
 	// ConnUID returns the connection UID in a link protocol frame.

@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/fastdp/internal/quota"
 	"github.com/overweave/overweave/internal/base/backoff"
-	"github.com/overweave/overweave/internal/base/fdstore"
 	"github.com/overweave/overweave/odp"
 )
 
@@ -56,7 +56,7 @@ func (h *handler) open() (*odp.UpcallReader, error) {
 	}
 
 	resume := func(files []*os.File) (*odp.UpcallReader, error) { return h.conn.FileUpcalls(c, files) }
-	return fdstore.Open(h.cfg.Files, h.entry, resume, func() (*odp.UpcallReader, error) { return h.conn.OpenUpcalls(c) })
+	return handover.Open(h.cfg.Files, h.entry, resume, func() (*odp.UpcallReader, error) { return h.conn.OpenUpcalls(c) })
 }
 
 func (h *handler) upcallReader() *odp.UpcallReader {

@@ -13,7 +13,7 @@ import (
 	"net/netip"
 
 	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/internal/base/fdstore"
+	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -90,7 +90,7 @@ type Node struct {
 	// Foreign lists the addresses of containers that other programs have connected to the bridge.
 	Foreign []netip.Prefix
 	// Files is the content of node.Config.Handover, or nil.
-	Files *fdstore.Store
+	Files *handover.Store
 }
 
 // Adopted is a container that was found on the bridge without a record.

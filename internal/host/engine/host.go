@@ -20,7 +20,7 @@ import (
 	"sync/atomic"
 
 	"github.com/overweave/overweave/fastdp"
-	"github.com/overweave/overweave/internal/base/fdstore"
+	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/internal/base/lifecycle"
 	"github.com/overweave/overweave/internal/host/dhcp"
 	"github.com/overweave/overweave/internal/host/firewall"
@@ -171,7 +171,7 @@ func (h *Host) NewDatapath(c fastdp.Config) (*fastdp.Datapath, error) {
 	if b.Mode == wiring.ModeVXLAN {
 		c.Bridge = b.Name
 	}
-	fdstore.Use(&c, h.cfg.Wiring.Files)
+	handover.Use(&c, h.cfg.Wiring.Files)
 	d, err := fastdp.New(c)
 	if err != nil {
 		return nil, err

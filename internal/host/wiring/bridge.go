@@ -7,7 +7,7 @@ import (
 	"net"
 	"os"
 
-	"github.com/overweave/overweave/internal/base/fdstore"
+	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/host/udpsplit"
 	"github.com/overweave/overweave/internal/kernel/device"
@@ -70,7 +70,7 @@ type Config struct {
 	// run is kept unless Mode is set.
 	InUse bool
 	// Files keeps the port open between runs. It may be nil.
-	Files *fdstore.Store
+	Files *handover.Store
 }
 
 // Bridge is the host's bridge and the port that connects the switch to it. Its reconciler tasks create the devices at the start
@@ -93,7 +93,7 @@ type Bridge struct {
 	devices    deviceNames
 	host       *Reconciler
 	splitters  *udpsplit.Table // the destinations for which the TAP device may join datagrams
-	files      *fdstore.Store
+	files      *handover.Store
 	portEntry  string             // the name of the port in files, without its type
 	wiring     Wiring             // what daemons have created on this host
 	save       func(Wiring) error // stores wiring

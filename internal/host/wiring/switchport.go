@@ -7,7 +7,7 @@ import (
 	"os"
 	"runtime"
 
-	"github.com/overweave/overweave/internal/base/fdstore"
+	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/internal/host/udpsplit"
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -89,7 +89,7 @@ func (b *Bridge) keepTAP(bridge string) error {
 func (b *Bridge) openTAP() (overlay.SegmentedPort, error) {
 	c := port.TAPConfig{Name: b.devices.tap, Queues: min(runtime.GOMAXPROCS(0), maxQueues)}
 	resume := func(files []*os.File) (*port.TAP, error) { return port.FileTAP(c, files) }
-	tap, err := fdstore.Open(b.files, b.portEntry+"tap", resume, func() (*port.TAP, error) {
+	tap, err := handover.Open(b.files, b.portEntry+"tap", resume, func() (*port.TAP, error) {
 		if exists, err := device.Exists(c.Name); err != nil {
 			return nil, err
 		} else if exists {
@@ -131,5 +131,5 @@ func (b *Bridge) keepPacket() error {
 func (b *Bridge) openPacket() (overlay.SegmentedPort, error) {
 	c := port.PacketConfig{Interface: b.devices.outer}
 	resume := func(files []*os.File) (*port.Packet, error) { return port.FilePacket(c, files) }
-	return segmented(fdstore.Open(b.files, b.portEntry+"packet", resume, func() (*port.Packet, error) { return port.OpenPacket(c) }))
+	return segmented(handover.Open(b.files, b.portEntry+"packet", resume, func() (*port.Packet, error) { return port.OpenPacket(c) }))
 }

@@ -9,11 +9,11 @@ import (
 
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/fastdp/shortcut"
-	"github.com/overweave/overweave/internal/base/fdstore"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
@@ -78,7 +78,7 @@ func (d Daemon) Mux() *http.ServeMux { return d.Services.Mux }
 func (d Daemon) Hooks() *Hooks { return &d.Services.Hooks }
 
 // Files returns the store that keeps sockets open during a restart, or nil without a supervisor.
-func (d Daemon) Files() *fdstore.Store { return d.Services.Files }
+func (d Daemon) Files() *handover.Store { return d.Services.Files }
 
 // Attachments returns the workloads in the terms of package api.
 func (d Daemon) Attachments() AttachmentTable { return d.Services.Attachments }

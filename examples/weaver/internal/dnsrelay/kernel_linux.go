@@ -10,8 +10,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
-	"github.com/overweave/overweave/internal/base/fdstore"
 	"github.com/overweave/overweave/internal/kernel/conntrack"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 )
@@ -39,7 +39,7 @@ func enter(c Config) (kernel, *sockets, error) {
 	config := &net.ListenConfig{Control: setOption(unix.SOL_IP, unix.IP_FREEBIND, 1)} // the loopback device may still be down
 	var s *sockets
 	err = ns.Do(func() (err error) {
-		s, err = fdstore.Open(c.Files, entryName(c.NetNS),
+		s, err = handover.Open(c.Files, entryName(c.NetNS),
 			func(files []*os.File) (*sockets, error) { return resume(config, files) },
 			func() (*sockets, error) { return listen(config, !c.Server.IsValid()) })
 		return err

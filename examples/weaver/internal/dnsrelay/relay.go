@@ -19,8 +19,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/internal/base/backoff"
-	"github.com/overweave/overweave/internal/base/fdstore"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
@@ -37,7 +37,7 @@ const (
 	// packet leaves the namespace.
 	Mark = 0x35
 
-	// entryPrefix starts the names of the sockets in an fdstore.Store. A relay that resumes its sockets keeps
+	// entryPrefix starts the names of the sockets in a handover.Store. A relay that resumes its sockets keeps
 	// the table that it finds, so a release with other rules needs another prefix.
 	entryPrefix = "dns-relay "
 )
@@ -54,7 +54,7 @@ type Config struct {
 	// Respond returns the response to a query, or nil for SERVFAIL. It is called concurrently.
 	Respond func(context.Context, *Query) []byte
 	// Files keeps the UDP sockets open across a restart of the daemon. It may be nil.
-	Files *fdstore.Store
+	Files *handover.Store
 }
 
 // A Relay serves the DNS queries of one container. The caller must call either Close or Suspend, once.
@@ -162,10 +162,10 @@ func entryName(ns namespace.Ref) string {
 
 // DropUnused closes the sockets of the previous run that no relay has resumed. They would keep the
 // namespaces of former containers alive.
-func DropUnused(files *fdstore.Store) { files.Drop(files.Unclaimed(entryPrefix)...) }
+func DropUnused(files *handover.Store) { files.Drop(files.Unclaimed(entryPrefix)...) }
 
 // Abandon ends the leases of the relays whose sockets the previous run has left, because no daemon will return.
-func Abandon(files *fdstore.Store) (err error) {
+func Abandon(files *handover.Store) (err error) {
 	for _, name := range files.Unclaimed(entryPrefix) {
 		_, path, _ := strings.Cut(name, ":")
 		if failed := removeTable(path); !errors.Is(failed, namespace.ErrNotFound) {

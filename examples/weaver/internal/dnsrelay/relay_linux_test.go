@@ -13,7 +13,7 @@ import (
 	"github.com/miekg/dns"
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/internal/base/fdstore"
+	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 	"github.com/overweave/overweave/internal/kernel/nft"
 	"github.com/overweave/overweave/internal/lab"
@@ -70,13 +70,13 @@ func signed(query *dns.Msg, label string) []byte {
 
 func (r *rig) keepSockets() {
 	var err error
-	r.handover, err = fdstore.New()
+	r.handover, err = handover.New()
 	require.NoError(r.t, err)
 	r.t.Cleanup(func() { r.handover.Close() })
 }
 
-func (r *rig) load() *fdstore.Store {
-	files, err := fdstore.Load(r.handover, nil)
+func (r *rig) load() *handover.Store {
+	files, err := handover.Load(r.handover, nil)
 	require.NoError(r.t, err)
 	r.t.Cleanup(func() { files.Close() })
 	return files

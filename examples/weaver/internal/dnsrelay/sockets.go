@@ -93,7 +93,7 @@ func (s *sockets) listenTCP(config *net.ListenConfig) error {
 
 func (s *sockets) port() uint16 { return s.udp[0].LocalAddr().(*net.UDPAddr).AddrPort().Port() }
 
-// Files implements [fdstore.Keepable].
+// Files implements [handover.Keepable].
 func (s *sockets) Files() ([]*os.File, error) { return descriptor.Dup(s.udp...) }
 
 // renewLease sends an empty datagram from the relay's port to itself, which is much cheaper than an nftables

@@ -7,8 +7,8 @@ import (
 	"sync"
 
 	"github.com/overweave/overweave/dns/dnsserver"
+	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
-	"github.com/overweave/overweave/internal/base/fdstore"
 )
 
 const (
@@ -19,7 +19,7 @@ const (
 
 // keptSockets opens the server's sockets through the handover, so that they outlive the process.
 type keptSockets struct {
-	files  *fdstore.Store
+	files  *handover.Store
 	prefix string // of the entries' names
 
 	mu    sync.Mutex
@@ -79,7 +79,7 @@ func (k *keptSockets) dropPort(port uint16) {
 
 // listenFixed opens the sockets for a configured address, which stay until the configuration changes.
 func (k *keptSockets) listenFixed(addr string, listen func(string) (*dnsserver.Sockets, error)) (*dnsserver.Sockets, error) {
-	return fdstore.Open(k.files, k.prefix+addr, dnsserver.FileSockets, func() (*dnsserver.Sockets, error) { return listen(addr) })
+	return handover.Open(k.files, k.prefix+addr, dnsserver.FileSockets, func() (*dnsserver.Sockets, error) { return listen(addr) })
 }
 
 // listen opens the sockets for one of the addresses that the server follows. The server asks for the addresses on the overlay first.

@@ -15,6 +15,7 @@ import (
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/dns/screen"
+	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
 	"github.com/overweave/overweave/fastdp/node/internal/hostaddr"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
@@ -23,7 +24,6 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
-	"github.com/overweave/overweave/internal/base/fdstore"
 	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/internal/host/dnshold"
 	"github.com/overweave/overweave/ipam/network"
@@ -51,7 +51,7 @@ type Config struct {
 	Machine   *machine.Machine
 	HostAddrs *hostaddr.Set
 	Store     *store.Store
-	Files     *fdstore.Store
+	Files     *handover.Store
 	Log       *slog.Logger
 }
 

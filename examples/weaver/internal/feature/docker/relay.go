@@ -15,7 +15,7 @@ import (
 	engine "github.com/overweave/overweave/examples/weaver/internal/docker"
 	"github.com/overweave/overweave/examples/weaver/internal/docker/plugin"
 	"github.com/overweave/overweave/examples/weaver/internal/fdkeeper"
-	"github.com/overweave/overweave/internal/base/fdstore"
+	"github.com/overweave/overweave/fastdp/handover"
 )
 
 // RelayCommand is the command of this program that runs a [plugin.Relay].
@@ -43,41 +43,41 @@ func startRelay(r plugin.Relay) error {
 // fetchSockets returns the file in which the relay keeps the sockets of the previous run, or nil. Call it before an
 // upgrade replaces the relay. It ends a relay that cannot keep files, because builds without a version all look alike.
 func fetchSockets(s *core.Startup, r plugin.Relay) (*os.File, error) {
-	handover, err := fdkeeper.Fetch(r.Socket)
+	file, err := fdkeeper.Fetch(r.Socket)
 	if err != nil {
 		return nil, r.End(context.Background())
 	}
-	if handover != nil {
-		s.OnClose(handover.Close)
+	if file != nil {
+		s.OnClose(file.Close)
 	}
-	return handover, nil
+	return file, nil
 }
 
 // keepSockets returns the store for the sockets of the containers' DNS relays, with the sockets of the previous run.
-// The plugin's relay process holds the store while the daemon is down, with or without a service manager. handover is
+// The plugin's relay process holds the store while the daemon is down, with or without a service manager. file is
 // the result of fetchSockets. If the relay cannot hold a store, the result is nil.
-func keepSockets(s Daemon, socket string, handover *os.File) *fdstore.Store {
-	store, err := depositStore(s, socket, handover)
+func keepSockets(s Daemon, socket string, file *os.File) *handover.Store {
+	store, err := depositStore(s, socket, file)
 	if err != nil {
 		s.Log().Warn("DNS queries of containers will be dropped during a restart", "err", err)
 	}
 	return store
 }
 
-func depositStore(s Daemon, socket string, handover *os.File) (_ *fdstore.Store, err error) {
-	if handover == nil {
-		handover, err = fdstore.New()
+func depositStore(s Daemon, socket string, file *os.File) (_ *handover.Store, err error) {
+	if file == nil {
+		file, err = handover.New()
 		if err != nil {
 			return nil, err
 		}
-		s.OnClose(handover.Close)
+		s.OnClose(file.Close)
 	}
-	deposit, err := fdkeeper.Deposit(socket, handover)
+	deposit, err := fdkeeper.Deposit(socket, file)
 	if err != nil {
 		return nil, err
 	}
 	s.OnClose(deposit.Close)
-	store, err := fdstore.Load(handover, s.Log())
+	store, err := handover.Load(file, s.Log())
 	if err != nil {
 		return nil, err
 	}
@@ -87,12 +87,12 @@ func depositStore(s Daemon, socket string, handover *os.File) (_ *fdstore.Store,
 
 // abandonResolvers gives the containers of a stopped daemon back to Docker's DNS server at once.
 func abandonResolvers(r plugin.Relay, log *slog.Logger) {
-	handover, _ := fdkeeper.Fetch(r.Socket) // without the relay, the leases end by themselves
-	if handover == nil {
+	file, _ := fdkeeper.Fetch(r.Socket) // without the relay, the leases end by themselves
+	if file == nil {
 		return
 	}
-	defer handover.Close()
-	store, err := fdstore.Load(handover, log)
+	defer file.Close()
+	store, err := handover.Load(file, log)
 	if err == nil {
 		defer store.Close()
 		err = dnsrelay.Abandon(store)

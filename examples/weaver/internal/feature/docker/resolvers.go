@@ -13,9 +13,9 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/confine"
 	"github.com/overweave/overweave/examples/weaver/internal/dnsrelay"
 	engine "github.com/overweave/overweave/examples/weaver/internal/docker"
+	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/base/backoff"
-	"github.com/overweave/overweave/internal/base/fdstore"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
@@ -35,8 +35,8 @@ type resolvers struct {
 	known     *knownNetworks
 	domain    string // in lower case, with the trailing dot
 	log       *slog.Logger
-	files     *fdstore.Store // may be nil
-	endpoints sync.Map       // the engine.Endpoint of each port
+	files     *handover.Store // may be nil
+	endpoints sync.Map        // the engine.Endpoint of each port
 
 	ctx     context.Context // ends with close
 	cancel  context.CancelFunc
@@ -57,7 +57,7 @@ type resolver struct {
 // replaced reports whether the path no longer leads to the namespace in which the relay runs.
 func (s *resolver) replaced() bool { return !s.ns.Identity.IsZero() && s.ns.Gone() }
 
-func newResolvers(s Daemon, known *knownNetworks, files *fdstore.Store) *resolvers {
+func newResolvers(s Daemon, known *knownNetworks, files *handover.Store) *resolvers {
 	r := &resolvers{core: s, known: known, domain: s.Names().Domain(), log: s.Log(), files: files, containers: map[string]*resolver{}}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	return r

@@ -6,8 +6,8 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/confine"
 	"github.com/overweave/overweave/examples/weaver/internal/dnsrelay"
+	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/fastdp/node"
-	"github.com/overweave/overweave/internal/base/fdstore"
 )
 
 // Daemon is the part of core.Daemon that this feature uses.
@@ -16,7 +16,7 @@ type Daemon interface {
 	dnsrelay.Daemon
 
 	Mux() *http.ServeMux
-	Files() *fdstore.Store
+	Files() *handover.Store
 	Hook(node.Hooks)
 	Workloads() []node.Workload
 	Workload(id string) (node.Workload, bool)

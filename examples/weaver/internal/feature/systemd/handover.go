@@ -8,8 +8,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/fastdp/node"
-	"github.com/overweave/overweave/internal/base/fdstore"
 )
 
 const (
@@ -25,26 +25,26 @@ const (
 //
 // Call Handover before starting any process, which would otherwise inherit the store's files.
 func (c Config) Handover(log *slog.Logger) *os.File {
-	handover, others := claimInherited()
+	file, others := claimInherited()
 	if c.Socket == "" {
-		return handover
+		return file
 	}
-	stored := handover != nil && !slices.Contains(others, handoverName) // a removal affects all files with the name
+	stored := file != nil && !slices.Contains(others, handoverName) // a removal affects all files with the name
 	var errs []error
 	for _, name := range others {
 		errs = append(errs, c.remove(name))
 	}
-	if handover == nil {
+	if file == nil {
 		created, err := node.NewHandover()
-		handover, errs = created, append(errs, err)
+		file, errs = created, append(errs, err)
 	}
-	if handover != nil && !stored {
-		errs = append(errs, c.notify("FDSTORE=1\nFDNAME="+handoverName, handover))
+	if file != nil && !stored {
+		errs = append(errs, c.notify("FDSTORE=1\nFDNAME="+handoverName, file))
 	}
 	if err := errors.Join(errs...); err != nil {
 		log.Warn("sockets may not survive a restart", "err", err)
 	}
-	return handover
+	return file
 }
 
 // DiscardHandover removes the handover that this process has inherited, if any, from the store. Call it
@@ -61,19 +61,19 @@ func (c Config) remove(name string) error { return c.notify("FDSTOREREMOVE=1\nFD
 
 // claimInherited returns the inherited handover, or nil. It closes all other files that systemd has
 // passed, such as those of another release, and returns their names.
-func claimInherited() (handover *os.File, others []string) {
+func claimInherited() (file *os.File, others []string) {
 	for i, name := range inheritedNames() {
 		f := inherit(firstFD+i, name)
 		switch {
 		case f == nil:
-		case name == handoverName && handover == nil && fdstore.Check(f) == nil:
-			handover = f
+		case name == handoverName && file == nil && handover.Check(f) == nil:
+			file = f
 		default:
 			_ = f.Close()
 			others = append(others, name)
 		}
 	}
-	return handover, others
+	return file, others
 }
 
 // inheritedNames returns the names of the files that systemd has passed to this process.

@@ -1,6 +1,6 @@
 //go:build !linux
 
-package fdstore
+package handover
 
 import (
 	"errors"

@@ -1,4 +1,4 @@
-// Package fdstore keeps sockets and devices open from one run of a daemon to the next.
+// Package handover keeps sockets and devices open from one run of a daemon to the next.
 //
 // The files wait in the receive queue of a Unix socket, the handover, as descriptors in flight
 // (SCM_RIGHTS). A supervisor therefore holds only one file, and need not be told about changes.
@@ -8,7 +8,7 @@
 // Each entry is one datagram. Its payload is the name of the entry. Names must describe everything
 // that the user of an entry cannot verify in the files themselves, because the next run may be
 // another release with other settings.
-package fdstore
+package handover
 
 import (
 	"cmp"
@@ -50,11 +50,11 @@ type Store struct {
 
 // Load reads a handover that [New] has created in this process or in an earlier process. The caller
 // keeps the ownership of the file, which must stay open until Close. If the file is nil, so is the Store.
-func Load(handover *os.File, log *slog.Logger) (*Store, error) {
-	if handover == nil {
+func Load(file *os.File, log *slog.Logger) (*Store, error) {
+	if file == nil {
 		return nil, nil
 	}
-	q, err := openQueue(handover)
+	q, err := openQueue(file)
 	if err != nil {
 		return nil, err
 	}
@@ -72,8 +72,8 @@ func Load(handover *os.File, log *slog.Logger) (*Store, error) {
 }
 
 // Check returns an error unless a file is a handover. It does not change the content.
-func Check(handover *os.File) error {
-	_, err := openQueue(handover)
+func Check(file *os.File) error {
+	_, err := openQueue(file)
 	return err
 }
 

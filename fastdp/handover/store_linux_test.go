@@ -1,4 +1,4 @@
-package fdstore
+package handover
 
 import (
 	"errors"
@@ -39,8 +39,8 @@ func newHandover(t testing.TB) *os.File {
 	return f
 }
 
-func load(t testing.TB, handover *os.File) *Store {
-	s, err := Load(handover, nil)
+func load(t testing.TB, file *os.File) *Store {
+	s, err := Load(file, nil)
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = s.Close() })
 	return s
@@ -60,8 +60,8 @@ func use(t testing.TB, s *Store, name string) uint64 {
 }
 
 func TestQueuesBetweenRuns(t *testing.T) {
-	handover := newHandover(t)
-	s := load(t, handover)
+	file := newHandover(t)
+	s := load(t, file)
 	first, err := Open(s, "a", resumeSocket, newSocket)
 	require.NoError(t, err)
 	addr := first.LocalAddr()
@@ -73,7 +73,7 @@ func TestQueuesBetweenRuns(t *testing.T) {
 	_, err = client.Write([]byte("x"))
 	require.NoError(t, err)
 
-	s = load(t, handover)
+	s = load(t, file)
 	second, err := Open(s, "a", resumeSocket, newSocket)
 	require.NoError(t, err)
 	defer second.Close()
@@ -88,11 +88,11 @@ func TestReleasesBeforeOpening(t *testing.T) {
 	var pipe [2]int
 	require.NoError(t, unix.Pipe2(pipe[:], unix.O_NONBLOCK|unix.O_CLOEXEC))
 	defer unix.Close(pipe[0])
-	handover, writer := newHandover(t), os.NewFile(uintptr(pipe[1]), "pipe")
-	s := load(t, handover)
+	file, writer := newHandover(t), os.NewFile(uintptr(pipe[1]), "pipe")
+	s := load(t, file)
 	require.NoError(t, errors.Join(s.add(entry{"a", []*os.File{writer}}), writer.Close(), s.Close()))
 
-	s = load(t, handover)
+	s = load(t, file)
 	_, err := unix.Read(pipe[0], make([]byte, 1))
 	require.Equal(t, unix.EAGAIN, err)
 	conn, err := Open(s, "a", resumeSocket, func() (socket, error) {
@@ -105,8 +105,8 @@ func TestReleasesBeforeOpening(t *testing.T) {
 }
 
 func TestRandomOperations(t *testing.T) {
-	handover, random := newHandover(t), rand.New(rand.NewPCG(1, 2))
-	s := load(t, handover)
+	file, random := newHandover(t), rand.New(rand.NewPCG(1, 2))
+	s := load(t, file)
 	inodes, unclaimed := map[string]uint64{}, map[string]bool{}
 	forget := func(match func(name string) bool) {
 		maps.DeleteFunc(inodes, func(name string, _ uint64) bool { return match(name) })
@@ -128,7 +128,7 @@ func TestRandomOperations(t *testing.T) {
 			forget(func(other string) bool { return other[0] == name[0] && other != name })
 		default:
 			require.NoError(t, s.Close())
-			s = load(t, handover)
+			s = load(t, file)
 			for name := range inodes {
 				unclaimed[name] = true
 			}
@@ -167,8 +167,8 @@ func TestRejectsOtherFiles(t *testing.T) {
 }
 
 func TestNilAndClosedStores(t *testing.T) {
-	handover := newHandover(t)
-	closed := load(t, handover)
+	file := newHandover(t)
+	closed := load(t, file)
 	use(t, closed, "kept")
 	require.NoError(t, closed.Close())
 	for _, s := range []*Store{nil, closed} {
@@ -177,7 +177,7 @@ func TestNilAndClosedStores(t *testing.T) {
 		s.Clear()
 		require.False(t, s.Has("a"))
 	}
-	require.Equal(t, []string{"kept"}, load(t, handover).Unclaimed(""))
+	require.Equal(t, []string{"kept"}, load(t, file).Unclaimed(""))
 }
 
 // FuzzLoad checks that an entry of another release, however malformed, hides no other entry.
@@ -189,11 +189,11 @@ func FuzzLoad(f *testing.F) {
 	f.Add("many", uint8(maxEntryFiles+1))
 	f.Add(string(make([]byte, maxName+1)), uint8(1))
 	f.Fuzz(func(t *testing.T, name string, files uint8) {
-		handover := newHandover(t)
-		s := load(t, handover)
+		file := newHandover(t)
+		s := load(t, file)
 		inode := use(t, s, "good")
 		_ = s.queue.send(entry{name, slices.Repeat([]*os.File{os.Stdin}, int(files))}) // the kernel has limits too
-		s = load(t, handover)
+		s = load(t, file)
 		require.Equal(t, inode, use(t, s, "good"))
 		s.Clear()
 		require.Empty(t, s.queue.receiveAll())
