@@ -31,6 +31,7 @@
 //   - fastdp forwards frames in the kernel with VXLAN and Open vSwitch or a Linux bridge, and
 //     fastdp/ipsec encrypts them with ESP.
 //   - fastdp/hostnet attaches network namespaces to the overlay, and repairs the host's devices.
+//   - fastdp/handover keeps sockets and devices open while a daemon restarts.
 //   - fastdp/allow describes whom a workload may call, and who may call it.
 //   - fastdp/resolvconf points the programs in a namespace at a DNS server.
 //   - fastdp/balancer spreads the connections to a virtual address over containers.

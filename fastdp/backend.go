@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/fastdp/internal/bridged"
 	"github.com/overweave/overweave/fastdp/internal/driver"
 	"github.com/overweave/overweave/fastdp/internal/keeper"
@@ -52,13 +51,13 @@ func (d *Datapath) newBackend() backend {
 		return bridged.New(bridged.Config{
 			Forwarder: c.Forwarder, Bridge: c.Bridge, Anchor: c.Name, Port: c.Port, UserPort: c.UserPort, MTU: c.MTU, NetNS: c.ODP.NetNS,
 			MaxFlows: c.MaxFlows, Retention: retention, Sweep: c.Sweep, Log: c.Log, ConnUID: v2.ConnUID, Guard: guard, CheckTunnel: checkTunnel,
-			Shortcut: c.shortcutFeed(), Files: handover.Of(&c.filesField), Kernel: simkernel.Of(&c.kernelField).Bridge,
+			Shortcut: c.shortcutFeed(), Files: c.Handover, Kernel: simkernel.Of(&c.kernelField).Bridge,
 		})
 	}
 	return driver.New(driver.Config{
 		Forwarder: c.Forwarder, Name: c.Name, Port: c.Port, UserPort: c.UserPort, HostPort: c.HostPort, ODP: c.ODP,
 		Handlers: c.Readers, MaxFlows: c.MaxFlows, Retention: retention, Sweep: c.Sweep, Idle: c.Idle, Log: c.Log,
-		ConnUID: v2.ConnUID, Guard: guard, CheckTunnel: checkTunnel, Files: handover.Of(&c.filesField),
+		ConnUID: v2.ConnUID, Guard: guard, CheckTunnel: checkTunnel, Files: c.Handover,
 	})
 }
 

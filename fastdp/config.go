@@ -11,7 +11,6 @@ import (
 
 	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/fastdp/internal/link"
-	"github.com/overweave/overweave/fastdp/internal/noprotector"
 	"github.com/overweave/overweave/fastdp/internal/simkernel"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -78,6 +77,9 @@ type Config struct {
 	// Protector guards and encrypts the tunnels. If it is nil, the tunnel ports are open, and
 	// encrypted connections get no link.
 	Protector Protector
+	// ProtectorErr optionally says why Protector is nil, such as the error of ipsec.Probe. The status of
+	// encrypted connections then shows this cause along with [ErrNoProtector].
+	ProtectorErr error
 	// ODP configures access to the kernel. The zero value selects this host's kernel, in the
 	// current network namespace.
 	ODP odp.Config
@@ -102,19 +104,16 @@ type Config struct {
 	Sweep time.Duration
 	// Idle is the time after which an unused flow is removed. 0 means 5 min.
 	Idle time.Duration
+	// Handover, if not nil, keeps the sockets on which the kernel passes frames to user space open between
+	// runs, so that those frames are queued during a restart. Close the Store after Run has returned.
+	Handover *handover.Store
 	// Log receives warnings and details. Nil discards them.
 	Log *slog.Logger
 
-	filesField  // set only by package hostnet
 	kernelField // set only by simulations
-	causeField  // set only by package node
 }
 
-type (
-	filesField  = handover.Carrier
-	kernelField = simkernel.Carrier
-	causeField  = noprotector.Carrier
-)
+type kernelField = simkernel.Carrier
 
 // withDefaults returns the configuration with the defaults filled in.
 func (c Config) withDefaults() Config {

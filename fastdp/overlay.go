@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/overweave/overweave/fastdp/internal/noprotector"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -106,7 +105,7 @@ func (o *tunnels) check(p overlay.Params, outer translate.Outer) error {
 	case o.d.cfg.Bridge != "" && (outer.Src == outer.Dst || outer.Dst.IsLoopback()):
 		return fmt.Errorf("%w: %s is this host", ErrNoAddress, outer.Dst)
 	case p.Key != nil && o.d.cfg.Protector == nil:
-		if cause := noprotector.Cause(&o.d.cfg.causeField); cause != nil {
+		if cause := o.d.cfg.ProtectorErr; cause != nil {
 			return fmt.Errorf("%w: %w", ErrNoProtector, cause)
 		}
 		return ErrNoProtector

@@ -16,9 +16,14 @@ import (
 // queueBytes is the size of the send buffer. The kernel charges about 1 KiB for each entry.
 const queueBytes = 2048 * maxFiles
 
-// New creates an empty handover. It is a datagram socket that is connected to itself, so that one
-// file serves for both sending and receiving, and so that no other socket can send to it.
+// New creates an empty handover. Create it once, in the daemon's network namespace, and pass the same
+// file to each run. It also works after a crash. It holds only descriptors, and no keys.
+//
+// While the file is open in any process, the kept ports and devices stay in use. Close it when the
+// daemon stops for good.
 func New() (*os.File, error) {
+	// The socket is connected to itself, so that one file serves for both sending and receiving, and so
+	// that no other socket can send to it.
 	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return nil, fmt.Errorf("create a handover: %w", err)

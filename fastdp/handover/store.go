@@ -1,13 +1,3 @@
-// Package handover keeps sockets and devices open from one run of a daemon to the next.
-//
-// The files wait in the receive queue of a Unix socket, the handover, as descriptors in flight
-// (SCM_RIGHTS). A supervisor therefore holds only one file, and need not be told about changes.
-// Dropping an entry releases its port or device before the call returns, which would not be so if
-// another process had to close it.
-//
-// Each entry is one datagram. Its payload is the name of the entry. Names must describe everything
-// that the user of an entry cannot verify in the files themselves, because the next run may be
-// another release with other settings.
 package handover
 
 import (
@@ -50,6 +40,9 @@ type Store struct {
 
 // Load reads a handover that [New] has created in this process or in an earlier process. The caller
 // keeps the ownership of the file, which must stay open until Close. If the file is nil, so is the Store.
+// Load discards the entries of a handover that was created in another network namespace.
+//
+// The log receives a message for each socket that cannot be resumed or kept, and may be nil.
 func Load(file *os.File, log *slog.Logger) (*Store, error) {
 	if file == nil {
 		return nil, nil
@@ -77,7 +70,7 @@ func Check(file *os.File) error {
 	return err
 }
 
-// A Keepable is a socket or device that a Store can keep.
+// A Keepable is a socket or device that a Store can keep, such as a sleeve.Socket or a port.TAP.
 type Keepable interface {
 	// Files returns duplicates of the descriptors, which the caller closes.
 	Files() ([]*os.File, error)
@@ -86,6 +79,10 @@ type Keepable interface {
 // Open returns the result of resume, if the previous run has left an entry and resume accepts its files.
 // Otherwise it drops the entry, calls open, and keeps the result for the next run. resume must duplicate
 // the files that it uses, as [net.FileConn] does.
+//
+// The name has at most 255 bytes. It must describe every setting that resume cannot verify in the files
+// themselves, because the next run may be another release with other settings. Start it with the name
+// of your program, so that it differs from the names that the SDK uses.
 //
 // Open fails only if open fails. A result that cannot be kept still works during this run.
 func Open[T Keepable](s *Store, name string, resume func([]*os.File) (T, error), open func() (T, error)) (T, error) {
@@ -244,22 +241,8 @@ func (s *Store) Close() error {
 	return nil
 }
 
-// An entry is a datagram in the handover.
+// An entry is a datagram in the handover. Its payload is the name.
 type entry struct {
 	name  string
 	files []*os.File
 }
-
-// A Carrier holds a Store. The public configurations between a node and its sockets embed a Carrier under
-// an unexported name, so that they can pass the Store on without an exported field.
-type Carrier struct{ store *Store }
-
-func (c *Carrier) storeCarrier() *Carrier { return c }
-
-type carrying interface{ storeCarrier() *Carrier }
-
-// Use puts a Store into a configuration.
-func Use(config carrying, s *Store) { config.storeCarrier().store = s }
-
-// Of returns the Store of a configuration, which is nil unless [Use] was called.
-func Of(config carrying) *Store { return config.storeCarrier().store }

@@ -130,14 +130,14 @@ type Config struct {
 	// devices, and it keeps the previous mode by default while containers are attached. SaveState may
 	// be nil if Mode and Bridge never change.
 	SaveState func([]byte) error
+	// Handover, if not nil, keeps the TAP device or packet socket behind [Host.Port] open between runs, so
+	// that the kernel queues frames during a restart. It is also the default for the datapath of
+	// [Host.NewDatapath]. Close the Store after the Host.
+	Handover *handover.Store
 
 	// Log receives a message for each repair and each new fault. Nil discards the messages.
 	Log *slog.Logger
-
-	filesField // set only by package node
 }
-
-type filesField = handover.Carrier
 
 // Validate returns the error with which [Open] would refuse c on any host. It does not touch the
 // kernel, so it needs no privileges and works on every system.
@@ -213,7 +213,7 @@ func (c Config) forEngine() (engine.Config, error) {
 			MaxPortMACs: c.MaxPortMACs,
 			Wiring:      state,
 			Save:        c.saveState,
-			Files:       handover.Of(&c.filesField),
+			Files:       c.Handover,
 		},
 		Self:              c.Self,
 		IPv6:              c.IPv6,

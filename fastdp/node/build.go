@@ -12,7 +12,6 @@ import (
 	"os"
 	"strings"
 
-	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node/internal/adopt"
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
@@ -213,7 +212,7 @@ func (b *builder) openHost() (err error) {
 		return b.engines == nil || b.engines.Networks == nil || len(b.engines.Networks.List()) > 0
 	}
 	c.SaveState = b.store.SetWiringJSON
-	handover.Use(&c, b.files)
+	c.Handover = b.files
 	if c.State, err = json.Marshal(b.store.Wiring()); err != nil {
 		return err
 	}
@@ -297,7 +296,7 @@ func (b *builder) setup() error {
 	if b.options.Built != nil {
 		b.options.Built(nodeext.Node{
 			WeaveNet: weaveNet{b.Node}, Endpoints: attach.Endpoints{Manager: b.attachments}, Containers: b.attachments,
-			Adopted: b.found.Adopted, Foreign: b.found.Foreign, Files: b.files, JoinNetwork: b.joinNetwork,
+			Adopted: b.found.Adopted, Foreign: b.found.Foreign, Handover: b.files, JoinNetwork: b.joinNetwork,
 		})
 	}
 	if b.config.Setup == nil {

@@ -44,7 +44,11 @@ type Config struct {
 	IPv6 bool
 
 	// Handover, if not nil, keeps the node's sockets and its TAP device open between runs, so that the
-	// kernel queues frames and DNS queries during a restart. See [NewHandover]. The node does not close it.
+	// kernel queues frames and DNS queries during a restart. Create it with New in package
+	// fastdp/handover. The node does not close it; close it before [Reset].
+	//
+	// The node reuses only the sockets that match its settings, and closes the rest. If [Join] fails, it
+	// closes all of them.
 	Handover *os.File
 
 	// Tune, if not nil, edits the default settings.
@@ -55,14 +59,14 @@ type Config struct {
 	// Log receives messages for the operator. If it is nil, they are discarded.
 	Log *slog.Logger
 
-	optionsField // set only by weaver
+	// Ext has the options for the driver of a container runtime, and for Weave Net's API. Most programs leave
+	// it zero. It may change in any release; see package nodeext.
+	Ext nodeext.Options
+
 	machineField // set only by package nodetest
 }
 
-type (
-	optionsField = nodeext.Carrier
-	machineField = machine.Carrier
-)
+type machineField = machine.Carrier
 
 // Settings are the details of a node's configuration; see [Config.Tune]. They reuse the configurations of the
 // engines. The node sets the fields that connect the engines to each other or come from [Config], such as Bus,
@@ -158,8 +162,8 @@ const (
 // wiredFields lists the fields of the engines' configurations that the node sets itself.
 var wiredFields = [][2]string{
 	{"Mesh", "UID ShortID Listener Password Plaintext IdentityKey Targets DefaultPort Switch ViaOverlay BackupSources Network Log"},
-	{"Host", "Self CheckVXLAN IPv6 AddressRanges Networks NetworksExist PeerPort GuardPeerPorts Attached State SaveState Log"},
-	{"Datapath", "Self Forwarder Name Bridge Shortcut Port MTU UserPort HostPort Protector Log"},
+	{"Host", "Self CheckVXLAN IPv6 AddressRanges Networks NetworksExist PeerPort GuardPeerPorts Attached State SaveState Handover Log"},
+	{"Datapath", "Self Forwarder Name Bridge Shortcut Port MTU UserPort HostPort Protector ProtectorErr Handover Log"},
 	{"Shortcut", "Subnets Networks Veto Skip Log"},
 	{"IPAM", "Bus Store Adopt Presence Log"},
 	{"IPAM6", "Bus IPv4 Store Adopt"},
@@ -211,6 +215,23 @@ func (s *Settings) check() error {
 		return fmt.Errorf("invalid Settings.Mesh.Name: %w", err)
 	}
 	return nil
+}
+
+// options returns c.Ext with the location of the files in Prefix, which is empty only with NoFiles.
+func (c Config) options(m *machine.Machine) (nodeext.Options, error) {
+	o := c.Ext
+	switch {
+	case o.NoFiles:
+		o.Prefix = ""
+	case o.Prefix != "":
+	case c.Dir == "":
+		return o, errors.New("missing Config.Dir: a node must store its identity and its addresses")
+	default:
+		o.Prefix = nodeext.Prefix(c.Dir + "/")
+		// A new node gets a random name, because clones of a virtual machine may have the same hardware IDs.
+		o.Identity = cmp.Or(o.Identity, m.Entropy)
+	}
+	return o, nil
 }
 
 // checkAccess returns an error unless the configuration says how peers are authenticated.

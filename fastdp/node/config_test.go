@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/fastdp/handover"
 )
 
 func TestInvalidConfig(t *testing.T) {
@@ -19,6 +21,7 @@ func TestInvalidConfig(t *testing.T) {
 		"without host bits":       {Dir: dir, Plaintext: true, Range: netip.MustParsePrefix("10.32.0.1/12")},
 		"Settings.Mesh.Password":  tuned(func(s *Settings) { s.Mesh.Password = []byte("secret") }),
 		"Settings.Host.Networks":  tuned(func(s *Settings) { s.Host.Networks = s.IPAM.Universe }),
+		"Settings.Host.Handover":  tuned(func(s *Settings) { s.Host.Handover = new(handover.Store) }),
 		"Settings.Resolver.Log":   tuned(func(s *Settings) { s.Resolver.Log = slog.Default() }),
 		"Settings.Mesh.Name":      tuned(func(s *Settings) { s.Mesh.Name = 1 << 40 }),
 		"use the next port":       tuned(func(s *Settings) { s.Mesh.Listen = netip.MustParseAddrPort("0.0.0.0:65535") }),

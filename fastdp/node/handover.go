@@ -26,17 +26,6 @@ const (
 	releaseTime, releasePoll = 2 * time.Second, 10 * time.Millisecond
 )
 
-// NewHandover creates a file for [Config.Handover]. Create it once, give a duplicate to a process
-// that outlives the daemon, such as systemd's file descriptor store, and pass the same file to each
-// later run. It also works after a crash. It holds only descriptors, and no keys.
-//
-// While the file is open in any process, the node's ports and its TAP device stay in use. Close it
-// when the daemon stops for good, and before [Reset].
-//
-// A node reuses only the sockets that match its settings, and closes the rest. If [Join] fails, it
-// closes all of them. NewHandover works only on Linux.
-func NewHandover() (*os.File, error) { return handover.New() }
-
 // openHandover must follow the lock on the bridge, because a running node may use the same handover.
 func (b *builder) openHandover() (err error) {
 	if b.files, err = handover.Load(b.config.Handover, b.log); err != nil {

@@ -93,7 +93,7 @@ func Join(ctx context.Context, c Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	options, err := optionsOf(c, m)
+	options, err := c.options(m)
 	if err = cmp.Or(err, c.checkAccess(), ctx.Err()); err != nil {
 		return nil, err
 	}
@@ -125,18 +125,6 @@ func Join(ctx context.Context, c Config) (*Node, error) {
 	}
 	n.start()
 	return n, nil
-}
-
-// optionsOf returns weaver's options, or the options for any other caller.
-func optionsOf(c Config, m *machine.Machine) (nodeext.Options, error) {
-	if options := nodeext.OptionsOf(&c.optionsField); options != nil {
-		return *options, nil
-	}
-	if c.Dir == "" {
-		return nodeext.Options{}, errors.New("missing Config.Dir: a node must store its identity and its addresses")
-	}
-	// A new node gets a random name, because clones of a virtual machine may have the same hardware IDs.
-	return nodeext.Options{Prefix: nodeext.Prefix(c.Dir + "/"), Identity: m.Entropy}, nil
 }
 
 // start runs the node. When it is closed or a part fails, the requests and the host's maintenance stop first,

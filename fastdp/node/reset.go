@@ -26,7 +26,7 @@ func Reset(ctx context.Context, c Config) (err error) {
 	if err != nil {
 		return err
 	}
-	options, err := optionsOf(c, m)
+	options, err := c.options(m)
 	if err = cmp.Or(err, ctx.Err()); err != nil {
 		return err
 	}
@@ -47,8 +47,8 @@ func Reset(ctx context.Context, c Config) (err error) {
 	if err := checkStopped(m, options, state, port); err != nil {
 		return err
 	}
-	if options.Handover != nil {
-		return options.Handover(state)
+	if options.Migrate != nil {
+		return options.Migrate(state)
 	}
 	if err := removeDevices(m, s.Host.Bridge, state); err != nil {
 		return err // a tunnel that remains must keep its encryption

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	sdknode "github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/ipam/network"
 )
@@ -51,7 +51,7 @@ func (s *denseSite) build(ctx context.Context, count int) (err error) {
 		return err
 	}
 	if s.handsOver { // a handover is valid only in the namespace in which it was created
-		if err := s.hosts[0].Do(func() (err error) { s.handover, err = sdknode.NewHandover(); return err }); err != nil {
+		if err := s.hosts[0].Do(func() (err error) { s.handover, err = handover.New(); return err }); err != nil {
 			return err
 		}
 		s.add(s.handover.Close)

@@ -34,8 +34,8 @@ import (
 type Config struct {
 	// Version is shown in reports.
 	Version string
-	// Handover, if not nil, keeps the daemon's sockets open between runs; see NewHandover in package
-	// fastdp/node. Run does not close it.
+	// Handover, if not nil, keeps the daemon's sockets open between runs; see package
+	// fastdp/handover. Run does not close it.
 	Handover *os.File
 
 	// Name is the peer name. If it is zero, the daemon uses the name of the previous run, the MAC

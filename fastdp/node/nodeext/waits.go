@@ -2,37 +2,14 @@ package nodeext
 
 import (
 	"context"
-	"sync/atomic"
+
+	"github.com/overweave/overweave/fastdp/node/internal/waits"
 )
 
-// A Wait describes a step of a request that needs other hosts. It completes the phrase "waiting for".
-type Wait string
-
-// The waits that the node's status does not reveal.
-const (
-	WaitRecords  Wait = "other hosts, which may have a workload with the same ID"
-	WaitReturn   Wait = "other hosts, to which the workload may have moved while this host was away"
-	WaitHandover Wait = "the workload's current host to hand it over"
-	WaitNetworks Wait = "other hosts to send or confirm the named network"
-)
-
-type waitKey struct{}
-
-// TrackWaits returns a context for one request to a node, and a function that returns the request's current
-// Wait, or "". The function may be called from any goroutine.
-func TrackWaits(ctx context.Context) (_ context.Context, current func() Wait) {
-	tracked := new(atomic.Value)
-	tracked.Store(Wait(""))
-	return context.WithValue(ctx, waitKey{}, tracked), func() Wait { return tracked.Load().(Wait) }
-}
-
-// Begin makes w the current Wait of a request until end is called.
-func (w Wait) Begin(ctx context.Context) (end func()) {
-	tracked, ok := ctx.Value(waitKey{}).(*atomic.Value)
-	if !ok {
-		return func() {}
-	}
-
-	previous := tracked.Swap(w)
-	return func() { tracked.Store(previous) }
+// TrackWaits traces one request to a node, so that a server can tell its client why the request is slow.
+// Pass the returned context to the request. While the request waits for other hosts, for a reason that
+// the node's status does not reveal, current returns a text that completes the phrase "waiting for".
+// Otherwise it returns "". It may be called from any goroutine.
+func TrackWaits(ctx context.Context) (_ context.Context, current func() string) {
+	return waits.Track(ctx)
 }

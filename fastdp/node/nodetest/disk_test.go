@@ -28,14 +28,14 @@ type sickHost struct {
 
 func (c *cluster) startSick(peers ...string) *sickHost {
 	h := &sickHost{config: node.Config{Peers: peers}}
-	nodeext.Extend(&h.config, nodeext.Options{
+	h.config.Ext = nodeext.Options{
 		Prefix: nodeext.Prefix(c.t.TempDir() + "/"), Identity: "a",
 		Prepare: func(s nodeext.State) (*nodeext.Import, error) {
 			h.store = s.(*store.Store)
 			return nil, nil
 		},
 		Built: func(n nodeext.Node) { h.containers = n.Containers },
-	})
+	}
 	h.Node = c.start("a", h.config)
 	return h
 }

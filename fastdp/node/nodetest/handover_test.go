@@ -34,10 +34,10 @@ type spiedHost struct {
 func startSpied(t *testing.T, host *nodetest.Host, peers ...string) *spiedHost {
 	h := &spiedHost{onChange: func(gate.Change) error { return nil }}
 	config := node.Config{Password: "secret", Peers: peers}
-	nodeext.Extend(&config, nodeext.Options{
+	config.Ext = nodeext.Options{
 		Prefix: nodeext.Prefix(t.TempDir() + "/"),
 		Built:  func(n nodeext.Node) { h.attachments = n.Endpoints.(attach.Endpoints).Manager },
-	})
+	}
 
 	var err error
 	h.Node, err = host.JoinWrapped(t.Context(), config, func(k machine.Kernel) machine.Kernel { return spiedKernel{k, h} })

@@ -184,7 +184,7 @@ func TestManual(t *testing.T) {
 
 	for _, block := range blocks {
 		code, _, _ := strings.Cut(block, "```")
-		if strings.Contains(code, "node.NewHandover") { // the supervisor exists only in the guide
+		if strings.Contains(code, "handover.New") { // the supervisor exists only in the guide
 			continue
 		}
 		if _, functions, hasImports := strings.Cut(code, "\n)\n\n"); hasImports {

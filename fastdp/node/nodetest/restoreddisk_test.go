@@ -37,10 +37,10 @@ func (c *restorable) start() { c.startOn("r", oldName) }
 
 func (c *restorable) startOn(machine string, name peer.Name) {
 	config := node.Config{Password: "secret", Peers: []string{"a", "b", "c"}, Tune: func(s *node.Settings) { s.Mesh.Name = name }}
-	nodeext.Extend(&config, nodeext.Options{
+	config.Ext = nodeext.Options{
 		Prefix: nodeext.Prefix(c.dir + "/"),
 		Built:  func(n nodeext.Node) { c.weaveNet = n.WeaveNet },
-	})
+	}
 
 	n, err := c.Host(machine).Join(c.t.Context(), config)
 	require.NoError(c.t, err)

@@ -67,10 +67,10 @@ func withStepRig(t *testing.T, test func(*stepRig)) {
 
 func (r *stepRig) start(host string) {
 	config := node.Config{Password: "secret", Peers: []string{"a", "b"}}
-	nodeext.Extend(&config, nodeext.Options{
+	config.Ext = nodeext.Options{
 		Prefix: nodeext.Prefix(r.dir + "/" + host + "-"),
 		Built:  func(n nodeext.Node) { r.endpoints = n.Endpoints },
-	})
+	}
 	machine.Adapt(&config, func(m *machine.Machine) {
 		m.Kernel = steppedKernel{m.Kernel, r, host}
 		if host == "b" {

@@ -85,7 +85,7 @@ func TestWatchIndirectChanges(t *testing.T) {
 		c := &cluster{nodetest.NewNetwork(t, 0), t, map[string]*node.Node{}}
 		var config node.Config
 		var weaveNet nodeext.WeaveNet
-		nodeext.Extend(&config, nodeext.Options{Prefix: nodeext.Prefix(t.TempDir() + "/"), Built: func(n nodeext.Node) { weaveNet = n.WeaveNet }})
+		config.Ext = nodeext.Options{Prefix: nodeext.Prefix(t.TempDir() + "/"), Built: func(n nodeext.Node) { weaveNet = n.WeaveNet }}
 		n := c.start("a", config)
 		subnet := netip.MustParsePrefix("10.40.0.0/24")
 		web := c.attach("a", node.Request{ID: "web", Subnet: subnet})

@@ -20,7 +20,6 @@ import (
 	"sync/atomic"
 
 	"github.com/overweave/overweave/fastdp"
-	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/internal/base/lifecycle"
 	"github.com/overweave/overweave/internal/host/dhcp"
 	"github.com/overweave/overweave/internal/host/firewall"
@@ -171,7 +170,7 @@ func (h *Host) NewDatapath(c fastdp.Config) (*fastdp.Datapath, error) {
 	if b.Mode == wiring.ModeVXLAN {
 		c.Bridge = b.Name
 	}
-	handover.Use(&c, h.cfg.Wiring.Files)
+	c.Handover = cmp.Or(c.Handover, h.cfg.Wiring.Files)
 	d, err := fastdp.New(c)
 	if err != nil {
 		return nil, err

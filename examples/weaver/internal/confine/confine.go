@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 )
@@ -26,7 +27,7 @@ var DockerResolver = netip.MustParseAddr("127.0.0.11")
 // interfaces, server is therefore the resolver behind the interface with the default route.
 func Resolver(s Daemon, ns namespace.Identity) (server netip.Addr, restricted bool) {
 	var candidates []node.Workload
-	for _, e := range s.Ext().Endpoints.InNamespace(ns) {
+	for _, e := range s.Ext().Endpoints.InNamespace(nodeext.NamespaceID(ns)) {
 		if e.AllowTo == nil {
 			continue
 		}

@@ -62,12 +62,10 @@ func Run(ctx context.Context, c Config, features ...Binding) error {
 func Open(ctx context.Context, c Config, join func(context.Context, node.Config) (*node.Node, error), features ...Binding) (*Services, error) {
 	s := &Services{Startup: Startup{Config: c, Log: c.Log}}
 	s.Hooks.Report = append(s.Hooks.Report, reportProcess(time.Now()))
-	options := c.options()
-	options.Built = func(ext nodeext.Node) { s.Ext, s.Files = ext, ext.Files }
-	options.Prepare = func(state nodeext.State) (*nodeext.Import, error) { return s.prepare(state, features) }
 	config := nodeConfig(c, func(addr netip.Addr) bool { return s.Hooks.HostExists != nil && s.Hooks.HostExists(addr) })
 	config.Setup = func(n *node.Node) error { return s.init(n, features) }
-	nodeext.Extend(&config, options)
+	config.Ext.Prepare = func(state nodeext.State) (*nodeext.Import, error) { return s.prepare(state, features) }
+	config.Ext.Built = func(ext nodeext.Node) { s.Ext = ext }
 	if _, err := join(ctx, config); err != nil {
 		return nil, errors.Join(Reword(err), s.close())
 	}

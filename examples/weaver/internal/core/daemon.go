@@ -78,7 +78,7 @@ func (d Daemon) Mux() *http.ServeMux { return d.Services.Mux }
 func (d Daemon) Hooks() *Hooks { return &d.Services.Hooks }
 
 // Files returns the store that keeps sockets open during a restart, or nil without a supervisor.
-func (d Daemon) Files() *handover.Store { return d.Services.Files }
+func (d Daemon) Files() *handover.Store { return d.Services.Ext.Handover }
 
 // Attachments returns the workloads in the terms of package api.
 func (d Daemon) Attachments() AttachmentTable { return d.Services.Attachments }

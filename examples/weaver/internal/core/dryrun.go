@@ -44,12 +44,10 @@ func DryRun(ctx context.Context, c Config, features ...Binding) (Plan, error) {
 		return plan, err
 	}
 
-	options := c.options()
-	options.Prepare = func(state nodeext.State) (*nodeext.Import, error) { return s.prepare(state, features) }
-	options.DryRun = func(mode string) { plan.Mode = hostnet.Mode(mode) }
-
 	config := nodeConfig(c, nil)
-	nodeext.Extend(&config, options)
+	config.Ext.Prepare = func(state nodeext.State) (*nodeext.Import, error) { return s.prepare(state, features) }
+	config.Ext.DryRun = func(mode string) { plan.Mode = hostnet.Mode(mode) }
+
 	_, err := node.Join(ctx, config)
 	return plan, Reword(err)
 }

@@ -13,7 +13,6 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
-	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/nodeext"
@@ -130,9 +129,8 @@ type Services struct {
 	node.Parts
 
 	Node        *node.Node
-	Ext         nodeext.Node    // only for Weave Net compatibility and Docker's driver
-	Mode        hostnet.Mode    // in use; Config.Mode may be empty
-	Files       *handover.Store // keeps sockets open during a restart; nil without a supervisor
+	Ext         nodeext.Node // only for Weave Net compatibility and Docker's driver
+	Mode        hostnet.Mode // in use; Config.Mode may be empty
 	Attachments Attachments
 	Owners      *OwnerRegistry
 	Mux         *http.ServeMux // routes of the control socket

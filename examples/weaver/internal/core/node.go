@@ -56,7 +56,7 @@ func nodeConfig(c Config, hostExists func(netip.Addr) bool) node.Config {
 	}
 	return node.Config{
 		Peers: c.Peers, Password: string(c.Password), Plaintext: len(c.Password) == 0, IPv6: c.IPv6,
-		Handover: c.Handover, Tune: tune, Log: c.Log,
+		Handover: c.Handover, Tune: tune, Log: c.Log, Ext: c.options(),
 	}
 }
 
@@ -64,6 +64,7 @@ func nodeConfig(c Config, hostExists func(netip.Addr) bool) node.Config {
 func (c Config) options() nodeext.Options {
 	return nodeext.Options{
 		Prefix:     c.Files(),
+		NoFiles:    c.DBPrefix == "",
 		Identity:   c.Identity,
 		Resume:     c.Resume,
 		LaunchID:   c.LaunchID,

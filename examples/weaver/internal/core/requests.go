@@ -27,12 +27,12 @@ func (s controlAPI) attach(w http.ResponseWriter, r *http.Request) {
 }
 
 // attachWaitsFor returns what a request to attach a container waits for. wait is the node's own report.
-func (s controlAPI) attachWaitsFor(r api.AttachRequest, wait nodeext.Wait) string {
+func (s controlAPI) attachWaitsFor(r api.AttachRequest, wait string) string {
 	if wait != "" {
 		if hosts := s.unconnectedHosts(); hosts != "" {
 			return fmt.Sprintf("%s; not connected to %s", wait, hosts)
 		}
-		return string(wait)
+		return wait
 	}
 
 	if s.IPAM != nil {

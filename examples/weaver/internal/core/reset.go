@@ -21,10 +21,10 @@ type State = nodeext.State
 
 // Handover is like Reset, but calls f with the state file instead of removing anything, unless f is nil.
 func Handover(c Config, f func(nodeext.State) error) error {
-	options := c.options()
-	options.Handover = f
-	options.Prepare = func(nodeext.State) (*nodeext.Import, error) { return nil, checkControlSocket(c.HTTPAddr) }
-	return reset(c, options)
+	config := nodeConfig(c, nil)
+	config.Ext.Migrate = f
+	config.Ext.Prepare = func(nodeext.State) (*nodeext.Import, error) { return nil, checkControlSocket(c.HTTPAddr) }
+	return Reword(node.Reset(context.Background(), config))
 }
 
 // Inspect calls f with the state file of a daemon that is not running. f must not write to that file.
@@ -33,14 +33,8 @@ func Inspect(c Config, f func(State) error) error {
 		return err
 	}
 
-	options := c.options()
-	options.Inspect = f
-	return reset(c, options)
-}
-
-func reset(c Config, options nodeext.Options) error {
 	config := nodeConfig(c, nil)
-	nodeext.Extend(&config, options)
+	config.Ext.Inspect = f
 	return Reword(node.Reset(context.Background(), config))
 }
 

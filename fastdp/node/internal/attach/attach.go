@@ -9,8 +9,8 @@ import (
 
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
+	"github.com/overweave/overweave/fastdp/node/internal/waits"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
-	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 	"github.com/overweave/overweave/ipam/network"
@@ -129,7 +129,7 @@ func (m *Manager) resolveNames(ctx context.Context, att workload.Record, a *work
 			return errors.New("a named network has its own subnets; request either a network or a subnet")
 		}
 
-		endWait := nodeext.WaitNetworks.Begin(ctx)
+		endWait := waits.Networks.Begin(ctx)
 		joined, err = m.LookupNetwork(ctx, name)
 		endWait()
 		if err != nil {

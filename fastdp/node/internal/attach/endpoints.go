@@ -77,15 +77,15 @@ func (m Endpoints) Locate(port, netns string) bool {
 	return true
 }
 
-func (m Endpoints) Appeared(ns namespace.Ref) {
-	for _, att := range lookup(m.Table, m.unlocated, ns.Path) { // Locate verifies the path
-		m.Locate(att.Port, ns.Path)
+func (m Endpoints) Appeared(netns string, id nodeext.NamespaceID) {
+	for _, att := range lookup(m.Table, m.unlocated, netns) { // Locate verifies the path
+		m.Locate(att.Port, netns)
 	}
 
 	// The reconciler may have found the namespace first.
 	ctx, cancel := context.WithTimeout(context.Background(), locateTimeout)
 	defer cancel()
-	for _, att := range m.withIdentity(ns.Identity) {
+	for _, att := range m.withIdentity(namespace.Identity(id)) {
 		_ = m.Update(ctx, att.ID, func(att workload.Record) error { return m.Clients.Await(ctx, att) })
 	}
 }
@@ -129,8 +129,8 @@ func (m Endpoints) NetworkOf(id string) (network string, known bool) {
 	return att.Network, known
 }
 
-func (m Endpoints) InNamespace(id namespace.Identity) (list []nodeext.Endpoint) {
-	for _, att := range m.Manager.InNamespace(id) {
+func (m Endpoints) InNamespace(id nodeext.NamespaceID) (list []nodeext.Endpoint) {
+	for _, att := range m.Manager.InNamespace(namespace.Identity(id)) {
 		list = append(list, nodeext.Endpoint{
 			ID:        att.ID,
 			Port:      att.Port,

@@ -15,7 +15,6 @@ import (
 
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/hostnet"
-	"github.com/overweave/overweave/fastdp/internal/noprotector"
 	"github.com/overweave/overweave/fastdp/ipsec"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/nodeext"
@@ -151,7 +150,7 @@ func (p *Plane) buildProtector(mode hostnet.Mode) error {
 	if err != nil {
 		p.cfg.Log.Warn("kernel cannot encrypt tunnels, falling back to sleeve", "err", err)
 		p.Fallback = "kernel cannot encrypt tunnels: " + err.Error()
-		noprotector.SetCause(&p.cfg.Datapath, err)
+		p.cfg.Datapath.ProtectorErr = err
 		// The flows of a previous run without a password would otherwise be adopted.
 		return wiring.RemoveTunnels(p.cfg.Host.Status().Datapath)
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/overweave/overweave/fastdp/node/internal/waits"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
@@ -68,7 +69,7 @@ func (v *Mover) Plan(ctx context.Context, att workload.Record, req workload.Requ
 
 // awaitRecords waits until this host knows enough of the cluster's records to plan a request.
 func (v *Mover) awaitRecords(ctx context.Context, req workload.Request) error {
-	defer nodeext.WaitRecords.Begin(ctx)()
+	defer waits.Records.Begin(ctx)()
 
 	if v.directory.informed.Load() {
 		return v.directory.WaitSync(ctx)
@@ -132,7 +133,7 @@ func (v *Mover) planArrival(ctx context.Context, r Record, req workload.Request)
 		return &Move{Arrives: true, record: r, force: true}
 	}
 
-	defer nodeext.WaitHandover.Begin(ctx)()
+	defer waits.Handover.Begin(ctx)()
 
 	// Without an answer, the guest still moves with its first frame.
 	h, err := v.fetch(ctx, r.Host, fetchRequest{ID: r.ID})
@@ -144,7 +145,7 @@ func (v *Mover) planArrival(ctx context.Context, r Record, req workload.Request)
 
 // planMove plans a request for a workload on another host.
 func (v *Mover) planMove(ctx context.Context, att workload.Record, r Record, req workload.Request) (workload.Record, *Move, error) {
-	defer nodeext.WaitHandover.Begin(ctx)()
+	defer waits.Handover.Begin(ctx)()
 
 	h, unreachable := v.fetchForMove(ctx, r, req)
 	r = v.directory.Get(r.ID)
@@ -215,7 +216,7 @@ func (v *Mover) CheckUnknown(ctx context.Context, att workload.Record, a workloa
 		return nil
 	}
 
-	defer nodeext.WaitRecords.Begin(ctx)()
+	defer waits.Records.Begin(ctx)()
 
 	// A host that does not answer may run Weave Net, which has no records.
 	var asking sync.WaitGroup
@@ -262,7 +263,7 @@ func (v *Mover) Take(ctx context.Context, m *Move, lifetime workload.Lifetime) (
 
 // askFor asks the host of a workload to hand it over.
 func (v *Mover) askFor(ctx context.Context, m *Move) error {
-	defer nodeext.WaitHandover.Begin(ctx)()
+	defer waits.Handover.Begin(ctx)()
 
 	h, err := v.fetch(ctx, m.record.Host, fetchRequest{ID: m.record.ID, Take: true, Idle: m.Arrives})
 	r := v.directory.Get(m.record.ID)

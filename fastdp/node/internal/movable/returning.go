@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/fastdp/node/nodeext"
+	"github.com/overweave/overweave/fastdp/node/internal/waits"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/base/backoff"
 )
@@ -26,7 +26,7 @@ func (d *Directory) awaitReturn(ctx context.Context, id string) error {
 		return nil
 	}
 
-	defer nodeext.WaitReturn.Begin(ctx)()
+	defer waits.Return.Begin(ctx)()
 	defer d.listAsWaiting(id)()
 
 	for mustWait() {

@@ -87,7 +87,7 @@ func (a *access) kill(ctx context.Context, id string) (ok bool) {
 
 // enforce gives the interfaces of a running container the lists in its labels.
 func (a *access) enforce(ctx context.Context, c container.InspectResponse, ns namespace.Ref) error {
-	interfaces := a.core.Ext().Endpoints.InNamespace(ns.Identity)
+	interfaces := a.core.Ext().Endpoints.InNamespace(nodeext.NamespaceID(ns.Identity))
 	lists, err := accesslabel.Parse(c.Config.Labels)
 	if len(interfaces) == 0 && err != nil {
 		return fmt.Errorf("%w, and its labels are invalid: %w", errUnattached, err)
@@ -137,7 +137,7 @@ func (a *access) warnings() (list []string) {
 	a.mu.Unlock()
 	for _, f := range findings {
 		ended := f.ns.Path != "" && f.ns.Gone()
-		if attached := f.unattached && len(a.core.Ext().Endpoints.InNamespace(f.ns.Identity)) > 0; !ended && !attached {
+		if attached := f.unattached && len(a.core.Ext().Endpoints.InNamespace(nodeext.NamespaceID(f.ns.Identity))) > 0; !ended && !attached {
 			list = append(list, f.text)
 		}
 	}

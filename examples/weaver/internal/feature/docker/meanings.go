@@ -9,6 +9,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	engine "github.com/overweave/overweave/examples/weaver/internal/docker"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
@@ -44,7 +45,7 @@ func (m membership) compare(other membership) int {
 
 func (c client) memberships() (list []membership) {
 	r := c.resolvers
-	for _, att := range r.core.Ext().Endpoints.InNamespace(c.netns) {
+	for _, att := range r.core.Ext().Endpoints.InNamespace(nodeext.NamespaceID(c.netns)) {
 		m := membership{addrs: att.Addresses, networks: r.known.of(api.Attachment{Network: att.Network, Addresses: att.Addresses}), isolated: att.Network}
 		if e, described := r.endpoints.Load(att.Port); described {
 			m.endpoint = e.(engine.Endpoint)

@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/dnsrelay"
 	engine "github.com/overweave/overweave/examples/weaver/internal/docker"
 	"github.com/overweave/overweave/fastdp/handover"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/kernel/namespace"
@@ -140,7 +141,7 @@ func (r *resolvers) serve(netns string, server *resolver, describeBy time.Time, 
 	r.mu.Lock()
 	server.ns = ns
 	r.mu.Unlock()
-	r.core.Ext().Endpoints.Appeared(ns)
+	r.core.Ext().Endpoints.Appeared(ns.Path, nodeext.NamespaceID(ns.Identity))
 	names, err := newContainerDNS(r.core, client{r, ns.Identity}, describeBy)
 	if err != nil {
 		return err
@@ -186,7 +187,7 @@ func (r *resolvers) prune(removed api.Attachment) {
 
 func (r *resolvers) hasEndpoints(ns namespace.Ref) bool {
 	if !ns.Identity.IsZero() {
-		return len(r.core.Ext().Endpoints.InNamespace(ns.Identity)) > 0
+		return len(r.core.Ext().Endpoints.InNamespace(nodeext.NamespaceID(ns.Identity))) > 0
 	}
 	// Docker has not created the namespace yet, so there is only the path.
 	return r.core.Ext().Endpoints.Awaits(ns.Path)

@@ -11,6 +11,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/confine"
 	"github.com/overweave/overweave/examples/weaver/internal/docker/plugin"
 	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 )
 
 const (
@@ -97,7 +98,7 @@ func (c client) upstreams() (servers []netip.Addr) {
 	} else if restricted {
 		return nil
 	}
-	for _, e := range s.Ext().Endpoints.InNamespace(c.netns) {
+	for _, e := range s.Ext().Endpoints.InNamespace(nodeext.NamespaceID(c.netns)) {
 		if !e.Exit {
 			continue
 		}

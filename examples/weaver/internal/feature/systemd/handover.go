@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/fastdp/handover"
-	"github.com/overweave/overweave/fastdp/node"
 )
 
 const (
@@ -35,7 +34,7 @@ func (c Config) Handover(log *slog.Logger) *os.File {
 		errs = append(errs, c.remove(name))
 	}
 	if file == nil {
-		created, err := node.NewHandover()
+		created, err := handover.New()
 		file, errs = created, append(errs, err)
 	}
 	if file != nil && !stored {
