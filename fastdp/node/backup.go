@@ -8,7 +8,6 @@ import (
 	"github.com/overweave/overweave/fastdp/node/backup"
 	"github.com/overweave/overweave/fastdp/node/internal/declared"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
-	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -84,7 +83,7 @@ func (n *Node) awayLeaves() (names []peer.Name) {
 	}
 
 	for _, p := range n.presence(&st) {
-		if p.State == diagnose.Away || (p.Leaf && p.State == diagnose.Gone) {
+		if p.State == PeerAway || (p.Leaf && p.State == PeerGone) {
 			names = append(names, p.Peer)
 		}
 	}

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/movable"
-	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/presence"
 )
@@ -18,14 +17,7 @@ type PeerPresence struct {
 	Nickname string    `json:"nickname,omitempty"`
 	Leaf     bool      `json:"leaf,omitempty"` // the peer is a leaf, or was a leaf when it was last seen
 
-	// State is one of the following words. Later versions may add words.
-	//   - "present": the peer is in the mesh, and a path to it is not known to have failed.
-	//   - "detached": no connection of the mesh leads to the peer, but it answers on a direct path.
-	//   - "forwarding": the peer's daemon does not answer, but its kernel still forwards frames.
-	//   - "unreachable": nothing answers.
-	//   - "away": nothing answers, and the peer is a leaf.
-	//   - "gone": the peer has left the mesh, and was removed, forgotten or revoked.
-	State string `json:"state"`
+	State PeerState `json:"state"`
 	// Since is when the peer entered the state. It is zero if that was before the node started.
 	Since time.Time `json:"since,omitzero"`
 
@@ -36,6 +28,20 @@ type PeerPresence struct {
 	// that is gone, and for a leaf without routes and backends.
 	Expected bool `json:"expected"`
 }
+
+// A PeerState is the word that users see for a peer's presence, in reports and in metrics. Later versions
+// may add words.
+type PeerState string
+
+// The values of [PeerPresence.State].
+const (
+	PeerPresent     PeerState = "present"     // the peer is in the mesh, and a path to it is not known to have failed
+	PeerDetached    PeerState = "detached"    // no connection of the mesh leads to the peer, but it answers on a direct path
+	PeerForwarding  PeerState = "forwarding"  // the peer's daemon does not answer, but its kernel still forwards frames
+	PeerUnreachable PeerState = "unreachable" // nothing answers
+	PeerAway        PeerState = "away"        // nothing answers, and the peer is a leaf
+	PeerGone        PeerState = "gone"        // the peer has left the mesh, and was removed, forgotten or revoked
+)
 
 // The values of PeerPresence.Owns.
 const (
@@ -123,9 +129,29 @@ func (p *PeerPresence) setState(known presence.Presence) {
 	known.Leaf = known.Leaf || p.Leaf
 
 	p.Leaf = known.Leaf
-	p.State = diagnose.PresenceWord(known)
+	p.State = peerState(known)
 	p.Since = known.Since
 
 	serves := slices.Contains(p.Owns, ownsRoutes) || slices.Contains(p.Owns, ownsBackends)
 	p.Expected = known.State != presence.Gone && (serves || !p.Leaf)
+}
+
+// peerState returns the word for a presence.
+func peerState(p presence.Presence) PeerState {
+	switch p.State {
+	case presence.Present:
+		return PeerPresent
+	case presence.Detached:
+		return PeerDetached
+	case presence.Forwarding:
+		return PeerForwarding
+	case presence.Gone:
+		return PeerGone
+	}
+
+	// Leaves are laptops and devices on poor links, so their silence is ordinary.
+	if p.Leaf {
+		return PeerAway
+	}
+	return PeerUnreachable
 }

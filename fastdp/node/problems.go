@@ -35,7 +35,7 @@ func (n *Node) problems(st *Status, attachments []workload.Record, routeConflict
 		n.undeclaredAddresses(st.Conflicts),
 		s.Problems(),
 		diagnose.SecurityLevel(st.Mesh, diagnose.Leeway{Lab: n.lab, WorkloadPeers: n.settings.AllowWorkloadPeers}),
-		diagnose.Each(problem.GuardInactive.New, st.Host.Unguarded, st.Host.Unfiltered, st.Host.Unbacked),
+		problem.GuardInactive.NewEach(st.Host.Unguarded, st.Host.Unfiltered, st.Host.Unbacked),
 		n.changes.Problems(st.Mesh, st.IPAM), n.announced.Problems(),
 		n.identity.Problems(attachments, n.pools),
 		n.shortcutProblems(st),
@@ -66,7 +66,7 @@ func (n *Node) problems(st *Status, attachments []workload.Record, routeConflict
 // extraAddressProblems describes st.Conflicts.
 func (n *Node) extraAddressProblems(st *Status) (list []problem.Problem) {
 	for _, c := range st.Conflicts {
-		p := diagnose.Conflict(problem.AddressConflict, c.Addr.String(), c.Workload+" on "+n.settings.Mesh.Nickname, c.Owner)
+		p := problem.AddressConflict.NewConflict(c.Addr.String(), c.Workload+" on "+n.settings.Mesh.Nickname, c.Owner)
 		p.Remedy = c.Workload + " added the address to its interface by itself; remove it there"
 		list = append(list, p)
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/compose/diagnose"
+	"github.com/overweave/overweave/internal/format/phrase"
 )
 
 // undeclaredAddresses returns a problem for each container that has taken an address of the range.
@@ -26,7 +26,7 @@ func (n *Node) undeclaredAddresses(conflicts []Conflict) (list []problem.Problem
 			effect = "and can use it only until it restarts"
 		}
 
-		addresses := diagnose.AndMore(u.Addrs[0].String(), len(u.Addrs))
+		addresses := phrase.AndMore(u.Addrs[0].String(), len(u.Addrs))
 		p := problem.AddressUndeclared.New(att.ID, "%s has the undeclared address %s, %s", name, addresses, effect)
 		p.Warning = !att.Guarded
 		p.Remedy = undeclaredRemedy(u, conflicts)

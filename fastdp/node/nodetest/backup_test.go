@@ -232,7 +232,7 @@ func TestExportExcusesALeafThatIsAway(t *testing.T) {
 			_, err := c.nodes["a"].Parts().IPAM.TakeOver(c.t.Context(), c.presenceOf("laptop").Peer)
 			require.NoError(c.t, err)
 			time.Sleep(time.Hour)
-			require.Equal(c.t, "gone", c.presenceOf("laptop").State)
+			require.EqualValues(c.t, "gone", c.presenceOf("laptop").State)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

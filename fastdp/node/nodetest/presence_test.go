@@ -37,13 +37,13 @@ func TestDeadHostIsListedWhileItOwnsAnything(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		c.attach("b", node.Request{ID: "web", Service: "web"})
 		c.attach("b", node.Request{ID: "vm", TAP: true, Keep: true, Movable: true})
-		require.Equal(t, "present", c.presenceOf("b").State)
+		require.EqualValues(t, "present", c.presenceOf("b").State)
 
 		died := time.Now()
 		c.powerOff("b")
 		time.Sleep(5 * time.Minute)
 		b := c.presenceOf("b")
-		require.Equal(t, "unreachable", b.State)
+		require.EqualValues(t, "unreachable", b.State)
 		require.WithinRange(t, b.Since, died, died.Add(10*time.Second))
 		require.Equal(t, []string{"addresses", "backends", "workloads"}, b.Owns)
 		require.True(t, b.Expected)
@@ -52,7 +52,7 @@ func TestDeadHostIsListedWhileItOwnsAnything(t *testing.T) {
 		require.NoError(t, err)
 		time.Sleep(time.Minute)
 		b = c.presenceOf("b")
-		require.Equal(t, "gone", b.State)
+		require.EqualValues(t, "gone", b.State)
 		require.Equal(t, []string{"workloads"}, b.Owns)
 		require.False(t, b.Expected)
 
@@ -93,7 +93,7 @@ func TestLeafIsAway(t *testing.T) {
 	withLaptop(t, func(t *testing.T, c *cluster, restartServer func()) {
 		requireAway := func() {
 			laptop := c.presenceOf("laptop")
-			require.Equal(t, "away", laptop.State)
+			require.EqualValues(t, "away", laptop.State)
 			require.False(t, laptop.Expected)
 
 			st := c.nodes["a"].Status()
@@ -129,7 +129,7 @@ func TestLeafIsExpectedIfAnythingDependsOnIt(t *testing.T) {
 				for range 2 {
 					time.Sleep(5 * time.Minute)
 					laptop := c.presenceOf("laptop")
-					require.Equal(t, "away", laptop.State)
+					require.EqualValues(t, "away", laptop.State)
 					require.Equal(t, []string{"addresses", owns}, laptop.Owns)
 					require.True(t, laptop.Expected)
 					restartServer()

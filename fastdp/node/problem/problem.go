@@ -56,19 +56,40 @@ func (k Kind) New(subject, format string, args ...any) Problem {
 	return Problem{Code: k.Code, Subject: subject, Text: fmt.Sprintf(format, args...), Remedy: k.Remedy, Warning: k.Warning}
 }
 
+// NewEach returns a problem of kind k, without a subject, for each text that is not empty. Use it for a
+// status that describes its faults in strings.
+func (k Kind) NewEach(texts ...string) (list []Problem) {
+	for _, text := range texts {
+		if text != "" {
+			list = append(list, k.New("", "%s", text))
+		}
+	}
+	return list
+}
+
+var kinds = slices.Concat(peerKinds, hostKinds, addressKinds, networkKinds, accessKinds, routeKinds, nameKinds, settingKinds)
+
 // Kinds returns the kinds of problems that a node reports.
 func Kinds() []Kind {
-	return slices.Concat(peerKinds, hostKinds, addressKinds, networkKinds, accessKinds, routeKinds, nameKinds, settingKinds)
+	return slices.Clone(kinds)
 }
 
 // New returns a problem with the remedy and the severity that [Kinds] lists for c. For a code of your own,
 // use [Kind.New].
 func (c Code) New(subject, format string, args ...any) Problem {
-	kind := Kind{Code: c}
-	for _, k := range Kinds() {
+	return c.kind().New(subject, format, args...)
+}
+
+// NewEach is like [Kind.NewEach], with the remedy and the severity that [Kinds] lists for c.
+func (c Code) NewEach(texts ...string) []Problem {
+	return c.kind().NewEach(texts...)
+}
+
+func (c Code) kind() Kind {
+	for _, k := range kinds {
 		if k.Code == c {
-			kind = k
+			return k
 		}
 	}
-	return kind.New(subject, format, args...)
+	return Kind{Code: c}
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/internal/format/phrase"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -17,7 +18,7 @@ const overlapRemedy = "restart those peers with this host's Config.Range, or thi
 	"remove the peers that are gone for good with Allocator.TakeOver"
 
 func (s *Snapshot) addresses() []problem.Problem {
-	list := Each(problem.IPv6Disabled.New, s.IPv6Off)
+	list := problem.IPv6Disabled.NewEach(s.IPv6Off)
 	if s.AddressTrouble != "" {
 		list = append(list, problem.HostAddressMissing.New("", "the host has no address on the overlay: %s", s.AddressTrouble))
 	}
@@ -43,8 +44,8 @@ func (s *Snapshot) addresses() []problem.Problem {
 			list = append(list, p)
 		}
 	}
-	list = append(list, Each(problem.StoreFailed.New, storeTrouble)...)
-	return append(list, OutdatedAddresses(s.IPAM6)...)
+	list = append(list, problem.StoreFailed.NewEach(storeTrouble)...)
+	return append(list, outdatedAddresses(s.IPAM6)...)
 }
 
 // paused returns the reason why addresses cannot be allocated, unless the reason is a normal phase that no
@@ -86,7 +87,7 @@ func unverifiedAddresses(s *ipam.Status) []problem.Problem {
 		return nil
 	}
 
-	return []problem.Problem{problem.AllocationPaused.New(s.Range, "stored addresses cannot be used yet: %s", AndMore(waiting[0], len(waiting)))}
+	return []problem.Problem{problem.AllocationPaused.New(s.Range, "stored addresses cannot be used yet: %s", phrase.AndMore(waiting[0], len(waiting)))}
 }
 
 // RangeOf returns the entry of a ring that contains addr.
@@ -99,8 +100,8 @@ func RangeOf(ring []ipam.Entry, addr netip.Addr) (found ipam.Entry) {
 	return found
 }
 
-// OutdatedAddresses returns a problem for each address from a previous IPv6 range. s may be nil.
-func OutdatedAddresses(s *ipam.BlockStatus) (list []problem.Problem) {
+// outdatedAddresses returns a problem for each address from a previous IPv6 range. s may be nil.
+func outdatedAddresses(s *ipam.BlockStatus) (list []problem.Problem) {
 	if s == nil {
 		return nil
 	}

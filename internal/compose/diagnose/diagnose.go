@@ -3,12 +3,10 @@ package diagnose
 
 import (
 	"cmp"
-	"fmt"
 	"net/netip"
 	"slices"
 
 	"github.com/overweave/overweave/fastdp"
-	"github.com/overweave/overweave/fastdp/hostnet/traffic"
 	"github.com/overweave/overweave/fastdp/ipsec"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/host/firewall"
@@ -52,27 +50,9 @@ func (s *Snapshot) Problems() []problem.Problem {
 	return slices.Concat(s.peers(), s.host(), s.addresses(), networkProblems(s.Networks), s.sharedSubnets())
 }
 
-// Each returns a problem without a subject for each text that is not empty.
-func Each(newProblem func(subject, format string, args ...any) problem.Problem, texts ...string) (list []problem.Problem) {
-	for _, text := range texts {
-		if text != "" {
-			list = append(list, newProblem("", "%s", text))
-		}
-	}
-	return list
-}
-
-// AndMore names the first of count things.
-func AndMore(first string, count int) string {
-	if count == 1 {
-		return first
-	}
-	return fmt.Sprintf("%s and %d more", first, count-1)
-}
-
 func (s *Snapshot) host() []problem.Problem {
 	list := slices.Concat(
-		Each(problem.RepairFailed.New, s.Faults...),
+		problem.RepairFailed.NewEach(s.Faults...),
 		ofFirewall(problem.FirewallBlocks, s.Firewall),
 		ofFirewall(problem.FirewallMayBlock, s.FirewallWarnings),
 	)
@@ -85,7 +65,7 @@ func (s *Snapshot) host() []problem.Problem {
 		list = append(list, problem.DatapathFailed.New("", "datapath: %s", cmp.Or(d.Problem, "not running")))
 	}
 	if s.Encryption != nil {
-		list = append(list, Each(problem.EncryptionFailed.New, s.Encryption.Error)...)
+		list = append(list, problem.EncryptionFailed.NewEach(s.Encryption.Error)...)
 	}
 	return list
 }
@@ -95,12 +75,4 @@ func ofFirewall(code problem.Code, troubles []firewall.Trouble) (list []problem.
 		list = append(list, code.New(string(t.Subject), "%s", t.Text))
 	}
 	return list
-}
-
-// FirewallSubject returns the subject of a problem with the firewall, or "" for any other problem.
-func FirewallSubject(p problem.Problem) traffic.Subject {
-	if p.Code != problem.FirewallBlocks && p.Code != problem.FirewallMayBlock {
-		return ""
-	}
-	return traffic.Subject(p.Subject)
 }

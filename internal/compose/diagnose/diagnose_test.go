@@ -17,8 +17,8 @@ func TestFirewallSubject(t *testing.T) {
 	}
 	list := s.Problems()
 	require.Len(t, list, 2)
-	require.Equal(t, traffic.SubjectBridged, FirewallSubject(list[0]))
-	require.Equal(t, traffic.SubjectDNS, FirewallSubject(list[1]))
-
-	require.Empty(t, FirewallSubject(problem.RepairFailed.New("weave", "the bridge is missing")))
+	require.Equal(t, problem.FirewallBlocks, list[0].Code)
+	require.EqualValues(t, traffic.SubjectBridged, list[0].Subject)
+	require.Equal(t, problem.FirewallMayBlock, list[1].Code)
+	require.EqualValues(t, traffic.SubjectDNS, list[1].Subject)
 }

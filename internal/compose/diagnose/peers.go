@@ -12,7 +12,7 @@ import (
 )
 
 func (s *Snapshot) peers() []problem.Problem {
-	list := Each(problem.MeshFailed.New, s.Mesh.Problems...)
+	list := problem.MeshFailed.NewEach(s.Mesh.Problems...)
 	for _, c := range s.Mesh.Clones {
 		if c.Reason != "" {
 			list = append(list, problem.PeerNameConflict.New(s.Mesh.Name.String(), "%s", c.Reason))

@@ -28,7 +28,7 @@ func SecurityLevel(m mesh.Status, l Leeway) []problem.Problem {
 	case m.MinSecurity == mesh.SecurityLegacy:
 		text = "an impostor can guess the password offline, because the minimum security is legacy"
 	}
-	list := Each(problem.SecurityLowered.New, text)
+	list := problem.SecurityLowered.NewEach(text)
 
 	if m.Encryption && len(m.TrustedSubnets) > 0 {
 		p := problem.SecurityLowered.New("trusted subnets", "traffic to the peers in %v may be unencrypted, because they are trusted subnets", m.TrustedSubnets)

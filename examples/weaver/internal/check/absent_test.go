@@ -30,11 +30,11 @@ func TestSilentHostWithOpenConnection(t *testing.T) {
 	conn := mesh.ConnStatus{Name: 2, Nickname: "b", State: "unreachable", Reason: "no answer"}
 	silent := map[peer.Name]trouble{conn.Name: {rounds: 100, silent: true}}
 
-	for _, word := range []string{"forwarding", "away", "unreachable"} {
+	for _, word := range []node.PeerState{"forwarding", "away", "unreachable"} {
 		r := api.Report{Presence: []node.PeerPresence{{Peer: conn.Name, Nickname: "b", State: word, Expected: true}}}
 		r.Router.Connections = []mesh.ConnStatus{conn}
 
 		results := checkLinks(t.Context(), &Config{}, observation{r, silent})
-		require.Contains(t, results[0].Text, "b is "+word)
+		require.Contains(t, results[0].Text, "b is "+string(word))
 	}
 }

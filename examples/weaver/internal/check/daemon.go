@@ -13,7 +13,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/examples/weaver/internal/status"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/mesh"
 )
 
@@ -53,7 +52,7 @@ func queryNeighbours(ctx context.Context, c *Config) (list []diagnosis.Neighbour
 func checkReport(_ context.Context, _ *Config, r api.Report) (list []Result) {
 	for _, p := range problems.Abridge(problems.Of(r)) {
 		result := resultOf(p)
-		if subject := diagnose.FirewallSubject(p); subject != "" {
+		if subject := problems.FirewallSubject(p); subject != "" {
 			if subject.DropsTraffic() {
 				continue // checkTraffic sends packets, and evaluates the present rules itself
 			}

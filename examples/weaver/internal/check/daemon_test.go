@@ -11,8 +11,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/probe"
 	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/node/nodetest"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -36,8 +36,7 @@ func judge(t *testing.T, change func(*api.Report)) (State, string) {
 	change(&r)
 
 	// The daemon derives its problems in the same way.
-	snapshot := diagnose.Snapshot{Mesh: r.Router, IPAM: r.IPAM}
-	r.Problems = append(r.Problems, snapshot.Problems()...)
+	r.Problems = append(r.Problems, nodetest.Diagnose(r.Router, r.IPAM)...)
 
 	c := &Config{Port: 6783}
 	o := observation{r, map[peer.Name]trouble{2: {rounds: confirmRounds}}}
@@ -56,7 +55,7 @@ func TestVerdicts(t *testing.T) {
 	noRing := func(s ipam.Status) func(*api.Report) {
 		return func(r *api.Report) { s.NotGiving = "no ring"; r.IPAM = &s }
 	}
-	stranger := func(state, reason string) func(*api.Report) {
+	stranger := func(state node.PeerState, reason string) func(*api.Report) {
 		return func(r *api.Report) {
 			r.Router.Sparse, r.Router.Peers = true, append(r.Router.Peers, mesh.PeerStatus{Name: 3, Nickname: "c"})
 			r.Router.UnicastRoutes = []mesh.UnicastRoute{{Dest: 3, Via: 2}}

@@ -13,7 +13,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/fastdp/hostnet/traffic"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/internal/kernel/device"
 )
 
@@ -24,7 +23,7 @@ var plainName = regexp.MustCompile(`^\w[\w.-]*$`)
 // daemon reads the setting only every few seconds.
 func outdated(p problem.Problem) bool {
 	var setting string
-	switch diagnose.FirewallSubject(p) {
+	switch problems.FirewallSubject(p) {
 	case traffic.SubjectForwarding4:
 		setting = "ipv4/ip_forward"
 	case traffic.SubjectForwarding6:
@@ -43,7 +42,7 @@ func reportsNoForwarding(r api.Report, ipv6 bool) bool {
 		subject = traffic.SubjectForwarding6
 	}
 
-	return slices.ContainsFunc(problems.Of(r), func(p problem.Problem) bool { return diagnose.FirewallSubject(p) == subject })
+	return slices.ContainsFunc(problems.Of(r), func(p problem.Problem) bool { return problems.FirewallSubject(p) == subject })
 }
 
 // firewallFix returns the command that resolves a message from the daemon's firewall, or "" if none is known.

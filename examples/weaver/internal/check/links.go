@@ -11,8 +11,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/diagnosis"
 	"github.com/overweave/overweave/examples/weaver/internal/paths"
 	"github.com/overweave/overweave/examples/weaver/internal/status"
+	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/base/backoff"
-	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -157,12 +157,12 @@ func checkLinks(_ context.Context, c *Config, o observation) (list []Result) {
 
 // describeSilent describes a host whose connection is still open, although its daemon responds on no path.
 func describeSilent(p paths.Path, conn mesh.ConnStatus) string {
-	if p.State == diagnose.Forwarding {
+	if p.State == node.PeerForwarding {
 		return hostOf(conn) + " is forwarding: its kernel still forwards frames, but its daemon does not respond; check that the daemon is not frozen or overloaded"
 	}
 
-	word := diagnose.Unreachable
-	if p.State == diagnose.Away {
+	word := node.PeerUnreachable
+	if p.State == node.PeerAway {
 		word = p.State
 	}
 	return fmt.Sprintf("%s is %s: %s; its daemon does not respond over TCP either, so check that the host is running, reachable and not overloaded",
@@ -171,16 +171,16 @@ func describeSilent(p paths.Path, conn mesh.ConnStatus) string {
 
 // checkAbsent reports a host that is neither present nor connected.
 func checkAbsent(p paths.Path) Result {
-	text := p.Host() + " is " + p.State
+	text := p.Host() + " is " + string(p.State)
 
 	switch {
 	case p.Reason == paths.OnlyLeaves:
 		text += ": " + p.Reason + "; start a host without --leaf"
 	case p.Excused():
 		return note("links", text)
-	case p.State == diagnose.Detached:
+	case p.State == node.PeerDetached:
 		text += ": frames reach it, but no connection does; check the hosts that it connects to"
-	case p.State == diagnose.Forwarding:
+	case p.State == node.PeerForwarding:
 		text += ": its kernel still forwards frames, but its daemon does not respond; start the daemon"
 	default:
 		text += ": " + p.Reason + "; check that the host is running"

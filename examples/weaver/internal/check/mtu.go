@@ -8,7 +8,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/hostnet"
-	"github.com/overweave/overweave/internal/compose/diagnose"
+	"github.com/overweave/overweave/internal/format/phrase"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/vswitch"
@@ -49,7 +49,7 @@ func checkWeaveNetMTU(_ context.Context, _ *Config, r api.Report) []Result {
 		return nil
 	}
 	text := fmt.Sprintf("Weave Net on %s may have an MTU of %d, its default without fast datapath, but the MTU is %d here; %s; to match it, launch with --mode bridge --mtu %[2]d",
-		diagnose.AndMore(withoutFastDP[0], len(withoutFastDP)), sleeveMTU, r.Bridge.MTU, effect)
+		phrase.AndMore(withoutFastDP[0], len(withoutFastDP)), sleeveMTU, r.Bridge.MTU, effect)
 	if r.Bridge.Mode == string(hostnet.ModeBridge) || r.Bridge.PortNote != "" { // the peer may well offer fastdp
 		return []Result{note("links", text)}
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/ipsec"
-	"github.com/overweave/overweave/internal/compose/diagnose"
+	"github.com/overweave/overweave/internal/format/phrase"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -153,7 +153,7 @@ func judgeGSO(r api.Report) (list []Result) {
 	}
 
 	for _, cause := range causes {
-		list = append(list, cause.result(diagnose.AndMore(hosts[cause][0], len(hosts[cause]))))
+		list = append(list, cause.result(phrase.AndMore(hosts[cause][0], len(hosts[cause]))))
 	}
 	return list
 }

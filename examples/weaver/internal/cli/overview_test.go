@@ -43,7 +43,7 @@ func TestHealthFollowsPresence(t *testing.T) {
 			}
 
 			text := overview(r, false)
-			require.Regexp(t, "^"+c.want+`, (?s:.*)\nhost2 .* `+c.peer.State+" for 3 h\n", text)
+			require.Regexp(t, "^"+c.want+`, (?s:.*)\nhost2 .* `+string(c.peer.State)+" for 3 h\n", text)
 			require.Equal(t, c.peer.Leaf && c.peer.Expected, strings.Contains(text, "a route or a service depends on it"))
 		})
 	}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/fastdp/node"
-	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -112,11 +111,11 @@ func Of(r api.Report) (list []Path) {
 		p.failedOver = failedOver(conns[name])
 
 		switch p.State {
-		case diagnose.Present, diagnose.Detached:
+		case node.PeerPresent, node.PeerDetached:
 			if p.Costlier() {
 				p.Kind, p.Reason = Relayed, p.comparison()
 			}
-		case diagnose.Forwarding:
+		case node.PeerForwarding:
 			p.Kind, p.Reason = Retained, "its daemon does not respond"
 		default:
 			// A route or a session may outlast its peer.

@@ -4,12 +4,12 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/overweave/overweave/internal/compose/diagnose"
+	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/mesh"
 )
 
 // Present reports whether the peer is in the mesh, and has not failed.
-func (p Path) Present() bool { return p.State == diagnose.Present }
+func (p Path) Present() bool { return p.State == node.PeerPresent }
 
 // Missing reports whether the peer is not present although the cluster expects it.
 func (p Path) Missing() bool { return !p.Present() && p.Expected }
@@ -24,9 +24,9 @@ func (p Path) Degrades() bool { return p.Missing() || (p.Expected && p.failedOve
 // Presence returns the peer's state and for how long it has lasted, such as "away for 3 h".
 func (p Path) Presence() string {
 	if p.Since.IsZero() {
-		return p.State
+		return string(p.State)
 	}
-	return p.State + " for " + age(time.Since(p.Since))
+	return string(p.State) + " for " + age(time.Since(p.Since))
 }
 
 // age formats a duration in the largest unit of which it has at least two.

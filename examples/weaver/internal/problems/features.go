@@ -6,7 +6,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/compose/diagnose"
 )
 
 // OfProgram returns a problem if the daemon's executable has been replaced.
@@ -31,17 +30,17 @@ func OfGaps(gaps []api.ProtectionGap) (list []problem.Problem) {
 
 // OfPolicies returns the problems of the enforcer.
 func OfPolicies(s enforce.Status) []problem.Problem {
-	return slices.Concat(diagnose.Each(PolicyFailed.New, s.Faults...), diagnose.Each(PolicyDegraded.New, s.Problems...))
+	return slices.Concat(PolicyFailed.NewEach(s.Faults...), PolicyDegraded.NewEach(s.Problems...))
 }
 
 // OfCluster returns the problems of the Kubernetes add-on.
 func OfCluster(s api.ClusterStatus) []problem.Problem {
-	return slices.Concat(diagnose.Each(KubernetesFailed.New, s.Problems...), diagnose.Each(KubernetesIncomplete.New, s.Warnings...))
+	return slices.Concat(KubernetesFailed.NewEach(s.Problems...), KubernetesIncomplete.NewEach(s.Warnings...))
 }
 
 // OfDocker returns a problem for each warning about Docker's networks and labels.
 func OfDocker(warnings []string) []problem.Problem {
-	return diagnose.Each(DockerMisconfigured.New, warnings...)
+	return DockerMisconfigured.NewEach(warnings...)
 }
 
 // OfFlows returns the problems of the recorder and the exporter.

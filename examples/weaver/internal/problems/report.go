@@ -2,8 +2,8 @@ package problems
 
 import (
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/fastdp/hostnet/traffic"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/compose/diagnose"
 )
 
 // Of returns the problems and the warnings in a report, without repetitions. The texts are not escaped.
@@ -23,10 +23,18 @@ func Conflicts(list []problem.Problem) []api.Conflict {
 	conflicts := []api.Conflict{}
 	for _, p := range list {
 		if p.Owners != [2]string{} {
-			conflicts = append(conflicts, api.Conflict{Kind: diagnose.ConflictKind(p.Code), Subject: p.Subject, Owners: p.Owners, Remedy: p.Remedy})
+			conflicts = append(conflicts, api.Conflict{Kind: p.Code.ConflictKind(), Subject: p.Subject, Owners: p.Owners, Remedy: p.Remedy})
 		}
 	}
 	return conflicts
+}
+
+// FirewallSubject returns the subject of a problem with the firewall, or "" for any other problem.
+func FirewallSubject(p problem.Problem) traffic.Subject {
+	if p.Code != problem.FirewallBlocks && p.Code != problem.FirewallMayBlock {
+		return ""
+	}
+	return traffic.Subject(p.Subject)
 }
 
 // Texts returns the text of each problem.

@@ -10,15 +10,14 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/compose/diagnose"
 )
 
 // TestConflicts checks that a conflict appears with both owners in the summary, in the problems
 // that check and watch show, and in the metrics.
 func TestConflicts(t *testing.T) {
-	c := diagnose.Conflict(problem.AddressConflict, "10.32.0.1", "web on host1", "db on host2")
+	c := problem.AddressConflict.NewConflict("10.32.0.1", "web on host1", "db on host2")
 	c.Remedy = "restart web"
-	r := api.Report{Problems: []problem.Problem{c, c, diagnose.Conflict(problem.PeerNameConflict, "", "\xff", "")}}
+	r := api.Report{Problems: []problem.Problem{c, c, problem.PeerNameConflict.NewConflict("", "\xff", "")}}
 	r.Conflicts = problems.Conflicts(r.Problems)
 
 	const line = "address conflict: 10.32.0.1 is claimed by both web on host1 and db on host2; restart web"
@@ -32,7 +31,7 @@ func TestConflicts(t *testing.T) {
 	require.Contains(t, w.Body.String(), `weaver_conflicts{kind="ring"} 0`)
 
 	for i := range 1000 {
-		r.Problems = append(r.Problems, diagnose.Conflict(problem.RingConflict, fmt.Sprint(i), "host1", "host2"))
+		r.Problems = append(r.Problems, problem.RingConflict.NewConflict(fmt.Sprint(i), "host1", "host2"))
 	}
 	require.Len(t, Problems(r), 2+maxConflicts+1)
 }

@@ -4,8 +4,7 @@ import (
 	"fmt"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/internal/problems"
-	"github.com/overweave/overweave/internal/compose/diagnose"
+	"github.com/overweave/overweave/fastdp/node/problem"
 )
 
 func ipv6Summary(r api.Report) string {
@@ -17,7 +16,17 @@ func ipv6Summary(r api.Report) string {
 		return text + field("Status", "waiting for the IPv4 address ring, from which the range is derived")
 	}
 	return text + field("Status", "ready") + field("Range", s.Range) + field("DefaultSubnet", s.DefaultSubnet) + field("Block", s.Block) +
-		field("Peers", len(s.Peers)+1) + trouble(problems.Texts(diagnose.OutdatedAddresses(s))...)
+		field("Peers", len(s.Peers)+1) + trouble(outdatedAddresses(r)...)
+}
+
+// outdatedAddresses describes each address from a previous IPv6 range.
+func outdatedAddresses(r api.Report) (texts []string) {
+	for _, p := range r.Problems {
+		if p.Code == problem.AddressOutdated {
+			texts = append(texts, p.Text)
+		}
+	}
+	return texts
 }
 
 // blockLine describes this host's IPv6 block. It returns "" if the host has none.

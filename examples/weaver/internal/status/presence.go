@@ -5,7 +5,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/paths"
-	"github.com/overweave/overweave/internal/compose/diagnose"
+	"github.com/overweave/overweave/fastdp/node"
 )
 
 var (
@@ -15,9 +15,12 @@ var (
 	descPresenceSince = describe("weaver_presence_since_timestamp_seconds", "Unix time at which that presence began, unless that was before the daemon started.", "peer", "host", "presence")
 )
 
+// peerStates are the states that have a series even while no host is in them.
+var peerStates = []node.PeerState{node.PeerPresent, node.PeerDetached, node.PeerForwarding, node.PeerUnreachable, node.PeerAway, node.PeerGone}
+
 // collectPresence writes how present the other hosts are.
 func collectPresence(out chan<- prometheus.Metric, r api.Report) {
-	counts := map[string]int{}
+	counts := map[node.PeerState]int{}
 	missing := 0
 	for _, p := range paths.Of(r) {
 		counts[p.State]++
@@ -28,7 +31,7 @@ func collectPresence(out chan<- prometheus.Metric, r api.Report) {
 			continue
 		}
 
-		labels := []string{p.Peer.String(), p.Nickname, p.State}
+		labels := []string{p.Peer.String(), p.Nickname, string(p.State)}
 		gauge(out, descPresence, 1, labels...)
 		if !p.Since.IsZero() {
 			gauge(out, descPresenceSince, float64(p.Since.Unix()), labels...)
@@ -36,8 +39,8 @@ func collectPresence(out chan<- prometheus.Metric, r api.Report) {
 	}
 
 	gauge(out, descHostsMissing, float64(missing))
-	for _, word := range diagnose.PresenceWords() {
-		gauge(out, descHosts, float64(counts[word]), word)
+	for _, state := range peerStates {
+		gauge(out, descHosts, float64(counts[state]), string(state))
 	}
 }
 

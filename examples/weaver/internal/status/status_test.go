@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
 	"testing"
 	"time"
 
@@ -11,7 +12,9 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
-	"github.com/overweave/overweave/internal/compose/diagnose"
+	"github.com/overweave/overweave/fastdp/node/nodetest"
+	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
 )
@@ -42,8 +45,7 @@ func TestOwnTarget(t *testing.T) {
 	MetricsHandler(func() api.Report { return r }).ServeHTTP(out, httptest.NewRequest(http.MethodGet, "/metrics", nil))
 	require.Contains(t, out.Body.String(), `weave_connections{encryption="",state="failed",type="unknown"} 1`)
 
-	snapshot := diagnose.Snapshot{Mesh: r.Router}
-	r.Problems = snapshot.Problems()
+	r.Problems = nodetest.Diagnose(r.Router, nil)
 	require.Equal(t, []string{"cannot connect to peer 10.0.0.2:6783: connection refused"}, Problems(r))
 }
 
@@ -59,4 +61,14 @@ func TestClusterProblems(t *testing.T) {
 
 	require.Equal(t, []string{"API server unreachable"}, Problems(r))
 	require.Contains(t, Summary(r), "no portmap")
+}
+
+func TestOutdatedAddressesInSummary(t *testing.T) {
+	r := api.Report{
+		IPv6:     &ipam.BlockStatus{Range: netip.MustParsePrefix("fd00:6::/48")},
+		Problems: []problem.Problem{problem.StoreFailed.New("", "the disk is full"), problem.AddressOutdated.New("web", "web must be restarted")},
+	}
+
+	require.Contains(t, ipv6Summary(r), trouble("web must be restarted"))
+	require.NotContains(t, ipv6Summary(r), "disk")
 }

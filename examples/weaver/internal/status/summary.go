@@ -13,7 +13,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/fastdp/hostnet/traffic"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/mesh"
 )
 
@@ -121,7 +120,7 @@ func attachedSummary(r api.Report) string {
 
 // blamesRules reports whether a problem says that the rules of another program may drop traffic.
 func blamesRules(p problem.Problem) bool {
-	subject := diagnose.FirewallSubject(p)
+	subject := problems.FirewallSubject(p)
 	return subject.DropsTraffic() || subject == traffic.SubjectUndecided
 }
 

@@ -7,7 +7,6 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/compose/diagnose"
 )
 
 // Problems returns the problems of the given workloads, and of the guests that have left.
@@ -75,7 +74,7 @@ func (m *Manager) sharedAddresses(adopted workload.Record) (list []problem.Probl
 
 			needed := other.Keep || m.machine.Present(other)
 			if needed && m.machine.Present(adopted) {
-				list = append(list, diagnose.Conflict(problem.AddressConflict, p.Addr().String(), adopted.ID, other.ID))
+				list = append(list, problem.AddressConflict.NewConflict(p.Addr().String(), adopted.ID, other.ID))
 			}
 		}
 	}

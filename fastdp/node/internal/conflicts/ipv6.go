@@ -19,14 +19,14 @@ func (m *Monitor) ipv6Conflicts(s *diagnose.Snapshot) (list []problem.Problem) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(st.Peers)) {
 		if other := hostName(s, name); st.Range.IsValid() && st.Peers[name] != st.Range {
-			p := diagnose.Conflict(problem.RingConflict, st.Range.String(), self, other)
+			p := problem.RingConflict.NewConflict(st.Range.String(), self, other)
 			p.Text = fmt.Sprintf("ring conflict: the IPv6 range is %s on %s and %s on %s", st.Range, self, st.Peers[name], other)
 			list = append(list, withRemedy(p, "give all hosts the same IPv6 settings and the same %s", nodeext.TermRange))
 		}
 	}
 	for _, d := range st.Duplicates {
 		if local := m.cfg.Describe(d.Owner) + " on " + self; !m.cfg.Exited(d.Owner) {
-			p := diagnose.Conflict(problem.AddressConflict, d.Addr.Addr().String(), local, hostName(s, d.Peer))
+			p := problem.AddressConflict.NewConflict(d.Addr.Addr().String(), local, hostName(s, d.Peer))
 			list = append(list, withRemedy(p, "restart %s with another address", local))
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/diagnose"
+	"github.com/overweave/overweave/internal/format/phrase"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/peer"
@@ -46,11 +47,11 @@ func nameConflicts(s *diagnose.Snapshot) (list []problem.Problem) {
 			continue
 		}
 		describe := func(p mesh.PeerInstance) string { return cmp.Or(p.Nickname, "a peer") + " at " + p.Address }
-		p := diagnose.Conflict(problem.PeerNameConflict, c.Name.String(), describe(c.Original), describe(c.Duplicate))
+		p := problem.PeerNameConflict.NewConflict(c.Name.String(), describe(c.Original), describe(c.Duplicate))
 		list = append(list, withRemedy(p, "%s was refused, so restart it with another %s", describe(c.Duplicate), nodeext.TermName))
 	}
 	if len(list) == 0 && s.IPAM != nil && s.IPAM.DuplicateName {
-		p := diagnose.Conflict(problem.PeerNameConflict, s.Mesh.Name.String(), hostName(s, s.Mesh.Name), "another host that changes its address ranges")
+		p := problem.PeerNameConflict.NewConflict(s.Mesh.Name.String(), hostName(s, s.Mesh.Name), "another host that changes its address ranges")
 		list = append(list, withRemedy(p, "%s; if this host was restored from a backup, the conflict ends by itself", p.Remedy))
 	}
 	return list
@@ -64,7 +65,7 @@ func ringConflicts(s *diagnose.Snapshot) (list []problem.Problem) {
 			byRange[f.Range] = append(byRange[f.Range], f.Peer)
 			continue
 		}
-		p := diagnose.Conflict(problem.RingConflict, s.IPAM.Range, self, hostName(s, f.Peer))
+		p := problem.RingConflict.NewConflict(s.IPAM.Range, self, hostName(s, f.Peer))
 		p.Text += ", whose address rings cannot be merged: " + f.Reason
 		list = append(list, p)
 	}
@@ -74,13 +75,13 @@ func ringConflicts(s *diagnose.Snapshot) (list []problem.Problem) {
 			hosts = hosts[1:]
 		}
 		first := hostName(s, hosts[0])
-		p := diagnose.Conflict(problem.RingConflict, s.IPAM.Range, self, first)
-		p.Text = fmt.Sprintf("the address range is %s here and %s on %s", s.IPAM.Range, other, diagnose.AndMore(first, len(hosts)))
+		p := problem.RingConflict.NewConflict(s.IPAM.Range, self, first)
+		p.Text = fmt.Sprintf("the address range is %s here and %s on %s", s.IPAM.Range, other, phrase.AndMore(first, len(hosts)))
 		list = append(list, withRemedy(p, "restart the hosts with the same %s", nodeext.TermRange))
 	}
 	for _, d := range s.IPAM.Disputes {
 		if other := hostName(s, d.Peer); time.Since(d.Since) >= disputeTime {
-			p := diagnose.Conflict(problem.RingConflict, strings.Join(d.Ranges, ", "), self, other)
+			p := problem.RingConflict.NewConflict(strings.Join(d.Ranges, ", "), self, other)
 			list = append(list, withRemedy(p, "reconnect %s, or remove %s with %s if it is gone", other, d.Peer, nodeext.TermTakeOver))
 		}
 	}
@@ -92,7 +93,7 @@ func ringConflicts(s *diagnose.Snapshot) (list []problem.Problem) {
 func (m *Monitor) addressConflicts(s *diagnose.Snapshot) (list []problem.Problem) {
 	self, heard := hostName(s, s.Mesh.Name), m.current()
 	add := func(addr netip.Addr, duplicate, rightful string) {
-		p := diagnose.Conflict(problem.AddressConflict, addr.String(), duplicate, rightful)
+		p := problem.AddressConflict.NewConflict(addr.String(), duplicate, rightful)
 		list = append(list, withRemedy(p, "restart %s to give it a new address", duplicate))
 	}
 	for _, d := range m.duplicates(*s.IPAM) {

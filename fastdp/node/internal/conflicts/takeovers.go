@@ -321,7 +321,7 @@ func (m *Monitor) takeoverConflicts(s *diagnose.Snapshot, known []problem.Proble
 			continue
 		}
 		holder, claimant := m.cfg.Describe(mv.holder)+" on "+hostName(s, s.Mesh.Name), m.claimant(mv)+" on "+hostName(s, mv.Peer)
-		list = append(list, diagnose.Conflict(problem.AddressTakeover, addr.String(), holder, claimant))
+		list = append(list, problem.AddressTakeover.NewConflict(addr.String(), holder, claimant))
 	}
 	return list
 }

@@ -5,7 +5,6 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/compose/diagnose"
 )
 
 // Problems returns the workloads whose host is unreachable or has another workload with the same ID, and the
@@ -52,7 +51,7 @@ func (d *Directory) Problems(attachments []workload.Record) (list []problem.Prob
 		for _, p := range r.Addresses {
 			addr := p.Addr()
 			if owner := owners[addr]; owner != "" && owner != r.ID && !IsHolder(owner) {
-				list = append(list, diagnose.Conflict(problem.AddressConflict, addr.String(), owner+" on "+self.Nickname, r.Owner()))
+				list = append(list, problem.AddressConflict.NewConflict(addr.String(), owner+" on "+self.Nickname, r.Owner()))
 			}
 			if e := ring.entryOf(addr); e.IsKnownPeer && e.Peer != self.Name && !d.holds(e.Peer) {
 				list = append(list, problem.AddressUnreserved.New(addr.String(), "%s(%s) may allocate %s, which belongs to %s", e.Peer, e.Nickname, addr, r.Owner()))
@@ -74,7 +73,7 @@ func sharedAddresses(records []Record) (list []problem.Problem) {
 				continue
 			}
 
-			conflict := diagnose.Conflict(problem.AddressConflict, p.Addr().String(), r.Owner(), other.Owner())
+			conflict := problem.AddressConflict.NewConflict(p.Addr().String(), r.Owner(), other.Owner())
 			conflict.Remedy = "detach a workload that has the address, and attach it again with its names and access rules"
 			list = append(list, conflict)
 		}

@@ -11,7 +11,6 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/base/chans"
-	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
@@ -135,7 +134,7 @@ func (d *Directory) gatewayConflicts() (list []problem.Problem) {
 	defer d.mu.Unlock()
 
 	for _, addr := range d.taken {
-		conflict := diagnose.Conflict(problem.AddressConflict, addr.String(), "the gateway of this host's virtual machines", "another owner")
+		conflict := problem.AddressConflict.NewConflict(addr.String(), "the gateway of this host's virtual machines", "another owner")
 		conflict.Remedy = "detach the other owner, or the workloads on this host that have the gateway"
 		list = append(list, conflict)
 	}

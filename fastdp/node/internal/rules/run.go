@@ -14,7 +14,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/base/chans"
-	"github.com/overweave/overweave/internal/compose/diagnose"
+	"github.com/overweave/overweave/internal/format/phrase"
 	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/internal/kernel/device"
 )
@@ -186,7 +186,7 @@ func (m *Manager) Problems(unguarded func() []string) (problems []problem.Proble
 	if hosts := unguarded(); len(hosts) > 0 {
 		const maxHosts = 10
 		problems = append(problems, problem.RulesSpoofable.New("", "the access rules of %s allow clients by name, but workloads can use each other's addresses on %s",
-			diagnose.AndMore(slices.Min(trusting), len(trusting)), diagnose.AndMore(strings.Join(hosts[:min(len(hosts), maxHosts)], ", "), max(1, len(hosts)-maxHosts+1))))
+			phrase.AndMore(slices.Min(trusting), len(trusting)), phrase.AndMore(strings.Join(hosts[:min(len(hosts), maxHosts)], ", "), max(1, len(hosts)-maxHosts+1))))
 	}
 	return problems
 }

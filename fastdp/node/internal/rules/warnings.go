@@ -6,7 +6,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/compose/diagnose"
+	"github.com/overweave/overweave/internal/format/phrase"
 )
 
 // logWarnings logs the warnings about the lists that a workload has just got. Either state may be nil.
@@ -36,7 +36,7 @@ func (m *Manager) doubts() (problems []problem.Problem) {
 	for l, ids := range users {
 		first, name := slices.Min(ids), listNames[l.key.dir]
 		subject := first + " " + name
-		bySubject[subject] = problem.RulesDoubtful.New(subject, "in the %s list of %s, %s", name, diagnose.AndMore(first, len(ids)), l.warnings[0])
+		bySubject[subject] = problem.RulesDoubtful.New(subject, "in the %s list of %s, %s", name, phrase.AndMore(first, len(ids)), l.warnings[0])
 	}
 	for _, subject := range slices.Sorted(maps.Keys(bySubject)) {
 		problems = append(problems, bySubject[subject])
@@ -55,6 +55,6 @@ func (m *Manager) missingRefusals() []problem.Problem {
 	if m.logFailure == nil || len(ids) == 0 {
 		return nil
 	}
-	workloads := diagnose.AndMore(slices.Min(ids), len(ids))
+	workloads := phrase.AndMore(slices.Min(ids), len(ids))
 	return []problem.Problem{problem.RefusalFailed.New("", "the denied packets of %s are dropped instead of refused: %v", workloads, m.logFailure)}
 }

@@ -10,7 +10,7 @@ import (
 	"sync"
 
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/compose/diagnose"
+	"github.com/overweave/overweave/internal/format/phrase"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -100,7 +100,7 @@ func (p *Peers) Problems() (list []problem.Problem) {
 	}
 	for _, d := range found {
 		list = append(list, problem.SettingMismatch.New(d.setting, "%s is %s here and %s on %s: %s",
-			d.setting, d.here, d.there, diagnose.AndMore(hosts[d][0], len(hosts[d])), d.effect))
+			d.setting, d.here, d.there, phrase.AndMore(hosts[d][0], len(hosts[d])), d.effect))
 	}
 	return list
 }

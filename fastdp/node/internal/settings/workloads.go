@@ -9,7 +9,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/compose/diagnose"
+	"github.com/overweave/overweave/internal/format/phrase"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
@@ -106,7 +106,7 @@ func (c Changes) workloadProblems() (list []problem.Problem) {
 		}
 	}
 	for _, x := range found {
-		p := problem.SettingChanged.New(x.setting, "%s changed from %s to %s: %s %s", x.setting, x.from, x.to, diagnose.AndMore(ids[x][0], len(ids[x])), x.effect)
+		p := problem.SettingChanged.New(x.setting, "%s changed from %s to %s: %s %s", x.setting, x.from, x.to, phrase.AndMore(ids[x][0], len(ids[x])), x.effect)
 		p.Remedy = cmp.Or(x.remedy, p.Remedy)
 		list = append(list, p)
 	}
