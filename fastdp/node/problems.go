@@ -6,12 +6,12 @@ import (
 
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node/internal/conflicts"
+	"github.com/overweave/overweave/fastdp/node/internal/diagnose"
 	"github.com/overweave/overweave/fastdp/node/internal/services"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/internal/host/firewall"
 )
 

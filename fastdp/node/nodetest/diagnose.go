@@ -1,8 +1,8 @@
 package nodetest
 
 import (
+	"github.com/overweave/overweave/fastdp/node/internal/diagnose"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
 )

@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/overweave/overweave/fastdp/node/internal/diagnose"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/gossip"

@@ -5,9 +5,9 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/overweave/overweave/fastdp/node/internal/diagnose"
 	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/compose/diagnose"
 )
 
 // ipv6Conflicts returns the conflicts in the status of the IPv6 allocator. Both hosts see a duplicate

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/overweave/overweave/fastdp/node/internal/diagnose"
 	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/internal/format/phrase"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"

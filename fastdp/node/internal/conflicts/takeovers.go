@@ -10,11 +10,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/overweave/overweave/fastdp/node/internal/diagnose"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/base/chans"
-	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/vswitch"
