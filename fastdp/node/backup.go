@@ -7,7 +7,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/backup"
 	"github.com/overweave/overweave/fastdp/node/internal/declared"
-	"github.com/overweave/overweave/fastdp/node/overlayip"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -100,7 +100,7 @@ func checkDeclared(w backup.Workload) (key string, err error) {
 		r.ID, r.TAP = w.ID, w.TAP
 		_, invalid := r.check()
 		key = field
-		err = cmp.Or(overlayip.CheckID(w.ID), invalid)
+		err = cmp.Or(workload.CheckID(w.ID), invalid)
 	}
 
 	check("id", Request{})

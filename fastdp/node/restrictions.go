@@ -10,6 +10,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/internal/movable"
 	"github.com/overweave/overweave/fastdp/node/internal/routing"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/fastdp/node/problem"
 )
@@ -104,7 +105,7 @@ func (n *Node) unattachedAddresses() (list []netip.Addr) {
 
 	for _, o := range n.pools.Owners() {
 		isHost := overlayip.ParseOwner(o.Owner).Kind == overlayip.Host
-		if isHost || movable.IsHolder(o.Owner) || strings.HasPrefix(o.Owner, overlayip.ServicePrefix) {
+		if isHost || movable.IsHolder(o.Owner) || strings.HasPrefix(o.Owner, workload.ServicePrefix) {
 			continue
 		}
 

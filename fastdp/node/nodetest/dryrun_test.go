@@ -12,8 +12,8 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/backup"
+	"github.com/overweave/overweave/fastdp/node/internal/gateway6"
 	"github.com/overweave/overweave/fastdp/node/nodetest"
-	"github.com/overweave/overweave/fastdp/node/overlayip"
 )
 
 // TestApplyRefusesLimitsFirst covers the limits that a file exceeds whatever the cluster has.
@@ -146,7 +146,7 @@ func TestDryRunRefusesTheDefaultSubnet(t *testing.T) {
 func TestDryRunRefusesReservedAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := dualStackCluster(t, 0, netip.Prefix{})
-		gateway := overlayip.SharedGateway6(netip.MustParsePrefix("fd00:99::/64"))
+		gateway := gateway6.Shared(netip.MustParsePrefix("fd00:99::/64"))
 		saved := backupOf(nil, 0)
 		saved.Hosts[0].Workloads = []backup.Workload{declaredGuest("one", "", "fe80::7/64"), declaredGuest("two", "", gateway.String())}
 

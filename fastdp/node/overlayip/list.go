@@ -10,13 +10,6 @@ func Has(list []netip.Prefix, addr netip.Addr) bool {
 	return slices.ContainsFunc(list, func(p netip.Prefix) bool { return p.Addr() == addr })
 }
 
-// Union returns the elements of both lists, sorted and without duplicates.
-func Union(x, y []netip.Prefix) []netip.Prefix {
-	all := slices.Concat(x, y)
-	slices.SortFunc(all, netip.Prefix.Compare)
-	return slices.Compact(all)
-}
-
 // Split returns the IPv4 and the IPv6 elements of a list, each in their original order.
 func Split(list []netip.Prefix) (v4, v6 []netip.Prefix) {
 	for _, p := range list {

@@ -1,7 +1,6 @@
 package overlayip
 
 import (
-	"fmt"
 	"net/netip"
 	"strings"
 
@@ -19,16 +18,6 @@ const HostNetworkPrefix = HostID + ":"
 
 // IsHostInterface reports whether an ID belongs to the host's own attachment to a named network.
 func IsHostInterface(id string) bool { return strings.HasPrefix(id, HostNetworkPrefix) }
-
-// ExtraPrefix and the ID of an attachment form the owner of the addresses that a container has added
-// to its interface by itself.
-const ExtraPrefix = reserved + "extra:"
-
-// MovableID starts the owners of the addresses that this host holds for workloads on other hosts, and for their gateways.
-const MovableID = reserved + "movable"
-
-// ServicePrefix starts the owners under which package ipam/network holds the virtual addresses of services.
-const ServicePrefix = reserved + "service:"
 
 // CNIPrefix starts the IDs of the attachments that the CNI plugin makes.
 const CNIPrefix = "cni:"
@@ -76,12 +65,4 @@ func ParseOwner(id string) Owner {
 		o.Kind = Sandbox
 	}
 	return o
-}
-
-// CheckID returns an error if an attachment may not have the ID.
-func CheckID(id string) error {
-	if kind := ParseOwner(id).Kind; kind == Host || kind == External {
-		return fmt.Errorf("invalid ID %q: reserved for internal use", id)
-	}
-	return nil
 }

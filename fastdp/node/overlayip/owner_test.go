@@ -17,7 +17,4 @@ func TestParseOwner(t *testing.T) {
 		require.Equal(t, want, ParseOwner(id).Kind, id)
 	}
 	require.Equal(t, "0123", ParseOwner("cni:weave/0123/eth0").Container)
-	require.NoError(t, CheckID("10.32.0.2"))
-	require.Error(t, CheckID(HostID))
-	require.Error(t, CheckID(ipam.Anonymous))
 }

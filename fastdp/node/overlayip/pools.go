@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/overweave/overweave/fastdp/node/internal/gateway6"
 	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/ipam"
 )
@@ -181,7 +182,7 @@ func (p Pools) Range6() (all netip.Prefix) {
 
 // CheckClaim returns an error if no owner can claim an address.
 func (p Pools) CheckClaim(addr netip.Addr) error {
-	if IsSharedGateway6(addr) {
+	if gateway6.IsShared(addr) {
 		return fmt.Errorf("%w: %s is reserved for the shared gateway", ipam.ErrConflict, addr)
 	}
 	if p.V6 != nil && addr.Is6() && !addr.IsGlobalUnicast() {

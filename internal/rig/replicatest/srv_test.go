@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/fastdp/node/overlayip"
+	"github.com/overweave/overweave/internal/format/hostresolver"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -68,5 +68,5 @@ func TestSRVWithRealSockets(t *testing.T) {
 	_, err := routers[0].JoinPeers(t.Context(), service)
 	require.NoError(t, err)
 	require.NoError(t, routers[0].WaitPeers(t.Context(), 2))
-	require.Contains(t, overlayip.LookupTarget(t.Context(), service, false), netip.MustParseAddr("127.0.0.1"))
+	require.Contains(t, hostresolver.LookupTarget(t.Context(), service, false), netip.MustParseAddr("127.0.0.1"))
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/stall"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/base/srvname"
+	"github.com/overweave/overweave/internal/format/hostresolver"
 	"github.com/overweave/overweave/internal/format/hosttarget"
 	"github.com/overweave/overweave/mesh"
 )
@@ -45,7 +46,7 @@ func checkResolver(ctx context.Context, c *Config) []Result {
 		}
 	}
 	own := c.DNSListen
-	if own == eachAddress && overlayip.HasSystemResolver() {
+	if own == eachAddress && hostresolver.HasLocalServer() {
 		own = overlayip.ResolverOnBridges
 	}
 	return checkServers(ctx, c, servers, own)
@@ -74,7 +75,7 @@ func checkServers(ctx context.Context, c *Config, servers []netip.AddrPort, own 
 // isOwn reports whether packets to s reach a socket on this host that listens at the given address.
 func isOwn(s netip.AddrPort, listen string) bool {
 	if listen == eachAddress { // the daemon takes the address if this host has it and no other server does
-		return s.Addr().Is4() && s.Port() == 53 && !overlayip.IsResolvedStub(s.Addr()) && isOwn(s, "0.0.0.0:53") && tryPort("udp4", s.String()) == nil
+		return s.Addr().Is4() && s.Port() == 53 && !hostresolver.IsResolvedStub(s.Addr()) && isOwn(s, "0.0.0.0:53") && tryPort("udp4", s.String()) == nil
 	}
 	own, err := netip.ParseAddrPort(listen)
 	if err != nil || own.Port() != s.Port() {

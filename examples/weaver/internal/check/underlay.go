@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/overweave/overweave/fastdp/node/overlayip"
+	"github.com/overweave/overweave/internal/format/hostresolver"
 	"github.com/overweave/overweave/internal/kernel/device"
 )
 
@@ -32,13 +32,13 @@ func checkUnderlay(ctx context.Context, c *Config) (list []Result) {
 	}
 	var peers []netip.Addr
 	for _, target := range slices.Concat(c.Peers, c.targets) {
-		peers = append(peers, overlayip.LookupTarget(ctx, target, c.Range6.IsValid())...)
+		peers = append(peers, hostresolver.LookupTarget(ctx, target, c.Range6.IsValid())...)
 	}
 	warn("peer", peers)
 	gateways, _ := device.DefaultGateways(c.Bridge) // checkRange reports that the routes cannot be read
 	warn("default gateway", gateways)
 
-	resolvers := slices.DeleteFunc(overlayip.Resolvers(c.ResolvConf), func(addr netip.Addr) bool { return rangeOf(addr) < 0 })
+	resolvers := slices.DeleteFunc(hostresolver.Servers(c.ResolvConf), func(addr netip.Addr) bool { return rangeOf(addr) < 0 })
 	if len(resolvers) > 0 {
 		own, _ := device.Addresses(c.Bridge)
 		own6, _ := device.Addresses6(c.Bridge)

@@ -197,7 +197,7 @@ func adoptedID(c device.Container, runtime string, held []ipam.Holding, known []
 	}
 	for _, id := range append(candidates, c.Port) {
 		taken := slices.ContainsFunc(known, func(a workload.Record) bool { return a.ID == id })
-		if id != "" && !taken && overlayip.CheckID(id) == nil {
+		if id != "" && !taken && workload.CheckID(id) == nil {
 			return id
 		}
 	}

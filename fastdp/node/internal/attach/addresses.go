@@ -133,7 +133,7 @@ func (m *Manager) claimRequested(ctx context.Context, id string, addr netip.Pref
 	}
 
 	// The container may now ask for an address that it has added by itself.
-	if err := m.freeAddresses(ctx, overlayip.ExtraPrefix+id, []netip.Prefix{addr}); err != nil {
+	if err := m.freeAddresses(ctx, workload.ExtraPrefix+id, []netip.Prefix{addr}); err != nil {
 		return err
 	}
 	return m.Claim(ctx, id, addr)

@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
-	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
@@ -13,7 +12,7 @@ import (
 // workload had exited, or indefinitely if it is kept. If no workload has the ID, Detach frees any addresses
 // that are allocated to the ID.
 func (m *Manager) Detach(ctx context.Context, id string, park bool) error {
-	if err := overlayip.CheckID(id); err != nil {
+	if err := workload.CheckID(id); err != nil {
 		return err
 	}
 

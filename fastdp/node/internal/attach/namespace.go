@@ -11,7 +11,6 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/nodeext"
-	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 )
@@ -83,7 +82,7 @@ func (t *Table) identify(ns target, asked string, keep bool) (string, workload.I
 		id = "netns-" + strings.ToLower(rand.Text())
 		origin = workload.IDRandom
 	}
-	return id, origin, overlayip.CheckID(id)
+	return id, origin, workload.CheckID(id)
 }
 
 // Find returns the ID of the attachment in a namespace. A namespace that no longer exists is found by its former name.

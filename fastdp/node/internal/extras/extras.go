@@ -154,7 +154,7 @@ func (x *Reserver) sync(ctx context.Context, retry bool) error {
 	extras, err := x.find(attachments, actual)
 	errs, held, reservations := []error{err}, map[netip.Addr]bool{}, 0
 	for _, o := range x.cfg.IPAM.Owners() {
-		id, reserved := strings.CutPrefix(o.Owner, overlayip.ExtraPrefix)
+		id, reserved := strings.CutPrefix(o.Owner, workload.ExtraPrefix)
 		for _, addr := range o.Addrs {
 			if reserved && !slices.Contains(extras, extra{id, addr}) {
 				if err := x.cfg.IPAM.Free(ctx, o.Owner, addr.Addr()); !errors.Is(err, ipam.ErrNotOwned) {
@@ -211,7 +211,7 @@ func (x *Reserver) find(attachments []workload.Record, actual map[string][]netip
 func (x *Reserver) claim(ctx context.Context, e extra) error {
 	ctx, cancel := context.WithTimeout(ctx, claimTimeout)
 	defer cancel()
-	err := x.cfg.IPAM.Claim(ctx, overlayip.ExtraPrefix+e.id, e.addr)
+	err := x.cfg.IPAM.Claim(ctx, workload.ExtraPrefix+e.id, e.addr)
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if err == nil {

@@ -38,7 +38,7 @@ const (
 
 // Former returns the addresses that the host has when the node starts, or that are allocated to it.
 func (k *Keeper) Former() []netip.Prefix {
-	return overlayip.Union(k.Pools.Addresses(overlayip.HostID), k.Set.Taken())
+	return union(k.Pools.Addresses(overlayip.HostID), k.Set.Taken())
 }
 
 // Run configures the host's addresses, and replaces any address that is later lost to another host,

@@ -201,7 +201,7 @@ func (e *Set) Usable() (list []netip.Prefix, trouble string) {
 // They must not be allocated to containers.
 func (e *Set) Taken() []netip.Prefix {
 	actual, _ := e.Actual()
-	return overlayip.Union(e.Addresses(), actual)
+	return union(e.Addresses(), actual)
 }
 
 // Owned is like Taken, but omits the addresses that the host has given up with [Set.Withhold].
@@ -335,4 +335,11 @@ func Reset(s *store.Store, removeAddress func(device string, addr netip.Prefix) 
 		}
 	}
 	return errors.Join(append(errs, save(s, nil))...)
+}
+
+// union returns the elements of both lists, sorted and without duplicates.
+func union(x, y []netip.Prefix) []netip.Prefix {
+	all := slices.Concat(x, y)
+	slices.SortFunc(all, netip.Prefix.Compare)
+	return slices.Compact(all)
 }

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/fastdp/node/overlayip"
+	"github.com/overweave/overweave/internal/format/hostresolver"
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/mesh"
 )
@@ -94,7 +94,7 @@ func (t *Underlay) classify(ctx context.Context, own []netip.Prefix) {
 			peers = append(peers, addr.Addr().Unmap())
 		}
 	}
-	candidates := slices.DeleteFunc(slices.Concat(peers, overlayip.Resolvers(t.ResolvConf)), func(addr netip.Addr) bool { return !captured(own, addr) || t.place[addr] != silent })
+	candidates := slices.DeleteFunc(slices.Concat(peers, hostresolver.Servers(t.ResolvConf)), func(addr netip.Addr) bool { return !captured(own, addr) || t.place[addr] != silent })
 	maps.DeleteFunc(t.place, func(addr netip.Addr, p place) bool { return p == silent && !slices.Contains(candidates, addr) })
 	if len(candidates) == 0 {
 		return
@@ -139,7 +139,7 @@ func (t *Underlay) targets(ctx context.Context, ipv6 bool) (list []netip.Addr) {
 	for _, target := range t.Targets() {
 		addrs, known := t.names[target]
 		if !known || expired {
-			if found := overlayip.LookupTarget(ctx, target, ipv6); len(found) > 0 { // otherwise DNS may be down, so keep the last answer
+			if found := hostresolver.LookupTarget(ctx, target, ipv6); len(found) > 0 { // otherwise DNS may be down, so keep the last answer
 				addrs = found
 			}
 		}

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/overweave/overweave/fastdp/node/overlayip"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -30,7 +30,7 @@ const (
 )
 
 // IsHolder reports whether an owner in the allocator stands for workloads on other hosts, or for a shared gateway.
-func IsHolder(owner string) bool { return strings.HasPrefix(owner, overlayip.MovableID) }
+func IsHolder(owner string) bool { return strings.HasPrefix(owner, workload.MovableID) }
 
 // Reserved returns the addresses of all live records and the expected addresses, in any order.
 func (d *Directory) Reserved() []netip.Addr {
@@ -66,7 +66,7 @@ func (d *Directory) Release(ctx context.Context, id string) error {
 			return err
 		}
 		if addr.Addr().Is6() && d.WithAddress(addr.Addr()).Live() { // the IPv6 allocator has no exclusions
-			if err := d.cfg.Pools.Claim(ctx, overlayip.MovableID, addr); err != nil {
+			if err := d.cfg.Pools.Claim(ctx, workload.MovableID, addr); err != nil {
 				return err
 			}
 		}
@@ -85,9 +85,9 @@ func (d *Directory) unhold(ctx context.Context, addrs []netip.Prefix) (err error
 	defer cancel()
 
 	d.exclude()
-	for _, addr := range d.cfg.Pools.Addresses(overlayip.MovableID) {
+	for _, addr := range d.cfg.Pools.Addresses(workload.MovableID) {
 		if slices.Contains(addrs, addr) && !d.WithAddress(addr.Addr()).Live() {
-			err = errors.Join(err, d.cfg.Pools.Free(ctx, overlayip.MovableID, addr.Addr()))
+			err = errors.Join(err, d.cfg.Pools.Free(ctx, workload.MovableID, addr.Addr()))
 		}
 	}
 	return err
@@ -149,7 +149,7 @@ func (d *Directory) hold(ctx context.Context) (err error) {
 				continue
 			}
 			if owners[addr.Addr()] == "" {
-				err = errors.Join(err, d.cfg.Pools.Claim(ctx, overlayip.MovableID, addr))
+				err = errors.Join(err, d.cfg.Pools.Claim(ctx, workload.MovableID, addr))
 			}
 			if !d.holds(self) {
 				err = errors.Join(err, d.shared.Set(holderKey+self.String(), nil, gossip.WhileMember()))

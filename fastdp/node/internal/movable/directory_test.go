@@ -206,11 +206,11 @@ func TestAddressesStayReservedAfterDeparture(t *testing.T) {
 
 		for range 2 {
 			_ = d.hold(t.Context()) // it cannot announce the holder, because the map is not running
-			require.ElementsMatch(t, r.Addresses, pools.Addresses(overlayip.MovableID))
+			require.ElementsMatch(t, r.Addresses, pools.Addresses(workload.MovableID))
 		}
 
 		require.NoError(t, d.End(r))
 		require.NoError(t, d.hold(t.Context()))
-		require.Empty(t, pools.Addresses(overlayip.MovableID))
+		require.Empty(t, pools.Addresses(workload.MovableID))
 	})
 }

@@ -9,13 +9,12 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
-	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/ipam/network"
 )
 
 // gatewayPrefix starts the IDs of the records that reserve the addresses of shared gateways. No workload can have
 // such an ID.
-const gatewayPrefix = overlayip.MovableID + ":gateway:"
+const gatewayPrefix = workload.MovableID + ":gateway:"
 
 func (r Record) isGateway() bool { return strings.HasPrefix(r.ID, gatewayPrefix) }
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
-	"github.com/overweave/overweave/fastdp/node/overlayip"
+	"github.com/overweave/overweave/internal/format/hostresolver"
 )
 
 const (
@@ -69,7 +69,7 @@ func (h *hostAddrs) update(devices []machine.AddressedDevice, now time.Time) {
 			notBefore = now.Add(ownerHeadStart)
 		}
 		for _, p := range d.Addresses {
-			if !p.Addr().Is4() || overlayip.IsResolvedStub(p.Addr()) {
+			if !p.Addr().Is4() || hostresolver.IsResolvedStub(p.Addr()) {
 				continue
 			}
 			a, known := previous[deviceAddr{d.Index, p.Addr()}]

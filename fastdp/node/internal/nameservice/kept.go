@@ -9,6 +9,7 @@ import (
 	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
+	"github.com/overweave/overweave/internal/format/hostresolver"
 )
 
 const (
@@ -61,7 +62,7 @@ func (k *keptSockets) dropFallback() {
 
 // hasOtherServer reports whether UDP port 53 is bound on an IPv4 address that is not in own.
 func hasOtherServer(own []netip.AddrPort) bool {
-	return slices.ContainsFunc(overlayip.ResolverSockets(), func(addr netip.Addr) bool {
+	return slices.ContainsFunc(hostresolver.Sockets(), func(addr netip.Addr) bool {
 		return addr.Is4() && !slices.Contains(own, netip.AddrPortFrom(addr, overlayip.ResolverPort))
 	})
 }

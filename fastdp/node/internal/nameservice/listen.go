@@ -19,6 +19,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/base/chans"
+	"github.com/overweave/overweave/internal/format/hostresolver"
 )
 
 // bindRetry is the time until an address that could not be bound is tried again. Each attempt reads all devices.
@@ -50,7 +51,7 @@ func (n *Service) followsAddresses() bool {
 
 // listenDNS opens the sockets for the configured address, if there is one.
 func (n *Service) listenDNS() (*dnsserver.Sockets, error) {
-	if n.cfg.Listen == "" && overlayip.HasSystemResolver(n.kept.inherited()...) {
+	if n.cfg.Listen == "" && hostresolver.HasLocalServer(n.kept.inherited()...) {
 		// The host's programs do not need this server then, and containers may publish port 53 on the host's addresses.
 		n.cfg.Log.Info("the host has its own resolver; listening for DNS queries only on Docker's bridge and the overlay")
 		n.cfg.Listen = overlayip.ResolverOnBridges
@@ -87,7 +88,7 @@ func (n *Service) initListening() func() ([]netip.AddrPort, error) {
 	l.running = make(chan struct{})
 	l.retry = time.AfterFunc(bindRetry, func() { chans.Wake(n.changed) })
 	l.retry.Stop()
-	l.host = hostAddrs{bridge: n.cfg.Bridge, restarted: n.cfg.Restarted, resolvers: overlayip.ResolversIn("/etc/resolv.conf")}
+	l.host = hostAddrs{bridge: n.cfg.Bridge, restarted: n.cfg.Restarted, resolvers: hostresolver.ServersIn("/etc/resolv.conf")}
 	started := sync.OnceFunc(func() { close(l.running) })
 	return func() ([]netip.AddrPort, error) {
 		started()

@@ -10,6 +10,7 @@ import (
 	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/internal/format/hostresolver"
 	"github.com/overweave/overweave/internal/host/dnshold"
 )
 
@@ -84,7 +85,7 @@ type otherServers []netip.Addr
 
 // findOtherServers must be called only while the server shares the port, and so has no socket on it.
 func findOtherServers() otherServers {
-	addrs := overlayip.ResolverSockets()
+	addrs := hostresolver.Sockets()
 
 	// The kernel does not list whether a socket on [::] receives IPv4 too. If it does, it blocks every address.
 	if slices.Contains(addrs, netip.IPv6Unspecified()) && !slices.Contains(addrs, netip.IPv4Unspecified()) {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/overweave/overweave/fastdp/node/internal/gateway6"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/nodeext"
@@ -70,7 +71,7 @@ func (g *Gateways) Set(att workload.Record) error {
 	}
 
 	err := g.Apply()
-	needed := att.SharedGateway.IsValid() || overlayip.IsSharedGateway6(att.Gateway6)
+	needed := att.SharedGateway.IsValid() || gateway6.IsShared(att.Gateway6)
 	if !needed || !att.Phase.Forwards() {
 		return nil
 	}
@@ -109,7 +110,7 @@ func sharedGateway6(att workload.Record) netip.Prefix {
 
 	for _, addr := range att.Addresses {
 		if addr.Addr().Is6() {
-			return overlayip.SharedGateway6(addr)
+			return gateway6.Shared(addr)
 		}
 	}
 	return netip.Prefix{}

@@ -6,8 +6,8 @@ import (
 	"regexp"
 
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
-	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/internal/format/hostresolver"
 	"github.com/overweave/overweave/internal/format/textfile"
 )
 
@@ -26,9 +26,9 @@ func (f *Feature) checkClients() *problem.Problem {
 
 func (f *Feature) judgeClients(resolvConf, nsswitch []byte) *problem.Problem {
 	// Only the first server matters, because the C library accepts its NXDOMAIN.
-	server := cmp.Or(overlayip.ParseResolvers(resolvConf)...)
+	server := cmp.Or(hostresolver.ParseServers(resolvConf)...)
 	switch {
-	case overlayip.IsResolvedStub(server) || askingResolved.Match(nsswitch):
+	case hostresolver.IsResolvedStub(server) || askingResolved.Match(nsswitch):
 		return nil
 	case server.IsLoopback():
 		p := problems.HostDNSBypassed.New(f.domain,

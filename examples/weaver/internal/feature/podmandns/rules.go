@@ -10,7 +10,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/overweave/overweave/examples/weaver/internal/dnsrelay"
-	"github.com/overweave/overweave/fastdp/node/overlayip"
+	"github.com/overweave/overweave/internal/format/hostresolver"
 )
 
 // rules select the servers that get the queries of a container.
@@ -55,7 +55,7 @@ func overlayFirst(ctx context.Context, q *dnsrelay.Query, resolver netip.Addr) [
 
 // hostServers returns the value for rules.hostServers.
 func hostServers() []netip.Addr {
-	return defaultServers(overlayip.Resolvers("/run/NetworkManager/no-stub-resolv.conf"))
+	return defaultServers(hostresolver.Servers("/run/NetworkManager/no-stub-resolv.conf"))
 }
 
 // defaultServers returns the servers that Podman may list on a host with the given resolvers. A container

@@ -1,4 +1,4 @@
-package overlayip
+package hostresolver
 
 import (
 	"encoding/binary"

@@ -1,4 +1,6 @@
-package overlayip
+// Package hostresolver reads which name servers the host uses and runs, and resolves the targets of
+// the mesh with them.
+package hostresolver
 
 import (
 	"context"
@@ -16,14 +18,7 @@ import (
 )
 
 const (
-	// ResolverPort is the standard DNS port.
-	ResolverPort = 53
-	// ResolverOnBridges is the value of node.Settings.ResolverAddr that limits the DNS server to the
-	// overlay and to Docker's default bridge.
-	ResolverOnBridges = "bridges"
-	// ResolverWildcard is the value for all addresses. If the port is in use, it means ResolverOnBridges.
-	ResolverWildcard = "0.0.0.0:53"
-
+	port          = 53
 	maxResolvConf = 1 << 20
 )
 
@@ -56,9 +51,9 @@ func LookupTarget(ctx context.Context, target string, ipv6 bool) []netip.Addr {
 	return addrs
 }
 
-// Resolvers returns the name servers of the host and of systemd-resolved, and those in the file other.
-func Resolvers(other string) []netip.Addr {
-	return ResolversIn("/etc/resolv.conf", "/run/systemd/resolve/resolv.conf", other)
+// Servers returns the name servers of the host and of systemd-resolved, and those in the file other.
+func Servers(other string) []netip.Addr {
+	return ServersIn("/etc/resolv.conf", "/run/systemd/resolve/resolv.conf", other)
 }
 
 // IsResolvedStub reports whether an address belongs to systemd-resolved, which turns its stub resolver off if
@@ -67,20 +62,19 @@ func IsResolvedStub(addr netip.Addr) bool {
 	return addr == netip.AddrFrom4([4]byte{127, 0, 0, 53}) || addr == netip.AddrFrom4([4]byte{127, 0, 0, 54})
 }
 
-// HasSystemResolver reports whether another program listens on port 53 of an IPv4 loopback address, or
-// /etc/resolv.conf says that systemd-resolved will. The DNS server's default is then ResolverOnBridges.
-// own lists the addresses of the caller's own sockets.
-func HasSystemResolver(own ...netip.AddrPort) bool {
-	if slices.ContainsFunc(ResolversIn("/etc/resolv.conf"), IsResolvedStub) {
+// HasLocalServer reports whether another program listens on port 53 of an IPv4 loopback address, or
+// /etc/resolv.conf says that systemd-resolved will. own lists the addresses of the caller's own sockets.
+func HasLocalServer(own ...netip.AddrPort) bool {
+	if slices.ContainsFunc(ServersIn("/etc/resolv.conf"), IsResolvedStub) {
 		return true
 	}
-	return slices.ContainsFunc(ResolverSockets(), func(addr netip.Addr) bool {
-		return addr.Is4() && addr.IsLoopback() && !slices.Contains(own, netip.AddrPortFrom(addr, ResolverPort))
+	return slices.ContainsFunc(Sockets(), func(addr netip.Addr) bool {
+		return addr.Is4() && addr.IsLoopback() && !slices.Contains(own, netip.AddrPortFrom(addr, port))
 	})
 }
 
-// ResolverSockets returns the addresses on which UDP port 53 is bound in the calling thread's network namespace.
-func ResolverSockets() (addrs []netip.Addr) {
+// Sockets returns the addresses on which UDP port 53 is bound in the calling thread's network namespace.
+func Sockets() (addrs []netip.Addr) {
 	for _, name := range []string{"udp", "udp6"} {
 		table, _ := os.ReadFile("/proc/thread-self/net/" + name) // only Linux has the files
 		addrs = append(addrs, parseResolverSockets(string(table))...)
@@ -115,17 +109,17 @@ func parseResolverSockets(table string) (addrs []netip.Addr) {
 	return addrs
 }
 
-// ResolversIn returns the name servers in files that have the format of resolv.conf.
-func ResolversIn(paths ...string) (list []netip.Addr) {
+// ServersIn returns the name servers in files that have the format of resolv.conf.
+func ServersIn(paths ...string) (list []netip.Addr) {
 	for _, path := range paths {
 		text, _ := textfile.ReadRegular(path, maxResolvConf) // any of the files may be missing
-		list = append(list, ParseResolvers(text)...)
+		list = append(list, ParseServers(text)...)
 	}
 	return list
 }
 
-// ParseResolvers returns the name servers in the text of a resolv.conf file.
-func ParseResolvers(text []byte) (list []netip.Addr) {
+// ParseServers returns the name servers in the text of a resolv.conf file.
+func ParseServers(text []byte) (list []netip.Addr) {
 	for line := range strings.Lines(string(text)) {
 		if words := strings.Fields(line); len(words) >= 2 && words[0] == "nameserver" {
 			if addr, err := netip.ParseAddr(words[1]); err == nil {

@@ -1,4 +1,5 @@
-package overlayip
+// Package gateway6 defines the address of the shared gateway in each IPv6 subnet.
+package gateway6
 
 import (
 	"encoding/binary"
@@ -12,9 +13,9 @@ import (
 // that address for its own.
 const gatewayID = 0xffff_0000_0000_0001
 
-// SharedGateway6 returns the shared gateway in the subnet of an IPv6 address. It returns zero for an
+// Shared returns the shared gateway in the subnet of an IPv6 address. It returns zero for an
 // IPv4 address, or if the subnet is smaller than a /64.
-func SharedGateway6(addr netip.Prefix) netip.Prefix {
+func Shared(addr netip.Prefix) netip.Prefix {
 	if !addr.Addr().Is6() || addr.Bits() > 64 {
 		return netip.Prefix{}
 	}
@@ -24,7 +25,7 @@ func SharedGateway6(addr netip.Prefix) netip.Prefix {
 	return netip.PrefixFrom(netip.AddrFrom16(gateway), addr.Bits())
 }
 
-// IsSharedGateway6 reports whether an address is the shared gateway of any IPv6 subnet.
-func IsSharedGateway6(addr netip.Addr) bool {
-	return addr.Is6() && SharedGateway6(netip.PrefixFrom(addr, 64)).Addr() == addr
+// IsShared reports whether an address is the shared gateway of any IPv6 subnet.
+func IsShared(addr netip.Addr) bool {
+	return addr.Is6() && Shared(netip.PrefixFrom(addr, 64)).Addr() == addr
 }
