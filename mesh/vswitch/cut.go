@@ -4,11 +4,21 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/overweave/overweave/internal/packet/segment"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 
-var cutters = sync.Pool{New: func() any { return new(segment.Cutter[overlay.Frame]) }}
+const (
+	cutFrames = 128
+	cutArena  = 2 * portBuffer // holds any segment
+)
+
+// A cutter collects frames in batches, and splits the GSO frames among them. It keeps its memory between uses.
+type cutter struct {
+	frames []overlay.Frame
+	arena  []byte // holds the segments of the current batch
+}
+
+var cutters = sync.Pool{New: func() any { return &cutter{arena: make([]byte, 0, cutArena)} }}
 
 // cut segments the GSO frames among frames, and passes the result to give, in order and in batches.
 // give must not retain the frames. cut drops frames that do not match their Segments.
@@ -17,16 +27,47 @@ func cut(frames []overlay.Frame, give func([]overlay.Frame)) {
 		give(frames)
 		return
 	}
-	c := cutters.Get().(*segment.Cutter[overlay.Frame])
+
+	c := cutters.Get().(*cutter)
 	defer cutters.Put(c)
 	for _, f := range frames {
-		layout := segment.Layout{Protocol: uint8(f.Segments.Protocol), Size: int(f.Segments.Size), Transport: int(f.Segments.Transport)}
-		c.Add(f.Data, layout, func(data []byte) overlay.Frame {
-			f.Data, f.Segments = data, overlay.Segments{}
-			return f
-		}, give)
+		c.add(f, give)
 	}
-	c.Flush(give)
+	c.flush(give)
+}
+
+// add adds a frame or its segments, and passes each full batch to give.
+func (c *cutter) add(f overlay.Frame, give func([]overlay.Frame)) {
+	s, err := overlay.NewSegmenter(f.Data, f.Segments)
+	if err != nil {
+		return
+	}
+
+	isGSO := f.Segments.Protocol != 0
+	f.Segments = overlay.Segments{}
+	for n := s.NextLen(); n > 0; n = s.NextLen() {
+		if len(c.frames) == cutFrames || n > cap(c.arena)-len(c.arena) {
+			c.flush(give)
+		}
+
+		if isGSO {
+			end := len(c.arena) + n
+			f.Data, c.arena = c.arena[len(c.arena):end:end], c.arena[:end]
+			s.Next(f.Data)
+		} else {
+			s.Skip() // an ordinary frame needs no copy
+		}
+		c.frames = append(c.frames, f)
+	}
+}
+
+// flush passes the remaining frames to give.
+func (c *cutter) flush(give func([]overlay.Frame)) {
+	if len(c.frames) > 0 {
+		give(c.frames)
+	}
+	clear(c.frames)
+	c.frames, c.arena = c.frames[:0], c.arena[:0]
 }
 
 // cutting adds support for GSO frames to a port.

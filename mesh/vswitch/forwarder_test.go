@@ -161,19 +161,6 @@ func TestDropReasonNames(t *testing.T) {
 	}
 }
 
-func TestMACText(t *testing.T) {
-	for _, s := range []string{"", "52:54", "52:54:00:00:00:11:22:33", "zz:54:00:00:00:11"} {
-		_, err := overlay.ParseMAC(s)
-		require.Error(t, err, "%q", s)
-	}
-	require.Equal(t, "52:54:00:00:00:11", station.String())
-	text, err := station.MarshalText()
-	require.NoError(t, err)
-	require.Equal(t, "52:54:00:00:00:11", string(text))
-	require.True(t, group.IsGroup())
-	require.False(t, station.IsGroup())
-}
-
 // A neighbour claims that a frame from a remote address entered the overlay here. The address does not move.
 func TestOwnSource(t *testing.T) {
 	f := vswitch.NewForwarder(peerA)

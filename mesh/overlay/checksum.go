@@ -1,10 +1,9 @@
-package segment
+package overlay
 
 import (
 	"encoding/binary"
 
 	"github.com/overweave/overweave/internal/packet/checksum"
-	"github.com/overweave/overweave/internal/packet/ether"
 )
 
 // putChecksum writes the checksum of a sum. Zero, which means no checksum in UDP, is written as all ones.
@@ -22,12 +21,12 @@ func putHeaderChecksum(h []byte) {
 	binary.BigEndian.PutUint16(h[10:], checksum.Final(checksum.Sum(h, 0)))
 }
 
-// CompleteChecksum computes the checksum of a frame from offset at to its end, and writes it at at+skip. It
-// returns false if that is outside the frame.
-func CompleteChecksum(frame []byte, at, skip int) bool {
-	if at < ether.HeaderLen || skip < 0 || at+skip+2 > len(frame) {
-		return false
+// CompleteChecksum computes the checksum of a frame from offset at to its end. It writes the result at
+// at+skip, which must hold the sum of the pseudo header. It returns ErrSegments if that is outside the frame.
+func CompleteChecksum(frame []byte, at, skip int) error {
+	if at < HeaderLen || skip < 0 || at+skip+2 > len(frame) {
+		return ErrSegments
 	}
 	putChecksum(frame[at+skip:], checksum.Sum(frame[at:], 0))
-	return true
+	return nil
 }

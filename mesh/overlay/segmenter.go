@@ -1,5 +1,4 @@
-// Package segment splits GSO frames into ordinary frames, and restores frames from their segments.
-package segment
+package overlay
 
 import (
 	"encoding/binary"
@@ -7,20 +6,6 @@ import (
 	"github.com/overweave/overweave/internal/packet/checksum"
 	"github.com/overweave/overweave/internal/packet/ether"
 )
-
-// The values of overlay.Protocol.
-const (
-	tcp4 = iota + 1
-	tcp6
-	udp4
-	udp6
-)
-
-// A Layout mirrors overlay.Segments.
-type Layout struct {
-	Protocol        uint8
-	Size, Transport int
-}
 
 const (
 	protoTCP   = 6
@@ -34,8 +19,8 @@ const (
 	maxPayload = 1 << 16
 )
 
-// A Splitter splits a GSO frame. It copies the fields that do not vary from the header of the GSO frame.
-type Splitter struct {
+// Segmenter splits a GSO frame into ordinary frames (RFC 9293, RFC 768). It is not safe for concurrent use.
+type Segmenter struct {
 	frame    []byte
 	header   int // length of the headers that each segment repeats; the whole frame if it is not a GSO frame
 	ip       int // offset of the IP header
@@ -47,29 +32,44 @@ type Splitter struct {
 
 	done  int // payload bytes of the segments so far
 	index int // number of segments so far
-	Ended bool
+	ended bool
 }
 
-// Init prepares a zero Splitter for a frame, and reports whether the layout describes the frame.
-func (s *Splitter) Init(frame []byte, l Layout) bool {
+// NewSegmenter returns a Segmenter for a frame, or ErrSegments if s does not describe the frame. The frame
+// must not change until the last segment has been written.
+func NewSegmenter(frame []byte, s Segments) (g Segmenter, err error) {
+	if !g.init(frame, s) {
+		err = ErrSegments
+	}
+	return g, err
+}
+
+// Ended returns an exhausted Segmenter, whose NextLen is 0. It serves as an initial value.
+func Ended() Segmenter { return Segmenter{ended: true} }
+
+// init prepares a zero Segmenter for a frame, and reports whether the layout describes the frame.
+func (s *Segmenter) init(frame []byte, layout Segments) bool {
 	s.frame, s.header = frame, len(frame)
-	switch l.Protocol {
-	case tcp4, tcp6:
+	switch layout.Protocol {
+	case TCP4, TCP6:
 		s.protocol = protoTCP
-	case udp4, udp6:
+	case UDP4, UDP6:
 		s.protocol = protoUDP
 	default:
-		return l.Protocol == 0
+		return layout.Protocol == 0
 	}
-	s.v6, s.l4, s.size = l.Protocol == tcp6 || l.Protocol == udp6, l.Transport, l.Size
+
+	s.v6 = layout.Protocol == TCP6 || layout.Protocol == UDP6
+	s.l4 = int(layout.Transport)
+	s.size = int(layout.Size)
 	return s.parse()
 }
 
-// HeaderLen is the length of the headers of each segment, in bytes.
-func (s *Splitter) HeaderLen() int { return s.header }
+// HeaderLen returns the length of the headers of each segment, in bytes.
+func (s *Segmenter) HeaderLen() int { return s.header }
 
 // parse finds the headers.
-func (s *Splitter) parse() bool {
+func (s *Segmenter) parse() bool {
 	var etherType uint16
 	etherType, s.ip = ether.Payload(s.frame)
 	ipMin, version, ipType := 20, byte(4), uint16(ether.TypeIPv4)
@@ -94,7 +94,7 @@ func (s *Splitter) parse() bool {
 }
 
 // parsePseudo checks the IP header, and computes the common part of the pseudo header sum.
-func (s *Splitter) parsePseudo() bool {
+func (s *Segmenter) parsePseudo() bool {
 	ip := s.frame[s.ip:s.l4]
 	if s.v6 {
 		s.pseudo = checksum.Sum(ip[8:40], uint32(s.protocol))
@@ -109,7 +109,7 @@ func (s *Splitter) parsePseudo() bool {
 
 // checkChain checks that only extension headers precede the TCP or UDP header of an IPv6 packet. The header of
 // a tunnel would have a length field that nothing updates.
-func (s *Splitter) checkChain(ip []byte) bool {
+func (s *Segmenter) checkChain(ip []byte) bool {
 	const hopByHop, routing, options = 0, 43, 60
 	next, at := ip[6], 40
 	for at+8 <= len(ip) && (next == hopByHop || next == routing || next == options) {
@@ -122,15 +122,15 @@ func (s *Splitter) checkChain(ip []byte) bool {
 }
 
 // NextLen returns the length of the next segment's frame, or 0 after the last segment.
-func (s *Splitter) NextLen() int {
-	if s.Ended {
+func (s *Segmenter) NextLen() int {
+	if s.ended {
 		return 0
 	}
 	return s.header + min(s.size, len(s.frame)-s.header-s.done)
 }
 
-// Next writes the next segment to dst, which has room for NextLen bytes. It must not be called when that is 0.
-func (s *Splitter) Next(dst []byte) {
+// Next writes the next segment to dst, which must have room for NextLen bytes. NextLen must not be 0.
+func (s *Segmenter) Next(dst []byte) {
 	copy(dst, s.frame[:s.header])
 	n := s.NextLen() - s.header
 	copy(dst[s.header:], s.frame[s.header+s.done:][:n])
@@ -143,17 +143,17 @@ func (s *Splitter) Next(dst []byte) {
 }
 
 // Skip skips the next segment.
-func (s *Splitter) Skip() { s.advance(s.NextLen() - s.header) }
+func (s *Segmenter) Skip() { s.advance(s.NextLen() - s.header) }
 
-func (s *Splitter) advance(n int) {
+func (s *Segmenter) advance(n int) {
 	s.done += n
 	s.index++
-	s.Ended = s.header+s.done == len(s.frame) || s.index == maxPayload
+	s.ended = s.header+s.done == len(s.frame) || s.index == maxPayload
 }
 
 // patch updates the headers of the current segment, except for the TCP or UDP checksum. The frame may also
 // hold the payload of several segments.
-func (s *Splitter) patch(segment []byte, last bool) {
+func (s *Segmenter) patch(segment []byte, last bool) {
 	ip, l4 := segment[s.ip:s.l4], segment[s.l4:]
 	if s.v6 {
 		binary.BigEndian.PutUint16(ip[4:], uint16(len(segment)-s.ip-40))
@@ -169,7 +169,7 @@ func (s *Splitter) patch(segment []byte, last bool) {
 	}
 }
 
-func (s *Splitter) patchTCP(tcp []byte, last bool) {
+func (s *Segmenter) patchTCP(tcp []byte, last bool) {
 	binary.BigEndian.PutUint32(tcp[4:], binary.BigEndian.Uint32(tcp[4:])+uint32(s.done))
 	if !last {
 		tcp[tcpFlags] &^= tcpFIN | tcpPSH
@@ -179,15 +179,15 @@ func (s *Splitter) patchTCP(tcp []byte, last bool) {
 	}
 }
 
-// ChecksumOffset is the offset of the checksum in the TCP or UDP header.
-func (s *Splitter) ChecksumOffset() int {
+// ChecksumOffset returns the offset of the checksum in the TCP or UDP header.
+func (s *Segmenter) ChecksumOffset() int {
 	if s.protocol == protoTCP {
 		return 16
 	}
 	return 6
 }
 
-func (s *Splitter) checksum(segment []byte) {
+func (s *Segmenter) checksum(segment []byte) {
 	l4, field := segment[s.l4:], s.ChecksumOffset()
 	binary.BigEndian.PutUint16(l4[field:], 0)
 	putChecksum(l4[field:], checksum.Sum(l4, s.pseudo+uint32(len(l4))))
@@ -195,23 +195,26 @@ func (s *Splitter) checksum(segment []byte) {
 
 // PutPseudoSum writes the sum of the pseudo header to the checksum field of the GSO frame, as a kernel with checksum offload
 // expects it.
-func (s *Splitter) PutPseudoSum() {
+func (s *Segmenter) PutPseudoSum() {
 	l4 := s.frame[s.l4:]
 	binary.BigEndian.PutUint16(l4[s.ChecksumOffset():], ^checksum.Final(s.pseudo+uint32(len(l4))))
 }
 
-// Restore patches the headers of a frame that holds the segments of a GSO frame from index first on. last
-// tells whether it includes the last segment. A frame with a single segment gets a complete checksum, and
-// isGSO is false. ok is false if the layout does not describe the frame.
-func Restore(frame []byte, l Layout, first int, last bool) (isGSO, ok bool) {
-	var s Splitter
-	if !s.Init(frame, l) || l.Protocol == 0 || first < 0 || first > maxPayload/s.size {
-		return false, false
+// Restore fixes the headers of a frame that consists of a GSO frame's header and the payload of some of its
+// segments. It returns the description of the result, which is zero for a single segment, or ErrSegments.
+func Restore(frame []byte, s Segments, p Part) (Segments, error) {
+	var g Segmenter
+	if !g.init(frame, s) || s.Protocol == 0 || p.First < 0 || p.First > maxPayload/g.size {
+		return Segments{}, ErrSegments
 	}
-	s.index, s.done = first, first*s.size
-	s.patch(frame, last)
-	if isGSO = len(frame)-s.header > s.size; !isGSO {
-		s.checksum(frame)
+
+	g.index, g.done = p.First, p.First*g.size
+	g.patch(frame, p.Last)
+	if len(frame)-g.header > g.size {
+		return s, nil
 	}
-	return isGSO, true
+
+	// A single segment is an ordinary frame, which needs a complete checksum.
+	g.checksum(frame)
+	return Segments{}, nil
 }
