@@ -9,21 +9,25 @@ import (
 // MaxDatagram is the maximum UDP payload over IPv4, 65507 bytes.
 const MaxDatagram = udp.MaxDatagram
 
-// Message is a datagram together with its source or destination address. It is a struct with these
-// fields:
-//
-//   - Data ([]byte) is the UDP payload. ReadBatch uses its capacity as the buffer and sets its length.
-//   - Remote ([netip.AddrPort]) is the peer's address. The zone of an IPv6 address is an interface
-//     index.
-//   - Local ([netip.Addr]) is the source address for sending. If it is the zero Addr, the routing
-//     table selects the address. ReadBatch may set it to the address at which the datagram arrived, as
-//     [Socket] does on Linux. A host with several uplinks behind NAT needs that to answer probes.
-//   - DontFragment (bool) sets the don't-fragment bit when sending. ReadBatch does not set it.
-//   - Class (uint8) holds DSCP and ECN, as in the IPv6 traffic class or the IPv4 TOS field. ReadBatch
-//     sets it if the Conn is a [ClassConn].
-//   - Segment (int) is set by ReadBatch and ignored when sending. If it is not zero, Data holds several
-//     datagrams from the same peer. Each has Segment bytes, except that the last may be shorter.
-type Message = udp.Message
+// Message is a datagram together with its source or destination address.
+type Message = struct {
+	// Data is the UDP payload. ReadBatch uses its capacity as the buffer and sets its length.
+	Data []byte
+	// Remote is the peer's address. The zone of an IPv6 address is an interface index.
+	Remote netip.AddrPort
+	// Local is the source address for sending. If it is the zero Addr, the routing table selects the
+	// address. ReadBatch may set it to the address at which the datagram arrived, as [Socket] does on
+	// Linux. A host with several uplinks behind NAT needs that to answer probes.
+	Local netip.Addr
+	// DontFragment sets the don't-fragment bit when sending. ReadBatch does not set it.
+	DontFragment bool
+	// Class holds DSCP and ECN, as in the IPv6 traffic class or the IPv4 TOS field. ReadBatch sets it
+	// if the Conn is a [ClassConn].
+	Class uint8
+	// Segment is set by ReadBatch and ignored when sending. If it is not zero, Data holds several
+	// datagrams from the same peer. Each has Segment bytes, except that the last may be shorter.
+	Segment int
+}
 
 // Conn sends and receives datagrams on one local port. [Socket] implements it with the host's
 // network stack, and package sleevetest implements it in memory. A Conn is safe for concurrent use,

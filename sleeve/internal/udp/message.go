@@ -7,9 +7,11 @@ import "net/netip"
 // MaxDatagram is the length of the longest UDP payload over IPv4, in bytes.
 const MaxDatagram = 65507
 
-// Message is a datagram or a GRO batch of datagrams. Its fields are documented at sleeve.Message, which is an
-// alias of this type.
-type Message struct {
+// Message is a datagram or a GRO batch of datagrams. Its fields are documented at sleeve.Message.
+//
+// Both names denote the same unnamed struct type. Batches thus pass between the packages without a
+// copy, although this package cannot import sleeve, and sleeve's API names no internal type.
+type Message = struct {
 	Data         []byte
 	Remote       netip.AddrPort
 	Local        netip.Addr
