@@ -31,7 +31,7 @@ E2E      := ./examples/weaver/internal/e2e
 # This module is outside the workspace; its go.work says why.
 RAFT     := examples/raft
 # Packages whose tests take long or mostly wait. They start first, so that no processor is idle at the end.
-SLOW     := $(E2E) ./fastdp ./examples/weaver/policy/nft ./mesh/overlay ./sleeve ./sleeve/station ./fastdp/ipsec \
+SLOW     := $(E2E) ./fastdp ./examples/weaver/policy/nft ./mesh/vswitch ./sleeve ./sleeve/station ./fastdp/ipsec \
             ./internal/bench ./internal/lab/... ./mesh ./ipam
 TAGS     := docker,kubernetes,importers,soak
 PREVIOUS := $(lastword $(shell cat internal/lab/toolbox/releases.txt))
@@ -97,8 +97,8 @@ test-raft: ## run three replicas of the Raft example, cut their links and restar
 	go -C $(RAFT) test -count=1 -timeout=5m -parallel=8 .
 
 # The engines, and the node that runs them side by side. The slowest come first. Most other packages start no goroutine.
-RACE_CORE := ./fastdp/node/nodetest ./ipam ./mesh ./ipam/network ./dns/... ./sleeve ./mesh/gossip ./mesh/overlay/... ./mesh/rpc \
-             ./fastdp ./fastdp/internal/driver ./fastdp/internal/bridged ./fastdp/ipsec ./fastdp/node ./fastdp/node/internal/attach
+RACE_CORE := ./fastdp/node/nodetest ./ipam ./mesh ./ipam/network ./dns/... ./sleeve ./mesh/gossip ./mesh/vswitch/... ./mesh/rpc \
+             ./mesh/overlay/... ./fastdp ./fastdp/internal/driver ./fastdp/internal/bridged ./fastdp/ipsec ./fastdp/node ./fastdp/node/internal/attach
 
 # All three thirds would take up to 12 of the gate's 30 minutes. "make test-race" runs them every night.
 test-race-core: ## run a third of the concurrent core's quick tests, which TURN selects, with the race detector; needs a C compiler

@@ -35,8 +35,8 @@
 //   - fastdp/allow describes whom a workload may call, and who may call it.
 //   - fastdp/resolvconf points the programs in a namespace at a DNS server.
 //   - fastdp/balancer spreads the connections to a virtual address over containers.
-//   - mesh/overlay provides the switch that sleeve and fastdp plug into, and the interfaces for
-//     writing your own overlay.
+//   - mesh/vswitch is the switch that sleeve and fastdp plug into.
+//   - mesh/overlay has the interfaces for writing your own overlay or port.
 //
 // # Supporting packages
 //

@@ -48,7 +48,7 @@
 // For an encrypted link between two programs, call [Overlay.Connect] at both ends of a TCP connection,
 // as the example does. It derives a new key from a password for each link.
 //
-// For a network of many peers, pass [Overlay.Overlays] to a switch from package mesh/overlay. The mesh
+// For a network of many peers, pass [Overlay.Overlays] to a switch from package mesh/vswitch. The mesh
 // then creates the links and their keys:
 //
 //	socket, err := sleeve.Listen(netip.AddrPortFrom(netip.Addr{}, 6783)) // the port of mesh.Config.Listen

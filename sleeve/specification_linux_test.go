@@ -26,7 +26,7 @@ import (
 //	 7   heartbeat, wrong UID            spec/9.1, spec/7; TestVectorHeartbeat
 //	     fragmentation test, with and without zeros  spec/7; TestVectorSpecialFrames
 //	     MTU tests of any size           spec/7
-//	 8   messages, short, unknown        TestVectorControlMessages, TestForgedControl; spec/9.3; wrapping: mesh/overlay
+//	 8   messages, short, unknown        TestVectorControlMessages, TestForgedControl; spec/9.3; wrapping: mesh/vswitch
 //	 9.1 roles, registering, replacing   spec/9.1; TestHeartbeats, TestNewerLink, TestConformance
 //	     first, later heartbeat; address spec/9.1, spec/9.5; TestRoaming
 //	     ConnectionEstablished, again    spec/9.3; TestForgedControl

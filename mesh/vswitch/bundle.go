@@ -38,9 +38,9 @@ var ErrNoCommonOverlay = errors.New("no overlays in common with peer")
 // Frames take the first link in order of preference that works. Until a link is established, they take
 // the first that is neither failed nor on hold. If no such link remains, the connection fails.
 //
-// With [Params.FastFailover], a [ProbedLink] takes over from a failed link only after it has answered
+// With [overlay.Params.FastFailover], a [overlay.ProbedLink] takes over from a failed link only after it has answered
 // a new probe. While no link works, the bundle is down: the connection stays open, and frames take a
-// relay or, failing that, the bundle's [FallbackLink].
+// relay or, failing that, the bundle's [overlay.FallbackLink].
 type Bundle struct {
 	sw     *Switch
 	remote peer.Name
@@ -55,7 +55,7 @@ type Bundle struct {
 //
 // report receives these events, and must neither block nor close the bundle:
 //   - Established when the first link is established.
-//   - Down and Up when the bundle loses and regains its path, with [Params.FastFailover] only.
+//   - Down and Up when the bundle loses and regains its path, with [overlay.Params.FastFailover] only.
 //   - OnHold when the link in use is replaced by a link that was not probed, and Healthy when it returns.
 //   - Failed when no usable link remains.
 //
@@ -137,7 +137,7 @@ func (b *Bundle) Confirm() {
 // see [Switch.Prepare]. It ignores malformed messages, and does not retain the payload.
 func (b *Bundle) Control(tag byte, payload []byte) { b.links.Control(tag, payload) }
 
-// Rekey asks the bundle's links to replace their keys; see [RekeyedLink].
+// Rekey asks the bundle's links to replace their keys; see [overlay.RekeyedLink].
 func (b *Bundle) Rekey() {
 	b.links.Each(func(l *table.Link) {
 		if l, ok := l.Link.(overlay.RekeyedLink); ok {
@@ -147,7 +147,7 @@ func (b *Bundle) Rekey() {
 }
 
 // Status returns the state of the link in use, or the zero value if no link is usable. While the bundle is
-// down, the link is reported as not established, even if the [FallbackLink] has taken its place.
+// down, the link is reported as not established, even if the [overlay.FallbackLink] has taken its place.
 func (b *Bundle) Status() (st overlay.LinkStatus) {
 	if c := b.links.Entries(); c.Current != paths.None {
 		st = c.Paths[c.Current].Handle.Status()

@@ -86,7 +86,7 @@ func asSegmented(p overlay.Port) overlay.SegmentedPort {
 	return &cutting{Port: p, data: sync.Pool{New: func() any { return new([][]byte) }}}
 }
 
-// ReadFrames implements [SegmentedPort].
+// ReadFrames implements [overlay.SegmentedPort].
 func (p *cutting) ReadFrames(frames []overlay.Frame) (int, error) {
 	if len(p.bufs) < len(frames) {
 		p.bufs, p.sizes = make([][]byte, len(frames)), make([]int, len(frames))
@@ -101,7 +101,7 @@ func (p *cutting) ReadFrames(frames []overlay.Frame) (int, error) {
 	return n, err
 }
 
-// WriteFrames implements [SegmentedPort].
+// WriteFrames implements [overlay.SegmentedPort].
 func (p *cutting) WriteFrames(frames []overlay.Frame) (err error) {
 	data := p.data.Get().(*[][]byte)
 	defer p.data.Put(data)

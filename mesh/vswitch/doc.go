@@ -1,21 +1,27 @@
-// Package overlay connects the mesh, which knows the peers and the routes between them, to the
-// overlays, which carry Ethernet frames. It also makes the forwarding decisions for all overlays.
+// Package vswitch is the Ethernet switch of a peer. It connects the mesh, which knows the peers and
+// the routes between them, to the overlays, which carry the frames.
 //
-//   - An [Overlay], such as sleeve, provides one [Link] for each connection of the mesh.
-//   - A [Port] is where frames enter and leave the host.
-//   - A [Forwarder] decides where each frame goes. It has no sockets and no clock, and it reads the
-//     routes and the forwarding database (FDB) without locks.
-//   - A [Switch] moves frames between the port and the links as the Forwarder decides. For each
-//     peer, [Forwarder.Path] reports which of its links and relays is in use, and why.
+//   - A [Switch] moves frames between the host's [overlay.Port] and the links to other peers. For each
+//     connection of the mesh, it has a [Bundle] with one [overlay.Link] of each common overlay.
+//   - A [Forwarder] decides where each frame goes, for the switch and for a kernel datapath. It has no
+//     sockets and no clock, and it reads the routes and the forwarding database (FDB) without locks.
+//     For each peer, [Forwarder.Path] reports which of its links and relays is in use, and why.
 //
-// Package overlaytest provides fakes of these interfaces and a conformance suite for overlays.
+// Create a switch, pass it to the mesh as mesh.Config.Switch, and run both:
+//
+//	sw, err := vswitch.NewSwitch(vswitch.SwitchConfig{Self: name, Overlays: udp.Overlays(), Port: tap})
+//	router, err := mesh.New(mesh.Config{Name: name, Password: password, Switch: sw})
+//	go sw.Run(ctx)
+//	go router.Run(ctx)
+//
+// Package [overlay] explains how to write an overlay or a port, and package overlaytest provides fakes of both.
 //
 // # Terms
 //
 // A connection is a TCP session between two peers, which are then neighbours. A link is a data path
 // for frames. A mesh is sparse if it is too large to connect every pair of peers. Two peers without a
 // working link reach each other through relays, and open a session to encrypt their frames from end to
-// end and to look for a direct path; see [SessionOverlay].
+// end and to look for a direct path; see [overlay.SessionOverlay].
 //
 // # Address learning
 //

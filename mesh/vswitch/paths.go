@@ -39,7 +39,7 @@ type PathStatus struct {
 // A Path is one way to reach a peer.
 type Path struct {
 	// Kind is "direct" for the link of a connection, "session" for the direct path of a session, "relay"
-	// for a path through other peers, "tcp" for a [FallbackLink], or "retained" for [PathStatus.Retained].
+	// for a path through other peers, "tcp" for a [overlay.FallbackLink], or "retained" for [PathStatus.Retained].
 	Kind    string    `json:"kind"`
 	Overlay string    `json:"overlay,omitempty"` // the overlay of the link to the peer, or to Via
 	Via     peer.Name `json:"via,omitzero"`      // the first relay
@@ -129,7 +129,7 @@ func (f *Forwarder) Evicted() map[peer.Name]netip.Addr {
 	return nil
 }
 
-// SupportsSessions reports whether one of the switch's overlays is a [SessionOverlay], without which
+// SupportsSessions reports whether one of the switch's overlays is a [overlay.SessionOverlay], without which
 // frames to an unconnected peer are always relayed.
 func (s *Switch) SupportsSessions() bool {
 	return slices.ContainsFunc(s.names, func(name string) bool { _, ok := s.overlays[name].(overlay.SessionOverlay); return ok })

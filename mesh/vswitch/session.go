@@ -15,7 +15,7 @@ import (
 
 // SessionConfig provides the streams that carry the handshakes and control messages of sessions. The
 // streams must authenticate the remote peer, and fail when it leaves the mesh. The functions are
-// required, apart from DisableKeepalive.
+// required, apart from DisableKeepalive and Gone.
 type SessionConfig struct {
 	// Dial opens a stream to a peer. If the peer does not support sessions, the error wraps
 	// [errors.ErrUnsupported].
@@ -59,7 +59,7 @@ type SessionStatus struct {
 // RunSessions also chooses relays by their round trip and loss. It returns when ctx is done and all
 // sessions are closed. A mesh.Router calls it for its switch; it must not be called twice.
 //
-// If no overlay is a [SessionOverlay], RunSessions refuses all sessions.
+// If no overlay is a [overlay.SessionOverlay], RunSessions refuses all sessions.
 func (s *Switch) RunSessions(ctx context.Context, c SessionConfig) {
 	isRemoved := func(name peer.Name) bool {
 		_, evicted := s.forwarder.Evicted()[name]

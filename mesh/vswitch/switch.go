@@ -129,7 +129,7 @@ func NewSwitch(c SwitchConfig) (*Switch, error) {
 func (s *Switch) Offer() string { return strings.Join(s.names, " ") }
 
 // CheckPort returns an error if an overlay would be unreachable when the mesh listens on the given
-// TCP port. See [PortedOverlay].
+// TCP port. See [overlay.PortedOverlay].
 func (s *Switch) CheckPort(mesh uint16) error {
 	for _, name := range s.names {
 		if o, ok := s.overlays[name].(overlay.PortedOverlay); ok && o.MeshPort() != 0 && o.MeshPort() != mesh {

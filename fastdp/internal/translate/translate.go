@@ -1,4 +1,4 @@
-// Package translate compiles the forwarding decisions of package mesh/overlay into flows of an Open vSwitch datapath. It has no
+// Package translate compiles the forwarding decisions of package mesh/vswitch into flows of an Open vSwitch datapath. It has no
 // access to the kernel, and no clock.
 //
 // A frame passes through two flows. The first matches its source address, so that the flow's

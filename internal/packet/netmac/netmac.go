@@ -110,7 +110,7 @@ func Admits(frame []byte, all, subnet netip.Prefix) bool {
 	return subnet.Contains(source) || isQuery(frame)
 }
 
-// A Query describes one kind of the membership queries of package mesh/overlay. These are the only frames
+// A Query describes one kind of the membership queries of package mesh/vswitch. These are the only frames
 // from outside a network that its members receive, and containers cannot send them. Admits and the
 // nftables rules both test these fields, so that they agree on malformed frames too.
 type Query struct {
