@@ -41,11 +41,6 @@
 // recreate a veth pair that was deleted. Use [Host.Maintain] to add repairs of your own, and
 // [Host.ObserveDevices] to learn that a container has exited.
 //
-// # Diagnosis
-//
-// If containers lose packets, a [Probe] shows whether their path works, and [Obstacles] names the
-// firewall rules of other programs that drop them.
-//
 // # Requirements
 //
 // The process needs CAP_NET_ADMIN, CAP_NET_RAW and CAP_SYS_ADMIN, but no external programs. The host
