@@ -64,6 +64,8 @@ var (
 	_ gossip.TargetSender     = (*channel)(nil)
 	_ gossip.QueuedSender     = (*channel)(nil)
 
+	_ gossip.SizedBus      = (*Router)(nil)
+	_ gossip.SyncBus       = (*Router)(nil)
 	_ gossip.ConnectingBus = (*Router)(nil)
 	_ gossip.RestartBus    = (*Router)(nil)
 )
