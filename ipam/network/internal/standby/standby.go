@@ -40,7 +40,7 @@ const (
 	connectGrace = 5 * time.Second
 )
 
-// An Action is what the driver must do next.
+// An Action is the next task of the driver.
 type Action uint8
 
 const (
@@ -52,7 +52,7 @@ const (
 	TakeOver                  // claim the gateway's routes
 )
 
-// Gateway is what the mesh knows about the active gateway at one moment.
+// Gateway holds the presence and the membership of the active gateway at one moment.
 type Gateway struct {
 	Presence presence.Presence
 	Member   gossip.Member // zero if the gateway is not in the mesh
@@ -69,7 +69,7 @@ type Response struct {
 	OK      bool
 }
 
-// Evidence is what the standby knows at the end of a round.
+// Evidence holds the observations at the end of a round.
 type Evidence struct {
 	Gateway
 	Direct    bool // the direct path works
