@@ -4,14 +4,22 @@ import (
 	"fmt"
 	"net/netip"
 
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/base/peerclass"
+)
+
+// The groupings of pods into classes. There are two groupings, because a single partition would need
+// a class for every combination of namespace and application.
+const (
+	ByNamespace acl.Grouping = iota // for rules that select whole namespaces
+	ByPod                           // for rules that select individual pods
 )
 
 // attribute is a property of the pods at the other end of a connection on which a rule depends: that a peer of the rule matches
 // them, or which number they give a named port. Rules with equal conditions share it.
 type attribute struct {
 	id        uint32 // in order of creation
-	grouping  Grouping
+	grouping  acl.Grouping
 	namespace string // of the policy
 	peer      Peer   // used if port has no name
 	port      Port

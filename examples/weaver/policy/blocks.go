@@ -7,23 +7,13 @@ import (
 	"github.com/overweave/overweave/fastdp/allow/acl"
 )
 
-// Block allows traffic to or from an inclusive range of addresses.
-type Block struct {
-	First, Last netip.Addr
-	Ports       PortRange
-}
-
-// PortRange is an inclusive range of destination ports for a protocol. With [AnyProtocol] it
-// matches all traffic.
-type PortRange struct {
-	Protocol    Protocol
-	First, Last uint16
-}
-
 const lastPort = math.MaxUint16
 
-// allPorts matches all traffic.
-var allPorts = PortRange{Protocol: AnyProtocol, Last: lastPort}
+// everywhere holds all addresses.
+var everywhere = []acl.Span{
+	acl.SpanOf(netip.PrefixFrom(netip.IPv4Unspecified(), 0)),
+	acl.SpanOf(netip.PrefixFrom(netip.IPv6Unspecified(), 0)),
+}
 
 // spans returns the addresses of a peer's block without its exceptions.
 func (p *Peer) spans() []acl.Span {

@@ -8,14 +8,14 @@ import (
 	"github.com/overweave/overweave/internal/base/peerclass"
 )
 
-// chain is a compiled [Chain]: what a list of policies allows the pods that it isolates in one direction.
+// chain is a compiled [acl.Chain]: what a list of policies allows the pods that it isolates in one direction.
 type chain struct {
-	Chain
+	acl.Chain
 	key   string
-	refs  int                     // subjects and other chains
-	uses  []*chain                // the chains that Steps, Tier and Next refer to
-	ports map[uint32][]PortRange  // by the ID of an attribute
-	named map[uint32][]*attribute // names of ports at peers; only for egress
+	refs  int                        // subjects and other chains
+	uses  []*chain                   // the chains that Steps, Tier and Next refer to
+	ports map[uint32][]acl.PortRange // by the ID of an attribute
+	named map[uint32][]*attribute    // names of ports at peers; only for egress
 }
 
 // number returns the ID of the chain, or 0 for nil.
@@ -76,9 +76,9 @@ func (r *Rule) appendPorts(key []byte, dir Direction, pod *Pod) []byte {
 
 // compile compiles the rules of a namespace for the other end of a pod's connections.
 func compile(t *attributes, dir Direction, namespace string, rules []Rule, pod *Pod) *chain {
-	c := &chain{ports: map[uint32][]PortRange{}, named: map[uint32][]*attribute{}}
-	c.Direction = dir
-	var grants []acl.Grant[PortRange]
+	c := &chain{ports: map[uint32][]acl.PortRange{}, named: map[uint32][]*attribute{}}
+	c.Direction = acl.Direction(dir)
+	var grants []acl.Grant
 	for _, r := range rules {
 		fixed, names := resolve(dir, r.Ports, pod)
 		if len(fixed)+len(names) == 0 {
@@ -86,7 +86,7 @@ func compile(t *attributes, dir Direction, namespace string, rules []Rule, pod *
 		}
 		for _, s := range r.spans() {
 			if len(fixed) > 0 {
-				grants = append(grants, acl.Grant[PortRange]{Span: s, Ports: fixed})
+				grants = append(grants, acl.Grant{Span: s, Ports: fixed})
 			}
 		}
 		for _, peer := range r.selectors(len(names) > 0) {
@@ -97,7 +97,7 @@ func compile(t *attributes, dir Direction, namespace string, rules []Rule, pod *
 			}
 		}
 	}
-	acl.MergeGrants(grants, func(s acl.Span, p PortRange) { c.Blocks = append(c.Blocks, Block{s.First, s.Last, p}) })
+	c.Blocks = acl.MergeGrants(grants)
 	for a, ports := range c.ports {
 		c.ports[a] = acl.MergePorts(ports)
 	}
@@ -105,9 +105,9 @@ func compile(t *attributes, dir Direction, namespace string, rules []Rule, pod *
 }
 
 // resolve returns the ports of a rule as ranges, except those that have a name at the other end.
-func resolve(dir Direction, ports []Port, pod *Pod) (fixed []PortRange, names []Port) {
+func resolve(dir Direction, ports []Port, pod *Pod) (fixed []acl.PortRange, names []Port) {
 	if len(ports) == 0 {
-		return []PortRange{allPorts}, nil
+		return []acl.PortRange{acl.AllPorts}, nil
 	}
 	for _, p := range ports {
 		switch {
@@ -116,7 +116,7 @@ func resolve(dir Direction, ports []Port, pod *Pod) (fixed []PortRange, names []
 			names = append(names, p)
 		case p.Name != "":
 			if n := pod.port(p.Name, p.Protocol); n != 0 {
-				fixed = append(fixed, PortRange{p.Protocol, n, n})
+				fixed = append(fixed, p.between(n, n))
 			}
 		default:
 			if r := p.fixed(); r.First <= r.Last {
@@ -130,7 +130,7 @@ func resolve(dir Direction, ports []Port, pod *Pod) (fixed []PortRange, names []
 // spans returns the addresses that the rule allows whether or not they belong to pods.
 func (r *Rule) spans() (list []acl.Span) {
 	if len(r.Peers) == 0 {
-		return acl.Everywhere
+		return everywhere
 	}
 	for i := range r.Peers {
 		if p := &r.Peers[i]; p.Namespaces == nil && p.Pods == nil {
@@ -154,8 +154,8 @@ func (r *Rule) selectors(named bool) (list []Peer) {
 }
 
 // allowed returns the ports that the chain allows for the members of a class, apart from its blocks.
-func (c *chain) allowed(k *peerclass.Class) []PortRange {
-	var list []PortRange
+func (c *chain) allowed(k *peerclass.Class) []acl.PortRange {
+	var list []acl.PortRange
 	for _, f := range k.Features {
 		fixed, known := c.ports[f.ID]
 		if !known {
@@ -164,7 +164,7 @@ func (c *chain) allowed(k *peerclass.Class) []PortRange {
 		list = append(list, fixed...)
 		for _, name := range c.named[f.ID] {
 			if n, ok := k.Value(name.id); ok {
-				list = append(list, PortRange{name.port.Protocol, n, n})
+				list = append(list, name.port.between(n, n))
 			}
 		}
 	}
@@ -172,8 +172,8 @@ func (c *chain) allowed(k *peerclass.Class) []PortRange {
 }
 
 // admit adds the entries for a class to an update.
-func (c *chain) admit(k *peerclass.Class, u *Update) {
+func (c *chain) admit(k *peerclass.Class, u *acl.Update) {
 	for _, p := range c.allowed(k) {
-		u.AddedEntries = append(u.AddedEntries, Entry{c.ID, k.ID, p})
+		u.AddedEntries = append(u.AddedEntries, acl.Entry{Chain: c.ID, Class: k.ID, Ports: p})
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"reflect"
 	"slices"
+
+	"github.com/overweave/overweave/fastdp/allow/acl"
 )
 
 // Tier places a [ClusterPolicy] before or after the policies of namespaces.
@@ -22,9 +24,9 @@ type Action string
 
 // Actions. Any other value denies.
 const (
-	ActionAccept Action = "Accept"
-	ActionDeny   Action = "Deny"
-	ActionPass   Action = "Pass" // skip the remaining rules of the tier
+	ActionAccept = Action(acl.Accept)
+	ActionDeny   = Action(acl.Deny)
+	ActionPass   = Action(acl.Pass) // skip the remaining rules of the tier
 )
 
 // ClusterPolicy is a ClusterNetworkPolicy (policy.networking.k8s.io). Unlike a [Policy], it does

@@ -7,12 +7,17 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/base/peerclass"
 )
 
 // Compiler compiles a [State] into the rules for this host's endpoints. It works incrementally:
 // when a pod's label changes, it compares that pod with the peers named in local rules, and visits
 // each chain once.
+//
+// Each isolated pod has a chain for each isolated direction. A pod also has a chain if a Deny rule of
+// other pods names it as a peer. That chain enforces the rule at this end too, because the other host
+// may not know the pod's address yet. Only cluster policies restrict connections to the host itself.
 //
 // A Compiler is not safe for concurrent use.
 type Compiler struct {
@@ -22,9 +27,9 @@ type Compiler struct {
 	lastClass   uint32
 	chains      map[string]*chain
 	lastChain   uint32
-	subjects    map[Subject]*chain // with Chain 0
-	needed      int                // number of attributes when all rules were compiled
-	lastPending [2]*chain          // by Direction; see pendingChain
+	subjects    map[acl.Subject]*chain // with Chain 0
+	needed      int                    // number of attributes when all rules were compiled
+	lastPending [2]*chain              // by Direction; see pendingChain
 
 	// Changes since the last update.
 	addrs         map[netip.Addr]bool // whose pods changed
@@ -48,7 +53,7 @@ func (c *Compiler) forget() {
 	for g := range c.classes {
 		c.classes[g] = peerclass.New[netip.Addr](&c.lastClass)
 	}
-	c.chains, c.subjects = map[string]*chain{}, map[Subject]*chain{}
+	c.chains, c.subjects = map[string]*chain{}, map[acl.Subject]*chain{}
 	c.lastPending = [2]*chain{}
 	c.addrs, c.namespaces = map[netip.Addr]bool{}, map[string]bool{}
 	for addr := range c.state.owners {
@@ -137,7 +142,7 @@ func (c *Compiler) touch(addrs []netip.Addr) {
 
 // Update returns the rule changes since the previous call. Occasionally it returns a complete set
 // of rules instead, in order to drop unused rules.
-func (c *Compiler) Update() Update {
+func (c *Compiler) Update() acl.Update {
 	if c.worn() {
 		return c.Rules()
 	}
@@ -145,7 +150,7 @@ func (c *Compiler) Update() Update {
 }
 
 // Rules returns all rules.
-func (c *Compiler) Rules() Update {
+func (c *Compiler) Rules() acl.Update {
 	c.forget()
 	u := c.update()
 	u.Reset, c.needed = true, len(c.attributes.byKey)
@@ -162,7 +167,7 @@ func (c *Compiler) worn() bool {
 	return all > spare && all > 2*(c.classes[ByNamespace].Used()+c.classes[ByPod].Used())+spare
 }
 
-func (c *Compiler) update() (u Update) {
+func (c *Compiler) update() (u acl.Update) {
 	lastOld := c.lastChain
 	c.assign(&u)
 	c.classify()
@@ -182,9 +187,9 @@ func (c *Compiler) update() (u Update) {
 				ch.admit(k, &u)
 			}
 		}
-		appendTo := func(list *[]Member) func(netip.Addr, uint32) {
+		appendTo := func(list *[]acl.Member) func(netip.Addr, uint32) {
 			return func(addr netip.Addr, class uint32) {
-				*list = append(*list, Member{Addr: addr, Grouping: Grouping(g), Class: class})
+				*list = append(*list, acl.Member{Addr: addr, Grouping: acl.Grouping(g), Class: class})
 			}
 		}
 		t.Settle(appendTo(&u.RemovedMembers), appendTo(&u.AddedMembers))
@@ -200,13 +205,13 @@ func (c *Compiler) update() (u Update) {
 }
 
 // assign gives the addresses of local pods the chains for the policies that apply to them.
-func (c *Compiler) assign(u *Update) {
+func (c *Compiler) assign(u *acl.Update) {
 	everyPod := c.everyPod || c.nodesRevision != c.state.nodesRevision && len(c.state.cluster) > 0
 	if !everyPod && len(c.addrs)+len(c.namespaces) == 0 {
 		return
 	}
-	assign := func(addr netip.Addr, chainFor func(Subject) *chain) {
-		for _, s := range []Subject{{Direction: Ingress}, {Direction: Egress}, {Direction: Egress, ToNode: true}} {
+	assign := func(addr netip.Addr, chainFor func(acl.Subject) *chain) {
+		for _, s := range []acl.Subject{{Direction: acl.Ingress}, {Direction: acl.Egress}, {Direction: acl.Egress, ToNode: true}} {
 			s.Addr = addr
 			before := c.set(s, chainFor(s), u)
 			c.released = append(c.released, before)
@@ -220,12 +225,12 @@ func (c *Compiler) assign(u *Update) {
 		for _, addr := range e.Addrs {
 			if everyPod || c.addrs[addr] || len(c.namespaces) > 0 && c.namespaces[c.state.podAt(addr).Namespace] {
 				delete(remote, addr)
-				assign(addr, func(s Subject) *chain { return c.chainFor(s, c.state.podAt(addr)) })
+				assign(addr, func(s acl.Subject) *chain { return c.chainFor(s, c.state.podAt(addr)) })
 			}
 		}
 	}
 	for addr := range remote {
-		assign(addr, func(Subject) *chain { return nil })
+		assign(addr, func(acl.Subject) *chain { return nil })
 	}
 	for _, ch := range c.released {
 		c.release(ch, u)
@@ -234,7 +239,7 @@ func (c *Compiler) assign(u *Update) {
 }
 
 // chainFor returns the chain for a subject of a pod, or nil if no policy restricts the subject.
-func (c *Compiler) chainFor(s Subject, pod *Pod) *chain {
+func (c *Compiler) chainFor(s acl.Subject, pod *Pod) *chain {
 	own := c.ownChain(s, pod)
 	if s.ToNode {
 		return own
@@ -243,12 +248,12 @@ func (c *Compiler) chainFor(s Subject, pod *Pod) *chain {
 	if own == nil || mirror == nil {
 		return cmp.Or(own, mirror)
 	}
-	return c.link(s.Direction, own, mirror, true)
+	return c.link(Direction(s.Direction), own, mirror, true)
 }
 
 // ownChain returns the chain for the policies that select a pod, or nil if there are none.
-func (c *Compiler) ownChain(s Subject, pod *Pod) *chain {
-	dir := s.Direction
+func (c *Compiler) ownChain(s acl.Subject, pod *Pod) *chain {
+	dir := Direction(s.Direction)
 	tier := func(t Tier, next *chain) *chain {
 		rules := c.state.activeRules(t, dir, pod)
 		if s.ToNode {
@@ -285,24 +290,29 @@ func (c *Compiler) intern(key string, build func() *chain) *chain {
 
 // set changes the chain of a subject, and returns the previous chain, which the caller must
 // release. nil means that the subject is not restricted.
-func (c *Compiler) set(s Subject, ch *chain, u *Update) (before *chain) {
+func (c *Compiler) set(s acl.Subject, ch *chain, u *acl.Update) (before *chain) {
 	if before = c.subjects[s]; before == ch {
 		return nil
 	}
 	if before != nil {
-		u.RemovedSubjects = append(u.RemovedSubjects, Subject{s.Addr, s.Direction, before.ID, s.ToNode})
+		u.RemovedSubjects = append(u.RemovedSubjects, withChain(s, before))
 		delete(c.subjects, s)
 	}
 	if ch != nil {
-		u.AddedSubjects = append(u.AddedSubjects, Subject{s.Addr, s.Direction, ch.ID, s.ToNode})
+		u.AddedSubjects = append(u.AddedSubjects, withChain(s, ch))
 		ch.refs++
 		c.subjects[s] = ch
 	}
 	return before
 }
 
+func withChain(s acl.Subject, ch *chain) acl.Subject {
+	s.Chain = ch.ID
+	return s
+}
+
 // release drops a reference to a chain, and removes the chain with its last reference.
-func (c *Compiler) release(ch *chain, u *Update) {
+func (c *Compiler) release(ch *chain, u *acl.Update) {
 	if ch == nil {
 		return
 	}

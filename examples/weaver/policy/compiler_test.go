@@ -13,6 +13,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/policytest"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
@@ -55,7 +56,7 @@ func TestCompilerFollowsDecide(t *testing.T) {
 				}
 				require.NoError(t, rules.Apply(compiler.Update()))
 				if r.IntN(10) == 0 {
-					require.True(t, new(policy.Update).Empty())
+					require.True(t, new(acl.Update).Empty())
 					u := compiler.Update()
 					require.True(t, u.Empty(), "a second update has changes: %+v", u)
 					rules = &policytest.Rules{}

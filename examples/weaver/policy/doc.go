@@ -8,9 +8,10 @@
 //	...
 //	fmt.Println(policy.Decide(state, c))
 //
-// A [Compiler] turns each change of the state into an [Update] for a packet filter, at a cost
-// proportional to the change. Package nft applies updates to the kernel, and package enforce runs
-// the compiler and the filter on a host.
+// A [Compiler] turns each change of the state into an update for a packet filter, at a cost
+// proportional to the change. The SDK's package fastdp/allow/acl defines the updates, and
+// fastdp/hostnet/lists applies them to the kernel. Package enforce runs the compiler and the filter
+// on a host.
 //
 // This package does not depend on Kubernetes, the kernel or the clock. Package kube converts
 // Kubernetes API objects to its types.

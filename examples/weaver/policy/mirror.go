@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+
+	"github.com/overweave/overweave/fastdp/allow/acl"
 )
 
 // A pod starts before other nodes learn its address from the API server, and they never learn it
@@ -87,8 +89,8 @@ func mirrorAll(rules []activeRule, keepAll bool) (list []activeRule) {
 
 // mirrorChain returns a chain that denies what the cluster rules of other pods deny to a subject, or
 // nil if no Deny rule names the subject as its peer.
-func (c *Compiler) mirrorChain(s Subject, pod *Pod) *chain {
-	dir := s.Direction.opposite()
+func (c *Compiler) mirrorChain(s acl.Subject, pod *Pod) *chain {
+	dir := Direction(s.Direction).opposite()
 	admin, baseline := c.state.naming(Admin, dir, s.Addr, pod), c.state.naming(Baseline, dir, s.Addr, pod)
 	last := mirrorAll(baseline, false)
 	if len(last) > 0 { // the Baseline tier does not apply to isolated pods
@@ -132,8 +134,8 @@ func (s *State) pendingRules(dir Direction, addr netip.Addr, pod *Pod) (list []a
 
 // pendingChain returns a chain that denies the ports of pendingRules for addresses that may belong to
 // new pods, and otherwise continues with next. It returns next if the pod has nothing to wait for.
-func (c *Compiler) pendingChain(s Subject, pod *Pod, next *chain) *chain {
-	dir, subnets := s.Direction, c.state.pendingSubnets(s.Addr, pod)
+func (c *Compiler) pendingChain(s acl.Subject, pod *Pod, next *chain) *chain {
+	dir, subnets := Direction(s.Direction), c.state.pendingSubnets(s.Addr, pod)
 	if len(subnets) == 0 {
 		return next
 	}
@@ -153,8 +155,8 @@ func (c *Compiler) pendingChain(s Subject, pod *Pod, next *chain) *chain {
 	key := c.appendKey(fmt.Append(nil, "pending ", subnets), dir, rules, pod)
 	denied := c.intern(string(key), func() *chain { return c.compileGroup(dir, rules, pod) })
 	steps := c.intern(fmt.Sprint("pending steps ", s.Addr.Is6(), exempt.ID, denied.ID), func() *chain {
-		list := []Step{{Match: exempt.Chain, Action: ActionPass}, {Match: denied.Chain, Action: ActionDeny}}
-		return &chain{Chain: Chain{Direction: dir, IPv6: s.Addr.Is6(), Steps: list}, uses: []*chain{exempt, denied}}
+		list := []acl.Step{{Match: exempt.Chain, Action: acl.Pass}, {Match: denied.Chain, Action: acl.Deny}}
+		return &chain{Chain: acl.Chain{Direction: s.Direction, IPv6: s.Addr.Is6(), Steps: list}, uses: []*chain{exempt, denied}}
 	})
 	// The sets hold the addresses of all nodes. They are kept for the next pod, which would
 	// otherwise have to wait while they are filled again.

@@ -4,6 +4,9 @@ import (
 	"fmt"
 	"net/netip"
 	"time"
+
+	"github.com/overweave/overweave/fastdp/allow"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 )
 
 // NamespacedName is the name of a pod or a policy.
@@ -88,17 +91,12 @@ type Direction uint8
 
 // Directions.
 const (
-	Ingress Direction = iota // to the pod
-	Egress                   // from the pod
+	Ingress = Direction(acl.Ingress) // to the pod
+	Egress  = Direction(acl.Egress)  // from the pod
 )
 
 // String returns "ingress" or "egress".
-func (d Direction) String() string {
-	if d == Egress {
-		return "egress"
-	}
-	return "ingress"
-}
+func (d Direction) String() string { return acl.Direction(d).String() }
 
 // Policy selects pods in its own namespace, isolates them in one or both directions, and lists the
 // connections that remain allowed.
@@ -156,11 +154,16 @@ func (p Port) matches(c Connection, destination *Pod) bool {
 }
 
 // fixed returns the range of a port without a name.
-func (p Port) fixed() PortRange {
+func (p Port) fixed() acl.PortRange {
 	if p.First == 0 && p.Last == 0 {
-		return PortRange{Protocol: p.Protocol, Last: lastPort}
+		return p.between(0, lastPort)
 	}
-	return PortRange{Protocol: p.Protocol, First: p.First, Last: p.Last}
+	return p.between(p.First, p.Last)
+}
+
+// between returns a range of ports of p's protocol.
+func (p Port) between(first, last uint16) acl.PortRange {
+	return acl.PortRange{Protocol: allow.Protocol(p.Protocol), First: first, Last: last}
 }
 
 // Connection describes a connection by its first packet, after service addresses have been
@@ -169,6 +172,11 @@ type Connection struct {
 	Source, Destination netip.Addr
 	Protocol            Protocol
 	Port                uint16 // destination port; 0 for protocols without ports
+}
+
+// ConnectionOf converts a connection that the packet filter has reported.
+func ConnectionOf(c allow.Connection) Connection {
+	return Connection{Source: c.Source, Destination: c.Destination, Protocol: Protocol(c.Protocol), Port: c.Port}
 }
 
 // ends returns the address that is judged in a direction, and the address of its peer.

@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"reflect"
 	"slices"
+
+	"github.com/overweave/overweave/fastdp/allow/acl"
 )
 
 // nameLabel is a label that each namespace has.
@@ -59,6 +61,11 @@ type Endpoint struct {
 	// DropBroadcast makes the port drop broadcast for the pod, and the multicast groups that the
 	// kernel joins by itself, such as 224.0.0.1. Package enforce sets it; see [State.RestrictsIngress].
 	DropBroadcast bool
+}
+
+// Guarded returns the endpoint as the packet filter's guard needs it.
+func (e Endpoint) Guarded() acl.Endpoint {
+	return acl.Endpoint{Port: e.Port, MAC: e.MAC, Addrs: e.Addrs, DropBroadcast: e.DropBroadcast}
 }
 
 // NewState returns an empty State.

@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"slices"
 	"strconv"
+
+	"github.com/overweave/overweave/fastdp/allow/acl"
 )
 
 // The rules of a tier are ordered, but the kernel's sets are not. The compiler therefore divides
@@ -82,26 +84,26 @@ func disjoint(a, b *Selector) bool {
 
 // tierChain returns a chain that evaluates the rules of a tier for a subject, and continues with
 // next if no rule accepts or denies. A nil chain accepts everything.
-func (c *Compiler) tierChain(s Subject, rules []activeRule, pod *Pod, next *chain) *chain {
+func (c *Compiler) tierChain(s acl.Subject, rules []activeRule, pod *Pod, next *chain) *chain {
 	if len(rules) == 0 {
 		return next
 	}
-	dir := s.Direction
+	dir := Direction(s.Direction)
 	steps := c.intern(string(c.appendKey(fmt.Appendf(nil, "steps %t", s.Addr.Is6()), dir, rules, pod)), func() *chain {
-		ch := &chain{Chain: Chain{Direction: dir, IPv6: s.Addr.Is6()}}
+		ch := &chain{Chain: acl.Chain{Direction: s.Direction, IPv6: s.Addr.Is6()}}
 		for _, g := range groupRules(rules) {
 			shared := c.sharedChain(dir, g, pod)
-			ch.uses, ch.Steps = append(ch.uses, shared), append(ch.Steps, Step{Match: shared.Chain, Action: g[0].action})
+			ch.uses, ch.Steps = append(ch.uses, shared), append(ch.Steps, acl.Step{Match: shared.Chain, Action: acl.Action(g[0].action)})
 		}
 		return ch
 	})
 	return c.link(dir, steps, next, false)
 }
 
-// link returns a chain that calls first, and continues with next; see [Chain.Both].
+// link returns a chain that calls first, and continues with next; see [acl.Chain.Both].
 func (c *Compiler) link(dir Direction, first, next *chain, both bool) *chain {
 	return c.intern(fmt.Sprint("link ", first.ID, next.number(), both), func() *chain {
-		return &chain{Chain: Chain{Direction: dir, Tier: first.ID, Next: next.number(), Both: both}, uses: []*chain{first, next}}
+		return &chain{Chain: acl.Chain{Direction: acl.Direction(dir), Tier: first.ID, Next: next.number(), Both: both}, uses: []*chain{first, next}}
 	})
 }
 
@@ -120,7 +122,7 @@ func (c *Compiler) compileGroup(dir Direction, g group, pod *Pod) *chain {
 	for _, r := range rules {
 		ports, names := resolve(dir, r.Ports, pod)
 		if len(names) > 0 {
-			ports = []PortRange{allPorts}
+			ports = []acl.PortRange{acl.AllPorts}
 		}
 		for _, p := range ports {
 			ch.FirstPort, ch.LastPort = min(ch.FirstPort, p.First), max(ch.LastPort, p.Last)

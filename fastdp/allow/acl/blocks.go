@@ -23,12 +23,6 @@ func (s Spans) Contains(addr netip.Addr) bool {
 	return i < len(s) && s[i].First.Compare(addr) <= 0
 }
 
-// Everywhere holds all addresses.
-var Everywhere = []Span{
-	SpanOf(netip.PrefixFrom(netip.IPv4Unspecified(), 0)),
-	SpanOf(netip.PrefixFrom(netip.IPv6Unspecified(), 0)),
-}
-
 // SpanOf returns the addresses of a prefix.
 func SpanOf(p netip.Prefix) Span {
 	p = p.Masked()
@@ -40,19 +34,16 @@ func SpanOf(p netip.Prefix) Span {
 	return Span{p.Addr(), end}
 }
 
-// Grant allows ports for a range of addresses.
-type Grant[R any] struct {
+// Grant allows ports for a range of addresses. Unlike blocks, grants may overlap.
+type Grant struct {
 	Span
-	Ports []R
+	Ports []PortRange
 }
 
-// MergeGrants yields the same grants as blocks that do not overlap, as the sets of the kernel require. It moves along the
-// addresses from one boundary to the next, and combines the ports of the grants that cover them.
-func MergeGrants[R ~struct {
-	Protocol    P
-	First, Last uint16
-}, P ~uint8](grants []Grant[R], yield func(Span, R)) {
-	slices.SortFunc(grants, func(a, b Grant[R]) int { return a.First.Compare(b.First) })
+// MergeGrants returns blocks that allow the same traffic as the grants, and do not overlap, as a
+// [Chain] requires. It sorts the grants in place.
+func MergeGrants(grants []Grant) (blocks []Block) {
+	slices.SortFunc(grants, func(a, b Grant) int { return a.First.Compare(b.First) })
 	var boundaries []netip.Addr // where a grant begins, or where the one before has ended
 	for _, g := range grants {
 		boundaries = append(boundaries, g.First)
@@ -62,27 +53,29 @@ func MergeGrants[R ~struct {
 	}
 	slices.SortFunc(boundaries, netip.Addr.Compare)
 	boundaries = slices.Compact(boundaries)
-	var open []Grant[R] // may cover the present addresses
+
+	// Move from one boundary to the next, and combine the ports of the grants that cover the addresses.
+	var open []Grant // may cover the present addresses
 	var current Span
-	var ports []R // of current
+	var ports []PortRange // of current
 	flush := func() {
 		for _, p := range ports {
-			yield(current, p)
+			blocks = append(blocks, Block{current.First, current.Last, p})
 		}
 	}
 	for i, first := range boundaries {
 		for len(grants) > 0 && grants[0].First == first {
 			open, grants = append(open, grants[0]), grants[1:]
 		}
-		open = slices.DeleteFunc(open, func(g Grant[R]) bool { return g.Last.Less(first) })
+		open = slices.DeleteFunc(open, func(g Grant) bool { return g.Last.Less(first) })
 		if len(open) == 0 {
 			continue
 		}
-		last := slices.MaxFunc(open, func(a, b Grant[R]) int { return a.Last.Compare(b.Last) }).Last
+		last := slices.MaxFunc(open, func(a, b Grant) int { return a.Last.Compare(b.Last) }).Last
 		if i+1 < len(boundaries) && boundaries[i+1].BitLen() == first.BitLen() {
 			last = boundaries[i+1].Prev()
 		}
-		var all []R
+		var all []PortRange
 		for _, g := range open {
 			all = append(all, g.Ports...)
 		}
@@ -95,4 +88,5 @@ func MergeGrants[R ~struct {
 		current, ports = Span{first, last}, all
 	}
 	flush()
+	return blocks
 }

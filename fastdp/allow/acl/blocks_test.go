@@ -26,13 +26,13 @@ func TestMergedGrantsAllowTheSame(t *testing.T) {
 
 	for seed := range uint64(200) {
 		random := rand.New(rand.NewPCG(seed, 0))
-		var grants []Grant[PortRange]
+		var grants []Grant
 		want := map[access]int{}
 		for range 4 {
 			host, port := byte(random.IntN(10)), uint16(random.IntN(5))
 			span := Span{netip.AddrFrom4([4]byte{10, 0, 0, host}), netip.AddrFrom4([4]byte{10, 0, 0, host + byte(random.IntN(3))})}
 			ports := PortRange{[]allow.Protocol{allow.TCP, allow.UDP}[random.IntN(2)], port, port + uint16(random.IntN(2))}
-			grants = append(grants, Grant[PortRange]{span, []PortRange{ports}})
+			grants = append(grants, Grant{span, []PortRange{ports}})
 			expand(want, span, ports)
 		}
 		for a := range want {
@@ -40,7 +40,9 @@ func TestMergedGrantsAllowTheSame(t *testing.T) {
 		}
 
 		got := map[access]int{}
-		MergeGrants(grants, func(span Span, ports PortRange) { expand(got, span, ports) })
+		for _, b := range MergeGrants(grants) {
+			expand(got, Span{b.First, b.Last}, b.Ports)
+		}
 		require.Equal(t, want, got, "seed %d", seed)
 	}
 }

@@ -18,35 +18,28 @@ type PortRange struct {
 // AllPorts matches all traffic.
 var AllPorts = PortRange{Last: math.MaxUint16}
 
-// portRange is the underlying type of [PortRange], and of its released twin in package policy.
-type portRange[P ~uint8] = struct {
-	Protocol    P
-	First, Last uint16
-}
-
-// MergePorts returns the same ports as ranges that neither overlap nor touch, in order.
-func MergePorts[R ~struct {
-	Protocol    P
-	First, Last uint16
-}, P ~uint8](list []R) []R {
+// MergePorts returns the same ports as ranges that neither overlap nor touch, in order. The entries
+// for a chain and a class need such ranges. MergePorts does not modify the list, but may return it.
+func MergePorts(list []PortRange) []PortRange {
 	if len(list) < 2 {
 		return list
 	}
+
 	list = slices.Clone(list)
-	slices.SortFunc(list, func(x, y R) int {
-		a, b := portRange[P](x), portRange[P](y)
+	slices.SortFunc(list, func(a, b PortRange) int {
 		return cmp.Or(cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.First, b.First))
 	})
-	merged, last := list[:0], portRange[P](list[0])
-	if last.Protocol == 0 {
-		return []R{{Last: math.MaxUint16}}
+	if list[0].Protocol == AllPorts.Protocol {
+		return []PortRange{AllPorts}
 	}
-	for _, next := range list[1:] {
-		if r := portRange[P](next); r.Protocol == last.Protocol && int(r.First) <= int(last.Last)+1 {
+
+	merged, last := list[:0], list[0]
+	for _, r := range list[1:] {
+		if r.Protocol == last.Protocol && int(r.First) <= int(last.Last)+1 {
 			last.Last = max(last.Last, r.Last)
 		} else {
-			merged, last = append(merged, R(last)), r
+			merged, last = append(merged, last), r
 		}
 	}
-	return append(merged, R(last))
+	return append(merged, last)
 }

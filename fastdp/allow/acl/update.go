@@ -1,8 +1,7 @@
-// Package acl holds the compiled form of a host's connection rules. Two compilers produce this form: one for the
-// access rules of a node's workloads, and one for Kubernetes network policies. Package nftacl writes it to the kernel.
 package acl
 
 import (
+	"net"
 	"net/netip"
 
 	"github.com/overweave/overweave/fastdp/allow"
@@ -31,6 +30,10 @@ func (d Direction) String() string {
 // address, or if it has an [Entry] for a class of the peer. It denies everything else. A class is a set of
 // addresses that no rule on this host tells apart. A packet therefore needs a fixed number of lookups,
 // regardless of the number of rules and peers.
+//
+// For ordered rules, a subject's chain only links the steps of a tier to the chain of the next tier.
+// Subjects with the same rules in a tier can then share its steps. Each [Step] needs the same fixed
+// number of lookups.
 type Update struct {
 	// Reset reports that the update contains all rules and replaces the current rules.
 	Reset bool
@@ -40,13 +43,13 @@ type Update struct {
 	RemovedChains, AddedChains     []Chain // removed with their blocks and entries; in an order that never leaves a reference dangling
 	AddedEntries                   []Entry
 
-	// Internet, if not nil, replaces the members of [InternetClass].
+	// Internet, if not nil, replaces the members of [InternetClass]. Only a node's access rules use it.
 	Internet *Spans
 }
 
 // InternetClass is the class of the addresses in [Update.Internet]. It belongs to no [Grouping], so
-// its members may have other classes too. Only access rules use it. The value is far above the IDs
-// of other classes, and is the same in both byte orders.
+// its members may have other classes too. Only a node's access rules use it. The value is far above
+// the IDs of other classes, and is the same in both byte orders.
 const InternetClass uint32 = 0xfffdfdff
 
 // HostClass is like [InternetClass] for the host itself. It has no members, because the hook in which a packet is
@@ -61,6 +64,7 @@ type Subject struct {
 	// ToNode marks a further egress chain, for connections to this host itself.
 	ToNode bool
 	// Refuse makes the host answer the connections that an egress chain denies, so that they fail at once.
+	// Only a node's access rules use it.
 	Refuse bool
 }
 
@@ -127,6 +131,17 @@ type Member struct {
 func (u *Update) Empty() bool {
 	return !u.Reset && u.Internet == nil && len(u.RemovedSubjects)+len(u.AddedSubjects)+len(u.RemovedMembers)+len(u.AddedMembers)+
 		len(u.RemovedChains)+len(u.AddedChains)+len(u.AddedEntries) == 0
+}
+
+// Endpoint is the bridge port of a workload. Rules recognize a workload by its addresses, so the port
+// must drop the frames that the workload sends with other addresses.
+type Endpoint struct {
+	Port  string           // the host's end of the workload's interface; it need not exist yet
+	MAC   net.HardwareAddr // of the workload's end
+	Addrs []netip.Addr
+	// DropBroadcast makes the port drop broadcast for the workload, and the multicast groups that
+	// the kernel joins by itself, such as 224.0.0.1. Set it if the workload's ingress is restricted.
+	DropBroadcast bool
 }
 
 // Denial describes a denied packet that would have opened a connection.

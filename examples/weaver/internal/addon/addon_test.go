@@ -26,6 +26,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/examples/weaver/policy/kube"
+	"github.com/overweave/overweave/fastdp/allow"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
@@ -188,8 +190,10 @@ status:
 // filter accepts all rules.
 type filter struct{}
 
-func (filter) Apply(policy.Update) error { return nil }
-func (filter) Check() error              { return nil }
+func (filter) Apply(acl.Update) error                              { return nil }
+func (filter) Check() error                                        { return nil }
+func (filter) Disconnect(func(allow.Connection) bool) (int, error) { return 0, nil }
+func (filter) Unlogged() uint64                                    { return 0 }
 
 // server is an API server with one namespace, one pod and one policy. Its watches end after each event, or with an error.
 type server struct {

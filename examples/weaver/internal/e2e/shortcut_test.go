@@ -21,6 +21,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/trace"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/nft"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
@@ -181,8 +182,8 @@ func TestShortcutObeysPolicies(t *testing.T) {
 	enforce(b, apply, remove)
 
 	guard := nft.NewGuard(nft.Config{Table: "test"})
-	other := policy.Endpoint{Port: a.report().Attachments[0].Port, MAC: net.HardwareAddr{2, 0, 0, 0, 0, 9}} // the container now spoofs
-	enforce(a, func() error { return guard.Reset([]policy.Endpoint{other}) }, guard.Remove)
+	other := acl.Endpoint{Port: a.report().Attachments[0].Port, MAC: net.HardwareAddr{2, 0, 0, 0, 0, 9}} // the container now spoofs
+	enforce(a, func() error { return guard.Reset([]acl.Endpoint{other}) }, guard.Remove)
 }
 
 func TestShortcutYieldsToFeatures(t *testing.T) {

@@ -3,12 +3,9 @@
 package policygate
 
 import (
-	"log/slog"
 	"sync"
-	"sync/atomic"
 
-	"github.com/overweave/overweave/examples/weaver/internal/policyacl"
-	"github.com/overweave/overweave/examples/weaver/policy"
+	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/host/gate"
 )
@@ -18,28 +15,26 @@ type Config struct {
 	Gate      *gate.Keeper
 	Table     string
 	LogGroup  uint16
-	Endpoints []policy.Endpoint // the pods of previous runs
-	Log       *slog.Logger
+	Endpoints []acl.Endpoint // the pods of previous runs
+	Denies    func(allow.Connection) bool
+	Restored  func(ended int)
 }
 
 // A Filter is both the Filter and the Guard of package enforce. It is safe for concurrent use.
 type Filter struct {
-	source  *gate.Source
-	log     *slog.Logger
-	denied  func(policy.Connection) bool // see JudgeWith
-	repairs atomic.Int64
+	source *gate.Source
 
 	mu        sync.Mutex // guards the fields below, and the source
 	rules     rules
 	loaded    bool                        // Apply has been called
-	endpoints map[string]policy.Endpoint  // by port
+	endpoints map[string]acl.Endpoint     // by port
 	demanded  map[string]gate.Restriction // what the gate has been told, by port
 	unlogged  uint64
 }
 
 // New adds a Filter to a gate that is not running yet. The rules of the previous run stay until the first call of Apply.
 func New(c Config) *Filter {
-	f := &Filter{log: c.Log, rules: newRules(), endpoints: byPort(c.Endpoints), demanded: map[string]gate.Restriction{}}
+	f := &Filter{rules: newRules(), endpoints: byPort(c.Endpoints), demanded: map[string]gate.Restriction{}}
 	f.source = c.Gate.AddSource(gate.SourceConfig{
 		Kind:     gate.Policies,
 		Table:    c.Table,
@@ -47,14 +42,14 @@ func New(c Config) *Filter {
 		Ports:    f.takePortChanges(),
 		Lock:     &f.mu,
 		Rules:    func() gate.Change { return gate.Change{Update: f.rules.all()} },
-		Judge:    func(flow gate.Flow) gate.Fate { return fateOf(flow, f.denied) },
-		Restored: f.restored,
+		Judge:    func(flow gate.Flow) gate.Fate { return fateOf(flow, c.Denies) },
+		Restored: c.Restored,
 	})
 	return f
 }
 
-func byPort(list []policy.Endpoint) map[string]policy.Endpoint {
-	endpoints := map[string]policy.Endpoint{}
+func byPort(list []acl.Endpoint) map[string]acl.Endpoint {
+	endpoints := map[string]acl.Endpoint{}
 	for _, e := range list {
 		endpoints[e.Port] = e
 	}
@@ -63,20 +58,19 @@ func byPort(list []policy.Endpoint) map[string]policy.Endpoint {
 
 // Apply changes the rules, and restricts the ports of the pods that they isolate. After an error, the gate keeps
 // trying to write the change.
-func (f *Filter) Apply(u policy.Update) error {
+func (f *Filter) Apply(u acl.Update) error {
 	if u.Empty() {
 		return nil
 	}
-	update := policyacl.Update(u)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.rules.apply(update)
+	f.rules.apply(u)
 	f.loaded = true
-	return f.write(update)
+	return f.write(u)
 }
 
 // Reset replaces all endpoints.
-func (f *Filter) Reset(list []policy.Endpoint) error {
+func (f *Filter) Reset(list []acl.Endpoint) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.endpoints = byPort(list)
@@ -84,7 +78,7 @@ func (f *Filter) Reset(list []policy.Endpoint) error {
 }
 
 // Set adds or replaces an endpoint.
-func (f *Filter) Set(e policy.Endpoint) error {
+func (f *Filter) Set(e acl.Endpoint) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.endpoints[e.Port] = e
@@ -146,26 +140,13 @@ func (f *Filter) Unlogged() uint64 {
 }
 
 // Disconnect ends the connections for which denied returns true, and returns their number.
-func (f *Filter) Disconnect(denied func(policy.Connection) bool) (int, error) {
+func (f *Filter) Disconnect(denied func(allow.Connection) bool) (int, error) {
 	return f.source.Review(func(flow gate.Flow) gate.Fate { return fateOf(flow, denied) })
 }
 
-func fateOf(flow gate.Flow, denied func(policy.Connection) bool) gate.Fate {
-	if denied(policyacl.Connection(flow.Connection)) {
+func fateOf(flow gate.Flow, denied func(allow.Connection) bool) gate.Fate {
+	if denied(flow.Connection) {
 		return gate.End
 	}
 	return gate.Keep
-}
-
-// JudgeWith sets the function that selects the connections to end after a repair. It must be called before Apply.
-func (f *Filter) JudgeWith(denied func(policy.Connection) bool) { f.denied = denied }
-
-// Repairs returns how often the gate has restored the rules.
-func (f *Filter) Repairs() int { return int(f.repairs.Load()) }
-
-func (f *Filter) restored(ended int) {
-	f.repairs.Add(1)
-	if ended > 0 {
-		f.log.Warn("connections that escaped the network policies ended", "cause", "the rules were missing", "connections", ended)
-	}
 }

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/examples/weaver/policy"
+	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/host/gate"
 )
@@ -40,7 +40,7 @@ func TestRestrictionsOfPorts(t *testing.T) {
 	f := &Filter{rules: newRules(), demanded: map[string]gate.Restriction{}}
 	f.rules.apply(acl.Update{AddedSubjects: []acl.Subject{{Addr: pod, Direction: acl.Ingress}, {Addr: pod, Direction: acl.Egress}}})
 
-	require.NoError(t, f.Reset([]policy.Endpoint{
+	require.NoError(t, f.Reset([]acl.Endpoint{
 		{Port: "isolated", Addrs: []netip.Addr{pod}, DropBroadcast: true},
 		{Port: "denied peer", Addrs: []netip.Addr{pod}},
 		{Port: "half known", Addrs: []netip.Addr{pod, peer}, DropBroadcast: true},
@@ -59,7 +59,7 @@ func TestRestrictionsOfPorts(t *testing.T) {
 
 func TestReviewEndsDeniedConnections(t *testing.T) {
 	var flow gate.Flow
-	denied := func(c policy.Connection) bool { return c.Port == 22 }
+	denied := func(c allow.Connection) bool { return c.Port == 22 }
 	require.Equal(t, gate.Keep, fateOf(flow, denied))
 
 	flow.Port = 22

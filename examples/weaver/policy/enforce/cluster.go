@@ -167,7 +167,7 @@ func (e *Enforcer) attach(endpoint policy.Endpoint) error {
 		}
 	}
 	if e.guarding() {
-		if err := e.cfg.Guard.Set(endpoint); err != nil {
+		if err := e.cfg.Guard.Set(endpoint.Guarded()); err != nil {
 			e.unguarded = true
 			return err
 		}

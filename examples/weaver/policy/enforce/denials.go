@@ -9,24 +9,25 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/policy"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/base/ratelimit"
 )
 
 // Denied is a denied connection with the reason.
 type Denied struct {
-	policy.Denial
+	acl.Denial
 	Time     time.Time
 	Decision policy.Decision
 }
 
 // Summary describes a denial in the wording of Weave Net's log, which users search for.
-func Summary(d policy.Denial) string {
+func Summary(d acl.Denial) string {
 	from, to := d.Source.String(), d.Destination.String()
 	if d.Port != 0 {
 		from, to = netip.AddrPortFrom(d.Source, d.SourcePort).String(), netip.AddrPortFrom(d.Destination, d.Port).String()
 	}
-	return fmt.Sprintf("%s connection from %s to %s blocked by Weave NPC.", d.Protocol, from, to)
+	return fmt.Sprintf("%s connection from %s to %s blocked by Weave NPC.", policy.Protocol(d.Protocol), from, to)
 }
 
 // String returns the summary and the reason. The policies may have changed since the packet was denied.
@@ -39,10 +40,10 @@ func (d Denied) String() string {
 
 // decidingEnd returns the direction of the rule that denies the connection. The kernel reports the
 // direction of the local pod, whose chain also enforces the cluster rules of the other end.
-func (d Denied) decidingEnd() policy.Direction {
-	other := policy.Egress
-	if d.Direction == policy.Egress {
-		other = policy.Ingress
+func (d Denied) decidingEnd() acl.Direction {
+	other := acl.Egress
+	if d.Direction == acl.Egress {
+		other = acl.Ingress
 	}
 	if j := d.Decision.Ends[other]; d.Decision.Ends[d.Direction].Verdict != policy.Deny && j.Verdict == policy.Deny && j.Tier != "" {
 		return other
@@ -123,21 +124,20 @@ func (e *Enforcer) readDenials(log Log) {
 	var lost uint64
 	for d, err := log.Read(); err == nil; d, err = log.Read() {
 		before := lost
-		if l, ok := log.(interface{ Lost() uint64 }); ok {
-			lost = l.Lost()
-		}
+		lost = log.Lost()
 		e.denied(d, lost-before)
 	}
 }
 
 // denied handles a denial, and the overflows of the log since the previous denial.
-func (e *Enforcer) denied(denial policy.Denial, overflows uint64) {
+func (e *Enforcer) denied(denial acl.Denial, overflows uint64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.denials.missed += overflows
-	d := Denied{Denial: denial, Time: time.Now(), Decision: policy.Decide(e.compiler.State(), denial.Connection)}
+	c := policy.ConnectionOf(denial.Connection)
+	d := Denied{Denial: denial, Time: time.Now(), Decision: policy.Decide(e.compiler.State(), c)}
 	d.Direction = d.decidingEnd()
-	e.denials.count(d.Connection)
+	e.denials.count(c)
 	for w := range e.denials.watchers {
 		select {
 		case w <- d:

@@ -17,32 +17,48 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/policy"
+	"github.com/overweave/overweave/fastdp/allow"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/base/lifecycle"
 )
 
-// Filter enforces compiled rules. It is implemented by nft.Filter. Its methods are not called
-// concurrently. If it also has the methods Watch and Disconnect of nft.Filter, foreign changes are
-// repaired at once, and denied connections that were opened meanwhile end. Watch and Disconnect
-// are called concurrently with the other methods.
+// Filter enforces compiled rules. It is implemented by Filter and Gate of the SDK's package
+// fastdp/hostnet/lists. Only Disconnect is called concurrently with other methods.
 type Filter interface {
 	// Apply applies an update as a whole, or returns an error and changes nothing.
-	Apply(policy.Update) error
+	Apply(acl.Update) error
 	// Check returns an error if the installed rules differ from the applied updates.
 	Check() error
+	// Disconnect ends the open connections for which denied returns true, and returns their number.
+	Disconnect(denied func(allow.Connection) bool) (int, error)
+	// Unlogged returns the number of denied packets that have exceeded the log's rate limit.
+	Unlogged() uint64
 }
 
 // Guard prevents pods from spoofing their source addresses, and keeps broadcast from pods whose
-// ingress is restricted. It is implemented by nft.Guard. Its methods are not called concurrently.
+// ingress is restricted. It is implemented by lists.Guard and lists.Gate. Its methods are not called
+// concurrently.
 type Guard interface {
-	Reset([]policy.Endpoint) error
-	Set(policy.Endpoint) error
+	Reset([]acl.Endpoint) error
+	Set(acl.Endpoint) error
 	Delete(port string) error
+	// Check returns an error if another program has changed the guard's rules.
+	Check() error
 }
 
-// Log delivers the packets that the filter has denied. It is implemented by nft.Log.
+// Watcher is an optional interface of a [Filter] or a [Guard]. With a Watcher, the changes of other
+// programs are repaired at once, instead of at the next periodic check.
+type Watcher interface {
+	// Watch calls changed whenever Check may have a new result, until ctx is canceled. It runs
+	// concurrently with the other methods.
+	Watch(ctx context.Context, changed func()) error
+}
+
+// Log delivers the packets that the filter has denied. It is implemented by lists.Log.
 type Log interface {
-	Read() (policy.Denial, error)
+	Read() (acl.Denial, error)
+	Lost() uint64 // how often the log has overflowed
 	Close() error // unblocks Read
 }
 
@@ -132,7 +148,7 @@ type Enforcer struct {
 	inEffect  bool  // the kernel has the rules for the objects of Sync
 	active    bool  // Config.Active has succeeded
 	endpoints map[string]policy.Endpoint
-	isolated  map[policy.Subject]bool // in the kernel
+	isolated  map[acl.Subject]bool // in the kernel
 	problems  map[policy.NamespacedName][]string
 	faults    map[string]error // by what failed
 	repairs   int
@@ -155,7 +171,7 @@ func New(c Config) (*Enforcer, error) {
 	}
 	e := &Enforcer{
 		cfg: c, log: c.Log, wake: make(chan struct{}, 1), synced: make(chan struct{}),
-		compiler: policy.NewCompiler(), stale: true, unguarded: true, endpoints: map[string]policy.Endpoint{}, isolated: map[policy.Subject]bool{},
+		compiler: policy.NewCompiler(), stale: true, unguarded: true, endpoints: map[string]policy.Endpoint{}, isolated: map[acl.Subject]bool{},
 		problems: map[policy.NamespacedName][]string{}, faults: map[string]error{}, denials: newDenials(), arrived: map[netip.Addr]bool{},
 	}
 	for _, endpoint := range c.Endpoints {
@@ -163,9 +179,6 @@ func New(c Config) (*Enforcer, error) {
 		e.compiler.Attach(endpoint)
 	}
 	e.adopted = byAddress(c.Adopted)
-	if r, ok := c.Filter.(repairer); ok {
-		r.JudgeWith(e.denies)
-	}
 	return e, nil
 }
 
@@ -235,7 +248,7 @@ func (e *Enforcer) apply() error {
 	if err := e.restoreGuard(); err != nil {
 		return err
 	}
-	var u policy.Update
+	var u acl.Update
 	if e.stale {
 		u = e.compiler.Rules()
 	} else {
@@ -257,16 +270,16 @@ func (e *Enforcer) apply() error {
 		clear(e.isolated)
 	}
 	for _, s := range u.RemovedSubjects {
-		delete(e.isolated, policy.Subject{Addr: s.Addr, Direction: s.Direction, ToNode: s.ToNode})
+		delete(e.isolated, acl.Subject{Addr: s.Addr, Direction: s.Direction, ToNode: s.ToNode})
 	}
 	for _, s := range u.AddedSubjects {
-		e.isolated[policy.Subject{Addr: s.Addr, Direction: s.Direction, ToNode: s.ToNode}] = true
+		e.isolated[acl.Subject{Addr: s.Addr, Direction: s.Direction, ToNode: s.ToNode}] = true
 	}
 	if e.lapsed {
 		// A conntrack entry has no start time, so older connections that the policies deny end too.
 		var err error
 		if len(e.isolated) > 0 {
-			err = e.disconnect("the rules were missing", e.deniedHere)
+			err = e.disconnect(rulesMissing, e.deniedHere)
 		}
 		e.fault(escapedInLapse, err)
 		e.lapsed = err != nil

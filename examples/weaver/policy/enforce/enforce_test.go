@@ -17,6 +17,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/examples/weaver/policy/policytest"
+	"github.com/overweave/overweave/fastdp/allow"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 )
 
 // filter is a packet filter in memory, which can fail.
@@ -29,7 +31,7 @@ type filter struct {
 	applied int
 }
 
-func (f *filter) Apply(u policy.Update) error {
+func (f *filter) Apply(u acl.Update) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.err != nil {
@@ -48,6 +50,9 @@ func (f *filter) Check() error {
 	return f.changed
 }
 
+func (*filter) Disconnect(func(allow.Connection) bool) (int, error) { return 0, nil }
+func (*filter) Unlogged() uint64                                    { return 0 }
+
 func (f *filter) set(change func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -63,6 +68,7 @@ func (f *filter) denies(c policy.Connection) bool {
 var (
 	addrA, addrB = netip.MustParseAddr("10.32.0.1"), netip.MustParseAddr("10.32.0.2")
 	toA          = policy.Connection{Source: addrB, Destination: addrA, Protocol: policy.TCP, Port: 80}
+	packetToA    = allow.Connection{Source: addrB, Destination: addrA, Protocol: allow.TCP, Port: 80}
 	podA         = policy.NamespacedName{Namespace: "x", Name: "a"}
 	denyAll      = policy.Policy{NamespacedName: policy.NamespacedName{Namespace: "x", Name: "deny"}, Isolate: [2]bool{policy.Ingress: true}}
 	endpointA    = policy.Endpoint{ID: "1", Pod: podA, Addrs: []netip.Addr{addrA}}
@@ -228,7 +234,7 @@ func TestBypassIsReported(t *testing.T) {
 
 func TestDenialsAreExplained(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		log := &denials{make(chan policy.Denial), make(chan struct{})}
+		log := &denials{make(chan acl.Denial), make(chan struct{})}
 		e, stop := start(t, enforce.Config{Filter: &filter{}, Endpoints: []policy.Endpoint{endpointA}, OpenLog: func() (enforce.Log, error) { return log, nil }})
 		defer stop()
 		e.Sync(policy.Objects{Policies: []policy.Policy{denyAll}}, nil)
@@ -237,13 +243,13 @@ func TestDenialsAreExplained(t *testing.T) {
 		defer cancel()
 		go func() { _ = e.Watch(ctx, func(d enforce.Denied) error { seen <- d; return nil }) }()
 		synctest.Wait()
-		log.packets <- policy.Denial{Connection: toA, SourcePort: 4711, Direction: policy.Ingress}
+		log.packets <- acl.Denial{Connection: packetToA, SourcePort: 4711, Direction: acl.Ingress}
 		require.Equal(t, "TCP connection from 10.32.0.2:4711 to 10.32.0.1:80 blocked by Weave NPC. "+
 			"policy x/deny isolates x/a (ingress), and has no rule for the connection", (<-seen).String())
 		for port := range uint16(1000) {
-			c := toA
+			c := packetToA
 			c.Port = port
-			log.packets <- policy.Denial{Connection: c}
+			log.packets <- acl.Denial{Connection: c}
 			<-seen
 		}
 		blocked := e.Status().Blocked
@@ -253,7 +259,7 @@ func TestDenialsAreExplained(t *testing.T) {
 
 		require.Zero(t, e.Status().Unreported)
 		for range 1 + 1024 + 7 { // the watcher blocks on the first denial, and 1024 denials can wait
-			log.packets <- policy.Denial{Connection: toA}
+			log.packets <- acl.Denial{Connection: packetToA}
 			synctest.Wait()
 		}
 		require.EqualValues(t, 7, e.Status().Unreported)
@@ -261,6 +267,24 @@ func TestDenialsAreExplained(t *testing.T) {
 			<-seen
 		}
 	})
+}
+
+// Package allow has a name for ICMP, but the log names only the protocols that Kubernetes knows.
+func TestSummaryOfOtherProtocol(t *testing.T) {
+	d := acl.Denial{Connection: allow.Connection{Source: addrB, Destination: addrA, Protocol: allow.ICMP}}
+	require.Equal(t, "protocol 1 connection from 10.32.0.2 to 10.32.0.1 blocked by Weave NPC.", enforce.Summary(d))
+}
+
+func TestFilterThatRestoresItself(t *testing.T) {
+	e, stop := start(t, enforce.Config{Filter: &filter{}})
+	defer stop()
+	e.Sync(policy.Objects{Policies: []policy.Policy{denyAll}}, nil)
+	require.False(t, e.Denies(packetToA), "the pod is not on this host")
+	require.NoError(t, e.Attach(t.Context(), endpointA))
+	require.True(t, e.Denies(packetToA))
+
+	e.Restored(0)
+	require.Equal(t, 1, e.Status().Repairs)
 }
 
 // TestFaultsBesidePolicies: a full disk, and another program that reads the log, do not end the isolation of pods.
@@ -279,18 +303,20 @@ func TestFaultsBesidePolicies(t *testing.T) {
 }
 
 type denials struct {
-	packets chan policy.Denial
+	packets chan acl.Denial
 	closed  chan struct{}
 }
 
-func (d *denials) Read() (policy.Denial, error) {
+func (d *denials) Read() (acl.Denial, error) {
 	select {
 	case p := <-d.packets:
 		return p, nil
 	case <-d.closed:
-		return policy.Denial{}, errors.New("closed")
+		return acl.Denial{}, errors.New("closed")
 	}
 }
+
+func (d *denials) Lost() uint64 { return 0 }
 
 func (d *denials) Close() error {
 	close(d.closed)
@@ -300,9 +326,10 @@ func (d *denials) Close() error {
 // unsupportedGuard is the guard on a kernel without nftables support for bridges.
 type unsupportedGuard struct{}
 
-func (unsupportedGuard) Reset([]policy.Endpoint) error { return errors.ErrUnsupported }
-func (unsupportedGuard) Set(policy.Endpoint) error     { return errors.ErrUnsupported }
-func (unsupportedGuard) Delete(string) error           { return errors.ErrUnsupported }
+func (unsupportedGuard) Reset([]acl.Endpoint) error { return errors.ErrUnsupported }
+func (unsupportedGuard) Set(acl.Endpoint) error     { return errors.ErrUnsupported }
+func (unsupportedGuard) Delete(string) error        { return errors.ErrUnsupported }
+func (unsupportedGuard) Check() error               { return errors.ErrUnsupported }
 
 func TestPodsStartWithoutGuard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -338,7 +365,7 @@ type reviewCounter struct {
 	reviews atomic.Int32
 }
 
-func (f *reviewCounter) Disconnect(func(policy.Connection) bool) (int, error) {
+func (f *reviewCounter) Disconnect(func(allow.Connection) bool) (int, error) {
 	f.reviews.Add(1)
 	return 0, nil
 }
@@ -370,7 +397,7 @@ type portGuard struct {
 	errSet  error
 }
 
-func (g *portGuard) Reset(list []policy.Endpoint) error {
+func (g *portGuard) Reset(list []acl.Endpoint) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.dropped = map[string]bool{}
@@ -380,7 +407,7 @@ func (g *portGuard) Reset(list []policy.Endpoint) error {
 	return nil
 }
 
-func (g *portGuard) Set(p policy.Endpoint) error {
+func (g *portGuard) Set(p acl.Endpoint) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.errSet == nil {
@@ -390,6 +417,7 @@ func (g *portGuard) Set(p policy.Endpoint) error {
 }
 
 func (g *portGuard) Delete(string) error { return nil }
+func (g *portGuard) Check() error        { return nil }
 
 func TestBroadcastFollowsIngressRules(t *testing.T) {
 	for _, errSet := range []error{nil, errors.New("no memory")} {

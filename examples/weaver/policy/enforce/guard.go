@@ -2,11 +2,11 @@ package enforce
 
 import (
 	"errors"
-	"maps"
 	"net/netip"
 	"slices"
 
 	"github.com/overweave/overweave/examples/weaver/policy"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 )
 
 // guarding reports whether the guard's rules are in the kernel. The caller holds mu.
@@ -24,11 +24,15 @@ func (e *Enforcer) restoreGuard() error {
 	if e.cfg.Guard == nil || !e.unguarded || e.cfg.Bypassed != "" {
 		return nil
 	}
+
+	var guarded []acl.Endpoint
 	for id, endpoint := range e.endpoints {
 		endpoint.DropBroadcast = e.dropsBroadcast(endpoint)
 		e.endpoints[id] = endpoint
+		guarded = append(guarded, endpoint.Guarded())
 	}
-	err := e.cfg.Guard.Reset(slices.Collect(maps.Values(e.endpoints)))
+
+	err := e.cfg.Guard.Reset(guarded)
 	e.noGuard = nil
 	if errors.Is(err, errors.ErrUnsupported) {
 		e.noGuard = err
@@ -40,7 +44,7 @@ func (e *Enforcer) restoreGuard() error {
 }
 
 // updateGuard corrects DropBroadcast for the pods whose rules an update has changed. The caller holds mu.
-func (e *Enforcer) updateGuard(u policy.Update) error {
+func (e *Enforcer) updateGuard(u acl.Update) error {
 	if !e.guarding() {
 		return nil
 	}
@@ -56,7 +60,7 @@ func (e *Enforcer) updateGuard(u policy.Update) error {
 			e.endpoints[id], changed = endpoint, append(changed, endpoint)
 		}
 	}
-	if len(changed) == 0 || len(changed) == 1 && e.cfg.Guard.Set(changed[0]) == nil {
+	if len(changed) == 0 || len(changed) == 1 && e.cfg.Guard.Set(changed[0].Guarded()) == nil {
 		return nil
 	}
 	e.unguarded = true // one Reset is faster than a transaction for each pod, and repairs a failed Set

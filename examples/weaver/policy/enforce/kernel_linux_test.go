@@ -70,7 +70,7 @@ func TestKernel(t *testing.T) {
 		return len(denied) > 0
 	}, patience, time.Millisecond)
 	d := <-denied
-	require.Equal(t, toA, d.Connection)
+	require.Equal(t, packetToA, d.Connection)
 	require.Contains(t, d.String(), "policy x/deny isolates x/a (ingress)")
 	require.NoError(t, dial(node, patience), "a node reaches its own pods")
 	require.NoError(t, dial(a, patience), "a pod reaches itself")

@@ -10,23 +10,9 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/policy"
+	"github.com/overweave/overweave/fastdp/allow"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/base/chans"
-)
-
-// Optional methods of a [Filter] and a [Guard].
-type (
-	watcher interface {
-		Watch(ctx context.Context, changed func()) error
-	}
-	checker      interface{ Check() error }
-	disconnecter interface {
-		Disconnect(denied func(policy.Connection) bool) (int, error)
-	}
-	// A repairer restores its rules by itself, and then ends the denied connections.
-	repairer interface {
-		JudgeWith(denied func(policy.Connection) bool)
-		Repairs() int
-	}
 )
 
 // watch starts goroutines that signal when another program may have changed the rules. If a
@@ -34,7 +20,7 @@ type (
 func (e *Enforcer) watch(ctx context.Context, wg *sync.WaitGroup) <-chan struct{} {
 	changed := make(chan struct{}, 1)
 	for _, rules := range []any{e.cfg.Filter, e.cfg.Guard} {
-		if w, ok := rules.(watcher); ok && e.cfg.Bypassed == "" {
+		if w, ok := rules.(Watcher); ok && e.cfg.Bypassed == "" {
 			wg.Go(func() {
 				if err := w.Watch(ctx, func() { chans.Wake(changed) }); err != nil {
 					e.log.Warn("kernel notifications unavailable, polling", "err", err, "interval", checkInterval)
@@ -50,8 +36,8 @@ func (e *Enforcer) verify() error {
 	if err := e.cfg.Filter.Check(); err != nil {
 		return err
 	}
-	if g, ok := e.cfg.Guard.(checker); ok && e.noGuard == nil && !e.unguarded {
-		return g.Check()
+	if e.cfg.Guard != nil && e.noGuard == nil && !e.unguarded {
+		return e.cfg.Guard.Check()
 	}
 	return nil
 }
@@ -84,8 +70,8 @@ func (e *Enforcer) reviewArrivals() {
 	if len(arrived) == 0 {
 		return
 	}
-	err := e.disconnect("the address of a pod was unknown", func(c policy.Connection) bool {
-		return (arrived[c.Source] || arrived[c.Destination]) && e.denies(c)
+	err := e.disconnect("the address of a pod was unknown", func(c allow.Connection) bool {
+		return (arrived[c.Source] || arrived[c.Destination]) && e.Denies(c)
 	})
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -111,35 +97,47 @@ func (e *Enforcer) takeArrivals(now time.Time) (arrived map[netip.Addr]bool) {
 	return arrived
 }
 
-// denies is like deniedHere for a caller that does not hold mu.
-func (e *Enforcer) denies(c policy.Connection) bool {
+// Denies reports whether the policies deny a connection that this host's rules judge. Pass it to a
+// filter that restores its rules by itself, such as lists.Gate.
+func (e *Enforcer) Denies(c allow.Connection) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.deniedHere(c)
 }
 
-// deniedHere reports whether the policies deny a connection that this host's rules judge. The caller
-// holds mu.
-func (e *Enforcer) deniedHere(c policy.Connection) bool {
-	local := e.isolated[policy.Subject{Addr: c.Source, Direction: policy.Egress}] ||
-		e.isolated[policy.Subject{Addr: c.Source, Direction: policy.Egress, ToNode: true}] ||
-		e.isolated[policy.Subject{Addr: c.Destination, Direction: policy.Ingress}]
-	return local && policy.Decide(e.compiler.State(), c).Verdict == policy.Deny
+// Restored records that the filter has restored its rules by itself, and has then ended a number of
+// connections for which [Enforcer.Denies] is true.
+func (e *Enforcer) Restored(ended int) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.repairs++
+	e.logEnded(rulesMissing, ended)
+}
+
+// deniedHere is like Denies for a caller that holds mu.
+func (e *Enforcer) deniedHere(c allow.Connection) bool {
+	local := e.isolated[acl.Subject{Addr: c.Source, Direction: acl.Egress}] ||
+		e.isolated[acl.Subject{Addr: c.Source, Direction: acl.Egress, ToNode: true}] ||
+		e.isolated[acl.Subject{Addr: c.Destination, Direction: acl.Ingress}]
+	return local && policy.Decide(e.compiler.State(), policy.ConnectionOf(c)).Verdict == policy.Deny
 }
 
 // disconnect ends the connections for which denied returns true. The rules judge only the first
 // packet, so these connections would otherwise last.
-func (e *Enforcer) disconnect(cause string, denied func(policy.Connection) bool) error {
-	f, ok := e.cfg.Filter.(disconnecter)
-	if !ok {
-		return nil
-	}
-	n, err := f.Disconnect(denied)
+func (e *Enforcer) disconnect(cause string, denied func(allow.Connection) bool) error {
+	n, err := e.cfg.Filter.Disconnect(denied)
 	if err != nil {
 		return fmt.Errorf("connections that escaped the network policies while %s may remain: %w", cause, err)
 	}
+	e.logEnded(cause, n)
+	return nil
+}
+
+// rulesMissing is the cause for which connections are ended after a repair.
+const rulesMissing = "the rules were missing"
+
+func (e *Enforcer) logEnded(cause string, n int) {
 	if n > 0 {
 		e.log.Warn("connections that escaped the network policies ended", "cause", cause, "connections", n)
 	}
-	return nil
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/examples/weaver/policy/nft"
 	"github.com/overweave/overweave/examples/weaver/policy/policytest"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/kernel/conntrack"
 	"github.com/overweave/overweave/internal/kernel/nft/nfttest"
 	"github.com/overweave/overweave/internal/lab/labtest"
@@ -29,7 +30,7 @@ type slowFilter struct {
 	hold sync.Mutex
 }
 
-func (f *slowFilter) Apply(u policy.Update) error {
+func (f *slowFilter) Apply(u acl.Update) error {
 	f.hold.Lock()
 	defer f.hold.Unlock()
 	return f.Filter.Apply(u)

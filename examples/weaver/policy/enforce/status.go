@@ -35,13 +35,7 @@ func (e *Enforcer) Status() Status {
 	defer e.mu.Unlock()
 	accepted := e.faults[spoofGuard] == nil && e.faults[packetFilter] == nil
 	s := Status{Synced: e.ready && accepted, Repairs: e.repairs, Errors: e.errors, Blocked: maps.Clone(e.denials.counts)}
-	s.Unreported = e.denials.missed
-	if f, ok := e.cfg.Filter.(interface{ Unlogged() uint64 }); ok {
-		s.Unreported += f.Unlogged()
-	}
-	if r, ok := e.cfg.Filter.(repairer); ok {
-		s.Repairs += r.Repairs()
-	}
+	s.Unreported = e.denials.missed + e.cfg.Filter.Unlogged()
 	s.Isolated = e.selected()
 	for what, err := range e.faults {
 		if what == deniedLog || what == storedObjects {

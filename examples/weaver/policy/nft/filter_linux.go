@@ -5,8 +5,8 @@ import (
 
 	"github.com/google/nftables"
 
-	"github.com/overweave/overweave/examples/weaver/internal/policyacl"
-	"github.com/overweave/overweave/examples/weaver/policy"
+	"github.com/overweave/overweave/fastdp/allow"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/internal/host/nftacl"
 	"github.com/overweave/overweave/internal/kernel/conntrack"
@@ -30,7 +30,7 @@ func NewFilter(c Config) *Filter {
 }
 
 // Apply applies an update in one transaction. After an error the rules are as before, and the next update must be a reset.
-func (f *Filter) Apply(u policy.Update) error {
+func (f *Filter) Apply(u acl.Update) error {
 	if u.Empty() {
 		return nil
 	}
@@ -38,8 +38,7 @@ func (f *Filter) Apply(u policy.Update) error {
 	if u.Reset {
 		commit = f.table.Replace
 	}
-	changes := policyacl.Update(u)
-	err := commit(func(b *nft.Batch) { nftacl.Builder{Batch: b, Layout: f.layout}.Apply(changes) })
+	err := commit(func(b *nft.Batch) { nftacl.Builder{Batch: b, Layout: f.layout}.Apply(u) })
 	if err == nil && u.Reset {
 		f.unlogged.Replaced()
 	}
@@ -77,13 +76,13 @@ func (f *Filter) Watch(ctx context.Context, changed func()) error { return f.tab
 // allow a packet from its client.
 //
 // The table lists the ended connections, so they stay ended when the rules are replaced or the process exits.
-func (f *Filter) Disconnect(denied func(policy.Connection) bool) (int, error) {
+func (f *Filter) Disconnect(denied func(allow.Connection) bool) (int, error) {
 	own, err := conntrack.HostAddrs(f.netns)
 	if err != nil {
 		return 0, err
 	}
 	changes, err := conntrack.Review(f.netns, conntrack.Request{Ended: f.layout.Ended, Judge: func(e *conntrack.Entry) conntrack.Action {
-		if c := nftacl.ConnectionOf(e); !own[c.Source] && !e.Ended && denied(policyacl.Connection(c)) {
+		if c := nftacl.ConnectionOf(e); !own[c.Source] && !e.Ended && denied(c) {
 			return conntrack.End
 		}
 		return conntrack.Keep

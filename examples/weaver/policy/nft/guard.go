@@ -3,7 +3,7 @@ package nft
 import (
 	"context"
 
-	"github.com/overweave/overweave/examples/weaver/policy"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/host/gate/checks"
 	"github.com/overweave/overweave/internal/host/gate/nftchecks"
 )
@@ -18,7 +18,7 @@ import (
 // addresses.
 //
 // A [Filter] recognizes traffic for a pod by its destination address, so it cannot protect the pod
-// from broadcast. The Guard does that for ports with [policy.Endpoint.DropBroadcast].
+// from broadcast. The Guard does that for ports with [acl.Endpoint.DropBroadcast].
 //
 // Only Watch may be called concurrently with other methods.
 type Guard struct{ guard *nftchecks.Guard }
@@ -32,7 +32,7 @@ func NewGuard(c Config) *Guard {
 
 // Reset replaces the set of guarded ports in one transaction. The error wraps
 // [errors.ErrUnsupported] if the kernel has no nftables support for bridges.
-func (g *Guard) Reset(ports []policy.Endpoint) error {
+func (g *Guard) Reset(ports []acl.Endpoint) error {
 	list := make([]checks.Port, len(ports))
 	for i, e := range ports {
 		var err error
@@ -44,7 +44,7 @@ func (g *Guard) Reset(ports []policy.Endpoint) error {
 }
 
 // Set guards a port. Reset must have succeeded before.
-func (g *Guard) Set(p policy.Endpoint) error {
+func (g *Guard) Set(p acl.Endpoint) error {
 	port, err := guarded(p)
 	if err != nil {
 		return err
@@ -64,7 +64,7 @@ func (g *Guard) Check() error { return g.guard.Check() }
 // Watch is like [Filter.Watch].
 func (g *Guard) Watch(ctx context.Context, changed func()) error { return g.guard.Watch(ctx, changed) }
 
-func guarded(e policy.Endpoint) (checks.Port, error) {
+func guarded(e acl.Endpoint) (checks.Port, error) {
 	p := checks.Port{Name: e.Port, MAC: e.MAC, Addrs: e.Addrs, Spoof: true, Broadcast: e.DropBroadcast}
 	return p, p.Check()
 }

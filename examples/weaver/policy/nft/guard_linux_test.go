@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/examples/weaver/internal/podlab"
-	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/nft"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
@@ -102,16 +102,16 @@ func TestGuard(t *testing.T) {
 		}
 	}
 	check(false)
-	require.NoError(t, guard.Reset([]policy.Endpoint{{Port: a.Port, MAC: a.MAC, Addrs: a.Addrs}}))
+	require.NoError(t, guard.Reset([]acl.Endpoint{{Port: a.Port, MAC: a.MAC, Addrs: a.Addrs}}))
 	check(true)
 	require.NoError(t, guard.Delete(a.Port))
 	check(false)
-	require.NoError(t, guard.Set(policy.Endpoint{Port: a.Port, MAC: a.MAC, Addrs: a.Addrs}))
+	require.NoError(t, guard.Set(acl.Endpoint{Port: a.Port, MAC: a.MAC, Addrs: a.Addrs}))
 	check(true)
-	require.NoError(t, guard.Set(policy.Endpoint{Port: a.Port, MAC: a.MAC, Addrs: a.Addrs}), "the same again")
+	require.NoError(t, guard.Set(acl.Endpoint{Port: a.Port, MAC: a.MAC, Addrs: a.Addrs}), "the same again")
 
 	// All these frames are addressed to the MAC address of b, which does not make them unicast for b.
-	require.NoError(t, guard.Reset([]policy.Endpoint{{Port: b.Port, MAC: b.MAC, Addrs: b.Addrs, DropBroadcast: true}}))
+	require.NoError(t, guard.Reset([]acl.Endpoint{{Port: b.Port, MAC: b.MAC, Addrs: b.Addrs, DropBroadcast: true}}))
 	to4 := func(to string, protocol layers.IPProtocol) gopacket.SerializableLayer {
 		return &layers.IPv4{Version: 4, TTL: 1, Protocol: protocol, SrcIP: net.ParseIP("10.32.0.1"), DstIP: net.ParseIP(to)}
 	}
@@ -137,8 +137,8 @@ func TestGuard(t *testing.T) {
 	require.NoError(t, guard.Remove())
 	check(false)
 
-	require.ErrorContains(t, guard.Set(policy.Endpoint{Port: "a-name-that-is-too-long"}), "invalid interface name")
-	require.ErrorContains(t, guard.Set(policy.Endpoint{Port: "pod1"}), "invalid Ethernet address")
+	require.ErrorContains(t, guard.Set(acl.Endpoint{Port: "a-name-that-is-too-long"}), "invalid interface name")
+	require.ErrorContains(t, guard.Set(acl.Endpoint{Port: "pod1"}), "invalid Ethernet address")
 }
 
 // packetSocket returns a socket for all frames of a pod's interface.

@@ -1,8 +1,7 @@
 package nft
 
 import (
-	"github.com/overweave/overweave/examples/weaver/internal/policyacl"
-	"github.com/overweave/overweave/examples/weaver/policy"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/host/nftacl"
 )
 
@@ -21,10 +20,7 @@ func OpenLog(c Config) (*Log, error) {
 }
 
 // Read waits for the next denied packet. After Close it returns an error that wraps [os.ErrClosed].
-func (l *Log) Read() (policy.Denial, error) {
-	d, err := l.log.Read()
-	return policy.Denial{Connection: policyacl.Connection(d.Connection), SourcePort: d.SourcePort, Direction: policy.Direction(d.Direction), Length: d.Length}, err
-}
+func (l *Log) Read() (acl.Denial, error) { return l.log.Read() }
 
 // Lost returns how often the kernel has dropped messages because they were not read in time.
 func (l *Log) Lost() uint64 { return l.log.Lost() }

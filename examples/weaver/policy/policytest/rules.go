@@ -6,30 +6,32 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/examples/weaver/policy"
+	"github.com/overweave/overweave/fastdp/allow"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 )
 
 // Rules simulates a packet filter, and rejects updates that the kernel would reject.
 type Rules struct {
-	chains   map[uint32]policy.Chain
-	entries  map[policy.Entry]bool
-	members  map[policy.Member]uint32  // with Class 0
-	subjects map[policy.Subject]uint32 // with Chain 0
+	chains   map[uint32]acl.Chain
+	entries  map[acl.Entry]bool
+	members  map[acl.Member]uint32  // with Class 0
+	subjects map[acl.Subject]uint32 // with Chain 0
 }
 
 // Apply applies an update.
-func (r *Rules) Apply(u policy.Update) error {
+func (r *Rules) Apply(u acl.Update) error {
 	if u.Reset || r.chains == nil {
-		*r = Rules{map[uint32]policy.Chain{}, map[policy.Entry]bool{}, map[policy.Member]uint32{}, map[policy.Subject]uint32{}}
+		*r = Rules{map[uint32]acl.Chain{}, map[acl.Entry]bool{}, map[acl.Member]uint32{}, map[acl.Subject]uint32{}}
 	}
 	for _, s := range u.RemovedSubjects {
-		key := policy.Subject{Addr: s.Addr, Direction: s.Direction, ToNode: s.ToNode}
+		key := acl.Subject{Addr: s.Addr, Direction: s.Direction, ToNode: s.ToNode}
 		if r.subjects[key] != s.Chain {
 			return fmt.Errorf("removed subject %v has chain %d", s, r.subjects[key])
 		}
 		delete(r.subjects, key)
 	}
 	for _, m := range u.RemovedMembers {
-		key := policy.Member{Addr: m.Addr, Grouping: m.Grouping}
+		key := acl.Member{Addr: m.Addr, Grouping: m.Grouping}
 		if r.members[key] != m.Class {
 			return fmt.Errorf("removed member %v has class %d", m, r.members[key])
 		}
@@ -55,7 +57,7 @@ func (r *Rules) Apply(u policy.Update) error {
 	return r.add(u)
 }
 
-func (r *Rules) add(u policy.Update) error {
+func (r *Rules) add(u acl.Update) error {
 	for _, c := range u.AddedChains {
 		if _, ok := r.chains[c.ID]; ok {
 			return fmt.Errorf("added chain %d exists", c.ID)
@@ -86,14 +88,14 @@ func (r *Rules) add(u policy.Update) error {
 		r.entries[e] = true
 	}
 	for _, m := range u.AddedMembers {
-		key := policy.Member{Addr: m.Addr, Grouping: m.Grouping}
+		key := acl.Member{Addr: m.Addr, Grouping: m.Grouping}
 		if _, ok := r.members[key]; ok {
 			return fmt.Errorf("added member %v exists", m)
 		}
 		r.members[key] = m.Class
 	}
 	for _, s := range u.AddedSubjects {
-		key := policy.Subject{Addr: s.Addr, Direction: s.Direction, ToNode: s.ToNode}
+		key := acl.Subject{Addr: s.Addr, Direction: s.Direction, ToNode: s.ToNode}
 		if _, ok := r.subjects[key]; ok {
 			return fmt.Errorf("added subject %v exists", s)
 		}
@@ -108,15 +110,15 @@ func (r *Rules) add(u policy.Update) error {
 }
 
 // uses returns the IDs of the chains that a chain refers to.
-func uses(c policy.Chain) (ids []uint32) {
+func uses(c acl.Chain) (ids []uint32) {
 	for _, s := range c.Steps {
 		ids = append(ids, s.Match.ID)
 	}
 	return slices.DeleteFunc(append(ids, c.Tier, c.Next), func(id uint32) bool { return id == 0 })
 }
 
-func overlap(a, b policy.PortRange) bool {
-	return (a.Protocol == b.Protocol || a.Protocol == policy.AnyProtocol || b.Protocol == policy.AnyProtocol) &&
+func overlap(a, b acl.PortRange) bool {
+	return (a.Protocol == b.Protocol || a.Protocol == 0 || b.Protocol == 0) &&
 		a.First <= b.Last && b.First <= a.Last
 }
 
@@ -126,12 +128,12 @@ func (r *Rules) Denies(dir policy.Direction, c policy.Connection) bool {
 	if dir == policy.Egress {
 		subject, other = other, subject
 	}
-	return subject != other && r.denies(r.subjects[policy.Subject{Addr: subject, Direction: dir}], other, c)
+	return subject != other && r.denies(r.subjects[acl.Subject{Addr: subject, Direction: acl.Direction(dir)}], other, c)
 }
 
 // DeniesToNode reports whether the rules deny a connection from a pod to the host itself.
 func (r *Rules) DeniesToNode(c policy.Connection) bool {
-	return r.denies(r.subjects[policy.Subject{Addr: c.Source, Direction: policy.Egress, ToNode: true}], c.Destination, c)
+	return r.denies(r.subjects[acl.Subject{Addr: c.Source, Direction: acl.Egress, ToNode: true}], c.Destination, c)
 }
 
 func (r *Rules) denies(id uint32, other netip.Addr, c policy.Connection) bool {
@@ -143,26 +145,26 @@ func (r *Rules) denies(id uint32, other netip.Addr, c policy.Connection) bool {
 		return r.denies(chain.Tier, other, c) || r.denies(chain.Next, other, c)
 	}
 	steps := r.chains[chain.Tier].Steps
-	i := slices.IndexFunc(steps, func(s policy.Step) bool {
+	i := slices.IndexFunc(steps, func(s acl.Step) bool {
 		return s.Match.FirstPort <= c.Port && c.Port <= s.Match.LastPort && r.matches(s.Match.ID, other, c)
 	})
-	if i < 0 || steps[i].Action == policy.ActionPass {
+	if i < 0 || steps[i].Action == acl.Pass {
 		return r.denies(chain.Next, other, c)
 	}
-	return steps[i].Action != policy.ActionAccept
+	return steps[i].Action != acl.Accept
 }
 
 // matches reports whether a chain has a block or an entry for the other end of a connection.
 func (r *Rules) matches(id uint32, other netip.Addr, c policy.Connection) bool {
-	port := policy.PortRange{Protocol: c.Protocol, First: c.Port, Last: c.Port}
+	port := acl.PortRange{Protocol: allow.Protocol(c.Protocol), First: c.Port, Last: c.Port}
 	for _, b := range r.chains[id].Blocks {
 		if !other.Less(b.First) && !b.Last.Less(other) && overlap(b.Ports, port) {
 			return true
 		}
 	}
 	for e := range r.entries {
-		for _, g := range []policy.Grouping{policy.ByNamespace, policy.ByPod} {
-			if e.Chain == id && e.Class == r.members[policy.Member{Addr: other, Grouping: g}] && overlap(e.Ports, port) {
+		for _, g := range []acl.Grouping{policy.ByNamespace, policy.ByPod} {
+			if e.Chain == id && e.Class == r.members[acl.Member{Addr: other, Grouping: g}] && overlap(e.Ports, port) {
 				return true
 			}
 		}

@@ -107,18 +107,16 @@ func (m *Manager) compile(key listKey, source *allow.List) *list {
 func (c *compiler) buildChain(l *list) {
 	c.lastChain++
 	l.chain = acl.Chain{ID: c.lastChain, Direction: l.key.dir}
-	var grants []acl.Grant[acl.PortRange]
+	var grants []acl.Grant
 	for _, r := range l.rules {
 		switch {
 		case r.name != nil:
 			l.chain.Groupings[r.name.grouping()] = true
 		case r.Prefix.IsValid():
-			grants = append(grants, acl.Grant[acl.PortRange]{Span: acl.SpanOf(r.Prefix), Ports: r.ports})
+			grants = append(grants, acl.Grant{Span: acl.SpanOf(r.Prefix), Ports: r.ports})
 		}
 	}
-	acl.MergeGrants(grants, func(s acl.Span, p acl.PortRange) {
-		l.chain.Blocks = append(l.chain.Blocks, acl.Block{First: s.First, Last: s.Last, Ports: p})
-	})
+	l.chain.Blocks = acl.MergeGrants(grants)
 	c.fresh = append(c.fresh, l)
 }
 

@@ -16,6 +16,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/examples/weaver/policy/nft"
+	"github.com/overweave/overweave/fastdp/allow"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/host/engine"
@@ -102,7 +104,7 @@ func (f *Feature) buildPolicies(s Daemon) (err error) {
 		}
 	}
 	c.Endpoints, c.Adopted = f.runningEndpoints()
-	c.Filter, c.Guard = policyFilter(s, c.Endpoints)
+	c.Filter, c.Guard = f.policyFilter(s, c.Endpoints)
 	f.enforcer, err = enforce.New(c)
 	return err
 }
@@ -122,13 +124,21 @@ func (f *Feature) runningEndpoints() (pods, adopted []policy.Endpoint) {
 
 // policyFilter returns the host's gate. If the host has no nftables on its bridge, it returns plain tables instead,
 // and the enforcer reports what those cannot do.
-func policyFilter(s Daemon, running []policy.Endpoint) (enforce.Filter, enforce.Guard) {
+func (f *Feature) policyFilter(s Daemon, running []policy.Endpoint) (enforce.Filter, enforce.Guard) {
 	table := policyTable(s.Config().Bridge)
 	host := s.Host()
 	if host == nil || !gateOf(host).SupportsLists() {
 		return nft.NewFilter(table), nft.NewGuard(table)
 	}
-	filter := policygate.New(policygate.Config{Gate: gateOf(host), Table: table.Table, LogGroup: logGroup, Endpoints: running, Log: s.Log()})
+	var endpoints []acl.Endpoint
+	for _, e := range running {
+		endpoints = append(endpoints, e.Guarded())
+	}
+	filter := policygate.New(policygate.Config{
+		Gate: gateOf(host), Table: table.Table, LogGroup: logGroup, Endpoints: endpoints,
+		Denies:   func(c allow.Connection) bool { return f.enforcer.Denies(c) },
+		Restored: func(ended int) { f.enforcer.Restored(ended) },
+	})
 	return filter, filter
 }
 

@@ -12,13 +12,15 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/daemontest"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
+	"github.com/overweave/overweave/fastdp/allow"
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/host/firewall"
 )
 
 // isolatedAddrs is a packet filter that records the isolated addresses.
 type isolatedAddrs map[netip.Addr]bool
 
-func (f isolatedAddrs) Apply(u policy.Update) error {
+func (f isolatedAddrs) Apply(u acl.Update) error {
 	for _, s := range u.RemovedSubjects {
 		delete(f, s.Addr)
 	}
@@ -28,7 +30,9 @@ func (f isolatedAddrs) Apply(u policy.Update) error {
 	return nil
 }
 
-func (f isolatedAddrs) Check() error { return nil }
+func (isolatedAddrs) Check() error                                        { return nil }
+func (isolatedAddrs) Disconnect(func(allow.Connection) bool) (int, error) { return 0, nil }
+func (isolatedAddrs) Unlogged() uint64                                    { return 0 }
 
 // start returns a feature with the given enforcer, which may be nil, in a daemon on a simulated host.
 func start(t *testing.T, host daemontest.Host, prefix string, enforcer *enforce.Enforcer) *Feature {
