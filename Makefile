@@ -31,7 +31,7 @@ E2E      := ./examples/weaver/internal/e2e
 # This module is outside the workspace; its go.work says why.
 RAFT     := examples/raft
 # Packages whose tests take long or mostly wait. They start first, so that no processor is idle at the end.
-SLOW     := $(E2E) ./fastdp ./examples/weaver/policy/nft ./mesh/vswitch ./sleeve ./sleeve/station ./fastdp/ipsec \
+SLOW     := $(E2E) ./fastdp ./examples/weaver/policy/enforce ./mesh/vswitch ./sleeve ./sleeve/station ./fastdp/ipsec \
             ./internal/bench ./internal/lab/... ./mesh ./ipam
 TAGS     := docker,kubernetes,importers,soak
 PREVIOUS := $(lastword $(shell cat internal/lab/toolbox/releases.txt))

@@ -16,7 +16,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/examples/weaver/policy/kube"
-	"github.com/overweave/overweave/examples/weaver/policy/nft"
+	"github.com/overweave/overweave/fastdp/hostnet/lists"
 	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/internal/format/textfile"
 )
@@ -121,7 +121,7 @@ func newPolicyWatch() *cobra.Command {
 			}
 			state = cluster.State
 		}
-		log, err := nft.OpenLog(nft.Config{})
+		log, err := lists.OpenLog(lists.Config{})
 		if err != nil {
 			return err
 		}

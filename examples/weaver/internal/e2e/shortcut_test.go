@@ -20,8 +20,8 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/trace"
 	"github.com/overweave/overweave/examples/weaver/policy"
-	"github.com/overweave/overweave/examples/weaver/policy/nft"
 	"github.com/overweave/overweave/fastdp/allow/acl"
+	"github.com/overweave/overweave/fastdp/hostnet/lists"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
@@ -163,13 +163,13 @@ func TestShortcutObeysPolicies(t *testing.T) {
 		c.SetPolicy(p)
 		c.SetPod(policy.Pod{NamespacedName: name})
 		c.Attach(policy.Endpoint{ID: "c", Pod: name, Addrs: []netip.Addr{m.addr.Addr()}})
-		f := nft.NewFilter(nft.Config{Table: "test"})
+		f := lists.NewFilter(lists.Config{Table: "test"})
 		return func() error { return f.Apply(c.Rules()) }, f.Remove
 	}
 	enforce := func(m *member, apply, remove func() error) {
 		t.Helper()
 		m.awaitShortcut()
-		require.NoError(t, m.Do(nft.BridgeNetfilter))
+		require.NoError(t, m.Do(lists.BridgeNetfilter))
 		require.NoError(t, m.Do(apply))
 		m.awaitNoShortcut(`"test"`)
 		require.False(t, reaches())
@@ -181,7 +181,7 @@ func TestShortcutObeysPolicies(t *testing.T) {
 	apply, remove = isolate(b, policy.Ingress)
 	enforce(b, apply, remove)
 
-	guard := nft.NewGuard(nft.Config{Table: "test"})
+	guard := lists.NewGuard(lists.Config{Table: "test"})
 	other := acl.Endpoint{Port: a.report().Attachments[0].Port, MAC: net.HardwareAddr{2, 0, 0, 0, 0, 9}} // the container now spoofs
 	enforce(a, func() error { return guard.Reset([]acl.Endpoint{other}) }, guard.Remove)
 }

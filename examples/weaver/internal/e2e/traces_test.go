@@ -12,7 +12,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/examples/weaver/policy/nft"
+	"github.com/overweave/overweave/fastdp/hostnet/lists"
 	"github.com/overweave/overweave/internal/kernel/nft/nfttest"
 )
 
@@ -38,7 +38,7 @@ func requireNoTraces(t *testing.T, a, b *member) {
 	t.Helper()
 	rule := netlink.NewRule()
 	rule.Mark, rule.Table = 0x100, 100
-	require.NoError(t, a.Do(nft.BridgeNetfilter))
+	require.NoError(t, a.Do(lists.BridgeNetfilter))
 	require.NoError(t, a.Do(func() error { return netlink.RuleAdd(rule) }))
 	everywhere := &net.IPNet{IP: net.IPv4zero, Mask: net.CIDRMask(0, 32)}
 	for hook, route := range map[string]*netlink.Route{

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/vishvananda/netlink"
 
-	"github.com/overweave/overweave/examples/weaver/policy/nft"
+	"github.com/overweave/overweave/fastdp/hostnet/lists"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
@@ -55,7 +55,7 @@ func TestVXLANServices(t *testing.T) {
 	})
 	gateway := netip.MustParsePrefix(strings.TrimSpace(a.inside("expose"))).Addr()
 	require.NoError(t, a.container.Do(func() error { return netlink.RouteReplace(&netlink.Route{Gw: gateway.AsSlice()}) }))
-	require.NoError(t, a.Do(nft.BridgeNetfilter))
+	require.NoError(t, a.Do(lists.BridgeNetfilter))
 	require.NoError(t, a.Do(func() error { return os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0) }))
 	load := a.Command(t.Context(), labtest.RequireTool(t, "nft", "nftables"), "-f", "-")
 	load.Stdin = strings.NewReader(fmt.Sprintf(serviceRules, b.addr.Addr()))

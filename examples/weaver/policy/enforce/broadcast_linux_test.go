@@ -16,8 +16,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/podlab"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
-	"github.com/overweave/overweave/examples/weaver/policy/nft"
 	"github.com/overweave/overweave/examples/weaver/policy/policytest"
+	"github.com/overweave/overweave/fastdp/hostnet/lists"
 	"github.com/overweave/overweave/internal/kernel/nft/nfttest"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
@@ -33,12 +33,12 @@ func TestKernelDropsBroadcast(t *testing.T) {
 	}
 	node, err := podlab.New(labtest.New(t), "node", addrs(254)...)
 	require.NoError(t, err)
-	require.NoError(t, node.Do(nft.BridgeNetfilter))
+	require.NoError(t, node.Do(lists.BridgeNetfilter))
 	ns, err := os.Open(node.Path())
 	require.NoError(t, err)
 	defer ns.Close()
-	settings := nft.Config{NetNS: int(ns.Fd())}
-	e, stop := start(t, enforce.Config{Filter: nft.NewFilter(settings), Guard: nft.NewGuard(settings)})
+	settings := lists.Config{NetNS: int(ns.Fd())}
+	e, stop := start(t, enforce.Config{Filter: lists.NewFilter(settings), Guard: lists.NewGuard(settings)})
 	friends := denyAll
 	friends.Rules[policy.Ingress] = []policy.Rule{{Peers: []policy.Peer{{Pods: &policy.Selector{}}}}}
 	e.Sync(policy.Objects{Policies: []policy.Policy{friends}}, nil)

@@ -14,7 +14,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/podlab"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
-	"github.com/overweave/overweave/examples/weaver/policy/nft"
+	"github.com/overweave/overweave/fastdp/hostnet/lists"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
@@ -36,11 +36,11 @@ func TestKernel(t *testing.T) {
 	ns, err := os.Open(node.Path())
 	require.NoError(t, err)
 	defer ns.Close()
-	settings := nft.Config{NetNS: int(ns.Fd())}
+	settings := lists.Config{NetNS: int(ns.Fd())}
 	config := func() enforce.Config {
 		return enforce.Config{
-			Filter: nft.NewFilter(settings), Guard: nft.NewGuard(settings), Prepare: func() error { return node.Do(nft.BridgeNetfilter) },
-			OpenLog: func() (enforce.Log, error) { return nft.OpenLog(settings) },
+			Filter: lists.NewFilter(settings), Guard: lists.NewGuard(settings), Prepare: func() error { return node.Do(lists.BridgeNetfilter) },
+			OpenLog: func() (enforce.Log, error) { return lists.OpenLog(settings) },
 		}
 	}
 	own := policy.Endpoint{ID: "1", Pod: podA, Addrs: a.Addrs, Port: a.Port, MAC: a.MAC}
@@ -106,8 +106,8 @@ func TestKernelCountsUnloggedDenials(t *testing.T) {
 	ns, err := os.Open(node.Path())
 	require.NoError(t, err)
 	defer ns.Close()
-	require.NoError(t, node.Do(nft.BridgeNetfilter))
-	e, stop := start(t, enforce.Config{Filter: nft.NewFilter(nft.Config{NetNS: int(ns.Fd())})})
+	require.NoError(t, node.Do(lists.BridgeNetfilter))
+	e, stop := start(t, enforce.Config{Filter: lists.NewFilter(lists.Config{NetNS: int(ns.Fd())})})
 	defer stop()
 	e.Sync(policy.Objects{Policies: []policy.Policy{denyAll}}, nil)
 	require.NoError(t, e.Attach(t.Context(), policy.Endpoint{ID: "1", Pod: podA, Addrs: a.Addrs, Port: a.Port, MAC: a.MAC}))

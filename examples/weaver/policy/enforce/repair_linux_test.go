@@ -16,9 +16,9 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/podlab"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
-	"github.com/overweave/overweave/examples/weaver/policy/nft"
 	"github.com/overweave/overweave/examples/weaver/policy/policytest"
 	"github.com/overweave/overweave/fastdp/allow/acl"
+	"github.com/overweave/overweave/fastdp/hostnet/lists"
 	"github.com/overweave/overweave/internal/kernel/conntrack"
 	"github.com/overweave/overweave/internal/kernel/nft/nfttest"
 	"github.com/overweave/overweave/internal/lab/labtest"
@@ -26,7 +26,7 @@ import (
 
 // slowFilter lets a test delay the repair.
 type slowFilter struct {
-	*nft.Filter
+	*lists.Filter
 	hold sync.Mutex
 }
 
@@ -55,10 +55,10 @@ func TestKernelEndsConnectionsOfALapse(t *testing.T) {
 			ns, err := os.Open(node.Path())
 			require.NoError(t, err)
 			defer ns.Close()
-			require.NoError(t, node.Do(nft.BridgeNetfilter))
-			settings := nft.Config{NetNS: int(ns.Fd())}
-			filter := &slowFilter{Filter: nft.NewFilter(settings)}
-			e, stop := start(t, enforce.Config{Filter: filter, Guard: nft.NewGuard(settings)})
+			require.NoError(t, node.Do(lists.BridgeNetfilter))
+			settings := lists.Config{NetNS: int(ns.Fd())}
+			filter := &slowFilter{Filter: lists.NewFilter(settings)}
+			e, stop := start(t, enforce.Config{Filter: filter, Guard: lists.NewGuard(settings)})
 			defer stop()
 			e.Sync(policy.Objects{Policies: []policy.Policy{denyAll}}, nil)
 			require.NoError(t, e.Attach(t.Context(), policy.Endpoint{ID: "1", Pod: podA, Addrs: a.Addrs, Port: a.Port, MAC: a.MAC}))
@@ -117,8 +117,8 @@ func TestKernelTablesAreRepaired(t *testing.T) {
 	ns, err := os.Open(node.Path())
 	require.NoError(t, err)
 	defer ns.Close()
-	settings := nft.Config{NetNS: int(ns.Fd())}
-	e, stop := start(t, enforce.Config{Filter: nft.NewFilter(settings), Guard: nft.NewGuard(settings)})
+	settings := lists.Config{NetNS: int(ns.Fd())}
+	e, stop := start(t, enforce.Config{Filter: lists.NewFilter(settings), Guard: lists.NewGuard(settings)})
 	defer stop()
 	e.Sync(policy.Objects{Policies: []policy.Policy{denyAll}}, nil)
 	require.NoError(t, e.Attach(t.Context(), policy.Endpoint{ID: "1", Pod: podA, Addrs: a.Addrs, Port: a.Port, MAC: a.MAC}))
@@ -152,11 +152,11 @@ func TestKernelEndedConnectionsStayEnded(t *testing.T) {
 	ns, err := os.Open(node.Path())
 	require.NoError(t, err)
 	defer ns.Close()
-	require.NoError(t, node.Do(nft.BridgeNetfilter))
+	require.NoError(t, node.Do(lists.BridgeNetfilter))
 	friends := denyAll
 	friends.Rules[policy.Ingress] = []policy.Rule{{Peers: []policy.Peer{{Pods: &policy.Selector{}}}}}
 	run := func(owner string) (*enforce.Enforcer, func()) {
-		e, stop := start(t, enforce.Config{Filter: nft.NewFilter(nft.Config{NetNS: int(ns.Fd())})})
+		e, stop := start(t, enforce.Config{Filter: lists.NewFilter(lists.Config{NetNS: int(ns.Fd())})})
 		e.Sync(policy.Objects{Policies: []policy.Policy{friends}, Pods: []policy.Pod{{NamespacedName: policytest.Name(owner), Addrs: b.Addrs}}}, nil)
 		require.NoError(t, e.Attach(t.Context(), policy.Endpoint{ID: "1", Pod: podA, Addrs: a.Addrs}))
 		return e, stop

@@ -12,8 +12,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/examples/weaver/internal/status"
-	"github.com/overweave/overweave/examples/weaver/policy/nft"
 	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/fastdp/hostnet/lists"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/host/engine"
@@ -64,7 +64,7 @@ func (f *Feature) bridgeNetfilter() error {
 	if f.core.Mode() == hostnet.ModeFastdp { // this mode has no Linux bridge
 		return nil
 	}
-	err := nft.BridgeNetfilter()
+	err := lists.BridgeNetfilter()
 	f.bridgeErr.Store(&err)
 	return err
 }

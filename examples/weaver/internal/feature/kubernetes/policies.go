@@ -12,13 +12,12 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/internal/policygate"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
-	"github.com/overweave/overweave/examples/weaver/policy/nft"
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/fastdp/hostnet/lists"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/host/engine"
 	"github.com/overweave/overweave/internal/host/gate"
@@ -33,15 +32,15 @@ const logGroup = 86
 // optOut is the last remedy on a host that cannot enforce policies.
 const optOut = "turn policies off with EXPECT_NPC=0 in the add-on, or with --no-network-policies"
 
-func policyTable(bridge string) nft.Config {
-	return nft.Config{Table: "overweave-policy-" + bridge, LogGroup: logGroup}
+func policyTable(bridge string) lists.Config {
+	return lists.Config{Table: "overweave-policy-" + bridge, LogGroup: logGroup}
 }
 
 // RemovePolicies removes the rules of a run with network policies.
 func RemovePolicies(bridge string) error {
 	table := policyTable(bridge)
 	// The guard goes first, because it drops the packets that the filter has not labelled.
-	err := errors.Join(nft.NewGuard(table).Remove(), nft.NewFilter(table).Remove())
+	err := errors.Join(lists.NewGuard(table).Remove(), lists.NewFilter(table).Remove())
 	if errors.Is(err, errors.ErrUnsupported) {
 		return nil
 	}
@@ -82,7 +81,7 @@ func (f *Feature) buildPolicies(s Daemon) (err error) {
 	table := policyTable(s.Config().Bridge)
 
 	// The kernel may have the rules of a run whose state file is lost.
-	if f.sourceOmitted() && nft.NewFilter(table).Installed() {
+	if f.sourceOmitted() && lists.NewFilter(table).Installed() {
 		f.cfg.Cluster = keepSaved
 	}
 	if f.cfg.Cluster == nil {
@@ -90,8 +89,8 @@ func (f *Feature) buildPolicies(s Daemon) (err error) {
 	}
 
 	c := enforce.Config{
-		Prepare: nft.BridgeNetfilter,
-		OpenLog: func() (enforce.Log, error) { return nft.OpenLog(table) },
+		Prepare: lists.BridgeNetfilter,
+		OpenLog: func() (enforce.Log, error) { return lists.OpenLog(table) },
 		Active:  f.replacePolicyController, Unprotected: f.unprotected, Leak: leakByIPVS, Log: s.Log(),
 	}
 	if s.Mode() == hostnet.ModeFastdp {
@@ -128,13 +127,13 @@ func (f *Feature) policyFilter(s Daemon, running []policy.Endpoint) (enforce.Fil
 	table := policyTable(s.Config().Bridge)
 	host := s.Host()
 	if host == nil || !gateOf(host).SupportsLists() {
-		return nft.NewFilter(table), nft.NewGuard(table)
+		return lists.NewFilter(table), lists.NewGuard(table)
 	}
 	var endpoints []acl.Endpoint
 	for _, e := range running {
 		endpoints = append(endpoints, e.Guarded())
 	}
-	filter := policygate.New(policygate.Config{
+	filter := lists.NewGate(lists.GateConfig{
 		Gate: gateOf(host), Table: table.Table, LogGroup: logGroup, Endpoints: endpoints,
 		Denies:   func(c allow.Connection) bool { return f.enforcer.Denies(c) },
 		Restored: func(ended int) { f.enforcer.Restored(ended) },

@@ -1,4 +1,4 @@
-package nft_test
+package enforce_test
 
 import (
 	"errors"
@@ -13,15 +13,15 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/podlab"
 	"github.com/overweave/overweave/examples/weaver/policy"
-	"github.com/overweave/overweave/examples/weaver/policy/nft"
 	"github.com/overweave/overweave/examples/weaver/policy/policytest"
+	"github.com/overweave/overweave/fastdp/hostnet/lists"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
 // withDenyRules runs a benchmark on a node with 50 pods, in a cluster of 1,250 pods and 250 policies.
 // The cluster has no cluster-wide policies, one Deny rule for all ports between the benchmark's
 // namespace and another, or 100 cluster-wide policies.
-func withDenyRules(b *testing.B, f func(*testing.B, *podlab.Node, *policy.Compiler, *nft.Filter)) {
+func withDenyRules(b *testing.B, f func(*testing.B, *podlab.Node, *policy.Compiler, *lists.Filter)) {
 	named := func(n int) policy.Selector {
 		return policy.Equal(map[string]string{"kubernetes.io/metadata.name": benchCluster.Namespace(n)})
 	}
@@ -31,11 +31,11 @@ func withDenyRules(b *testing.B, f func(*testing.B, *podlab.Node, *policy.Compil
 		b.Run(fmt.Sprint("cluster-policies=", len(list)), func(b *testing.B) {
 			node, err := podlab.New(labtest.New(b), "node")
 			require.NoError(b, err)
-			require.NoError(b, node.Do(nft.BridgeNetfilter))
+			require.NoError(b, node.Do(lists.BridgeNetfilter))
 			ns, err := os.Open(node.Path())
 			require.NoError(b, err)
 			b.Cleanup(func() { _ = ns.Close() })
-			compiler, filter := policy.NewCompiler(), nft.NewFilter(nft.Config{NetNS: int(ns.Fd())})
+			compiler, filter := policy.NewCompiler(), lists.NewFilter(lists.Config{NetNS: int(ns.Fd())})
 			benchCluster.Fill(compiler)
 			compiler.SetClusterPolicies(list)
 			for _, e := range benchCluster.Local(2) {
@@ -53,7 +53,7 @@ var benchCluster = policytest.Large{Namespaces: 25, Pods: 50}
 // BenchmarkAddPod measures the part of CNI ADD that policies cause, for a pod whose address the API
 // server has not reported yet.
 func BenchmarkAddPod(b *testing.B) {
-	withDenyRules(b, func(b *testing.B, _ *podlab.Node, compiler *policy.Compiler, filter *nft.Filter) {
+	withDenyRules(b, func(b *testing.B, _ *podlab.Node, compiler *policy.Compiler, filter *lists.Filter) {
 		pod := benchCluster.Pod(0, 0)
 		pod.Name, pod.Addrs = "new", nil
 		compiler.SetPod(pod)
@@ -75,7 +75,7 @@ func BenchmarkAddPod(b *testing.B) {
 // BenchmarkConnect measures the CPU time of a TCP connection between two pods of a namespace. The
 // kernel forwards the packets in the sender's system calls, so the time includes the rules.
 func BenchmarkConnect(b *testing.B) {
-	withDenyRules(b, func(b *testing.B, node *podlab.Node, _ *policy.Compiler, _ *nft.Filter) {
+	withDenyRules(b, func(b *testing.B, node *podlab.Node, _ *policy.Compiler, _ *lists.Filter) {
 		client, errClient := node.Pod("client", netip.PrefixFrom(benchCluster.Pod(0, 0).Addrs[0], 12))
 		server, errServer := node.Pod("server", netip.PrefixFrom(benchCluster.Pod(0, 7).Addrs[0], 12))
 		require.NoError(b, errors.Join(errClient, errServer))

@@ -8,4 +8,4 @@
 //
 // The filter and the guard have separate tables, which stay in effect after the process exits. The
 // first update of the next process replaces the rules in one transaction.
-package nft
+package lists

@@ -1,6 +1,4 @@
-// Package policygate makes network policies a source of lists for a host's gate. The gate then repairs their
-// rules, and cuts the isolated pods off while those rules are missing.
-package policygate
+package lists
 
 import (
 	"sync"
@@ -10,8 +8,8 @@ import (
 	"github.com/overweave/overweave/internal/host/gate"
 )
 
-// Config configures a [Filter]. Only Endpoints is optional.
-type Config struct {
+// GateConfig configures a [Gate]. Only Endpoints is optional.
+type GateConfig struct {
 	Gate      *gate.Keeper
 	Table     string
 	LogGroup  uint16
@@ -20,8 +18,8 @@ type Config struct {
 	Restored  func(ended int)
 }
 
-// A Filter is both the Filter and the Guard of package enforce. It is safe for concurrent use.
-type Filter struct {
+// A Gate is both the Gate and the Guard of package enforce. It is safe for concurrent use.
+type Gate struct {
 	source *gate.Source
 
 	mu        sync.Mutex // guards the fields below, and the source
@@ -32,9 +30,9 @@ type Filter struct {
 	unlogged  uint64
 }
 
-// New adds a Filter to a gate that is not running yet. The rules of the previous run stay until the first call of Apply.
-func New(c Config) *Filter {
-	f := &Filter{rules: newRules(), endpoints: byPort(c.Endpoints), demanded: map[string]gate.Restriction{}}
+// NewGate adds a Gate to a gate that is not running yet. The rules of the previous run stay until the first call of Apply.
+func NewGate(c GateConfig) *Gate {
+	f := &Gate{rules: newRules(), endpoints: byPort(c.Endpoints), demanded: map[string]gate.Restriction{}}
 	f.source = c.Gate.AddSource(gate.SourceConfig{
 		Kind:     gate.Policies,
 		Table:    c.Table,
@@ -58,7 +56,7 @@ func byPort(list []acl.Endpoint) map[string]acl.Endpoint {
 
 // Apply changes the rules, and restricts the ports of the pods that they isolate. After an error, the gate keeps
 // trying to write the change.
-func (f *Filter) Apply(u acl.Update) error {
+func (f *Gate) Apply(u acl.Update) error {
 	if u.Empty() {
 		return nil
 	}
@@ -70,7 +68,7 @@ func (f *Filter) Apply(u acl.Update) error {
 }
 
 // Reset replaces all endpoints.
-func (f *Filter) Reset(list []acl.Endpoint) error {
+func (f *Gate) Reset(list []acl.Endpoint) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.endpoints = byPort(list)
@@ -78,7 +76,7 @@ func (f *Filter) Reset(list []acl.Endpoint) error {
 }
 
 // Set adds or replaces an endpoint.
-func (f *Filter) Set(e acl.Endpoint) error {
+func (f *Gate) Set(e acl.Endpoint) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.endpoints[e.Port] = e
@@ -86,14 +84,14 @@ func (f *Filter) Set(e acl.Endpoint) error {
 }
 
 // Delete removes the endpoint with a port.
-func (f *Filter) Delete(port string) error {
+func (f *Gate) Delete(port string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	delete(f.endpoints, port)
 	return f.write(acl.Update{})
 }
 
-func (f *Filter) write(u acl.Update) error {
+func (f *Gate) write(u acl.Update) error {
 	if !f.loaded {
 		return nil
 	}
@@ -101,7 +99,7 @@ func (f *Filter) write(u acl.Update) error {
 }
 
 // takePortChanges returns the restrictions that have changed. The caller must pass them to the gate.
-func (f *Filter) takePortChanges() map[string]gate.PortChange {
+func (f *Gate) takePortChanges() map[string]gate.PortChange {
 	changes := map[string]gate.PortChange{}
 	for port := range f.demanded {
 		if _, exists := f.endpoints[port]; !exists {
@@ -125,7 +123,7 @@ func (f *Filter) takePortChanges() map[string]gate.PortChange {
 }
 
 // Check returns an error if the gate has failed to restore the rules.
-func (f *Filter) Check() error {
+func (f *Gate) Check() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.unlogged = f.source.Unlogged()
@@ -133,14 +131,14 @@ func (f *Filter) Check() error {
 }
 
 // Unlogged returns the number of denied packets above the log's rate, as of the last call of Check.
-func (f *Filter) Unlogged() uint64 {
+func (f *Gate) Unlogged() uint64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.unlogged
 }
 
 // Disconnect ends the connections for which denied returns true, and returns their number.
-func (f *Filter) Disconnect(denied func(allow.Connection) bool) (int, error) {
+func (f *Gate) Disconnect(denied func(allow.Connection) bool) (int, error) {
 	return f.source.Review(func(flow gate.Flow) gate.Fate { return fateOf(flow, denied) })
 }
 

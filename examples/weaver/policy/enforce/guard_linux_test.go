@@ -1,4 +1,4 @@
-package nft_test
+package enforce_test
 
 import (
 	"encoding/binary"
@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/examples/weaver/internal/podlab"
-	"github.com/overweave/overweave/examples/weaver/policy/nft"
 	"github.com/overweave/overweave/fastdp/allow/acl"
+	"github.com/overweave/overweave/fastdp/hostnet/lists"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
@@ -32,7 +32,7 @@ func TestGuard(t *testing.T) {
 	ns, err := os.Open(node.Path())
 	require.NoError(t, err)
 	defer ns.Close()
-	guard := nft.NewGuard(nft.Config{NetNS: int(ns.Fd())})
+	guard := lists.NewGuard(lists.Config{NetNS: int(ns.Fd())})
 	out, in := packetSocket(t, a), packetSocket(t, b)
 
 	other := net.HardwareAddr{2, 0, 0, 0, 0, 9}

@@ -1,4 +1,4 @@
-package policygate
+package lists
 
 import (
 	"net/netip"
@@ -37,7 +37,7 @@ func TestCopyOfRulesForgetsWhatWasRemoved(t *testing.T) {
 }
 
 func TestRestrictionsOfPorts(t *testing.T) {
-	f := &Filter{rules: newRules(), demanded: map[string]gate.Restriction{}}
+	f := &Gate{rules: newRules(), demanded: map[string]gate.Restriction{}}
 	f.rules.apply(acl.Update{AddedSubjects: []acl.Subject{{Addr: pod, Direction: acl.Ingress}, {Addr: pod, Direction: acl.Egress}}})
 
 	require.NoError(t, f.Reset([]acl.Endpoint{

@@ -1,4 +1,4 @@
-package nft
+package lists
 
 import (
 	"github.com/overweave/overweave/fastdp/allow/acl"

@@ -1,4 +1,4 @@
-package nft
+package lists
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package policygate
+package lists
 
 import (
 	"maps"

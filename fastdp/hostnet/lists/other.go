@@ -1,6 +1,6 @@
 //go:build !linux
 
-package nft
+package lists
 
 import (
 	"context"

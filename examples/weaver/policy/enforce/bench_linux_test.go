@@ -1,4 +1,4 @@
-package nft_test
+package enforce_test
 
 import (
 	"fmt"
@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/policy"
-	"github.com/overweave/overweave/examples/weaver/policy/nft"
 	"github.com/overweave/overweave/examples/weaver/policy/policytest"
+	"github.com/overweave/overweave/fastdp/hostnet/lists"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
@@ -59,7 +59,7 @@ func BenchmarkReset(b *testing.B) {
 	})
 }
 
-func largeCluster(b *testing.B, clusterPolicies int) (policytest.Large, *nft.Filter, *policy.Compiler) {
+func largeCluster(b *testing.B, clusterPolicies int) (policytest.Large, *lists.Filter, *policy.Compiler) {
 	host, err := labtest.New(b).Host("host")
 	require.NoError(b, err)
 	ns, err := os.Open(host.Path())
@@ -78,7 +78,7 @@ func largeCluster(b *testing.B, clusterPolicies int) (policytest.Large, *nft.Fil
 		steps += len(c.Steps)
 	}
 	b.Logf("compiled in %s: %d chains, %d steps, %d entries, %d members", time.Since(begin), len(u.AddedChains), steps, len(u.AddedEntries), len(u.AddedMembers))
-	filter := nft.NewFilter(nft.Config{NetNS: int(ns.Fd())})
+	filter := lists.NewFilter(lists.Config{NetNS: int(ns.Fd())})
 	require.NoError(b, filter.Apply(u))
 	go func() { _ = filter.Watch(b.Context(), func() {}) }() // as in the daemon; the filter then keeps its socket
 	return large, filter, compiler

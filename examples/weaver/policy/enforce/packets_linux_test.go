@@ -1,4 +1,4 @@
-package nft_test
+package enforce_test
 
 import (
 	"context"
@@ -15,8 +15,8 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/podlab"
 	"github.com/overweave/overweave/examples/weaver/policy"
-	"github.com/overweave/overweave/examples/weaver/policy/nft"
 	"github.com/overweave/overweave/examples/weaver/policy/policytest"
+	"github.com/overweave/overweave/fastdp/hostnet/lists"
 	"github.com/overweave/overweave/internal/kernel/nft/nfttest"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
@@ -71,7 +71,7 @@ func TestVectorsWithPackets(t *testing.T) {
 // podNetwork is a node with all pods of the vectors.
 type podNetwork struct {
 	node    *podlab.Node
-	filter  *nft.Filter
+	filter  *lists.Filter
 	pods    map[netip.Addr]*podlab.Pod
 	arrived chan arrival
 }
@@ -92,7 +92,7 @@ func newPodNetwork(t *testing.T, vectors *policytest.Vectors, own ...netip.Addr)
 	node, err := podlab.New(l, "node", prefixes...)
 	require.NoError(t, err)
 	n := &podNetwork{node: node, pods: map[netip.Addr]*podlab.Pod{}, arrived: make(chan arrival, 10000)}
-	require.NoError(t, node.Do(nft.BridgeNetfilter))
+	require.NoError(t, node.Do(lists.BridgeNetfilter))
 	pods := vectors.Pods
 	for _, c := range vectors.Cases { // some cases add pods
 		for _, s := range c.Steps {
@@ -120,7 +120,7 @@ func newPodNetwork(t *testing.T, vectors *policytest.Vectors, own ...netip.Addr)
 	ns, err := os.Open(node.Path())
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = ns.Close() })
-	n.filter = nft.NewFilter(nft.Config{NetNS: int(ns.Fd())})
+	n.filter = lists.NewFilter(lists.Config{NetNS: int(ns.Fd())})
 	return n
 }
 

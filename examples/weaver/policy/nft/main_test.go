@@ -1,9 +1,0 @@
-package nft_test
-
-import (
-	"testing"
-
-	"github.com/overweave/overweave/internal/lab/labtest"
-)
-
-func TestMain(m *testing.M) { labtest.Main(m) }
