@@ -33,6 +33,7 @@
 //   - fastdp/hostnet attaches network namespaces to the overlay, and repairs the host's devices.
 //   - fastdp/handover keeps sockets and devices open while a daemon restarts.
 //   - fastdp/allow describes whom a workload may call, and who may call it.
+//   - fastdp/hostnet/lists enforces rules from other sources, in the compiled form of fastdp/allow/acl.
 //   - fastdp/resolvconf points the programs in a namespace at a DNS server.
 //   - fastdp/balancer spreads the connections to a virtual address over containers.
 //   - mesh/vswitch is the switch that sleeve and fastdp plug into.

@@ -3,7 +3,7 @@ package lists
 import "github.com/overweave/overweave/internal/host/bridgenf"
 
 // BridgeNetfilter makes bridged packets pass through the packet filter in the calling thread's
-// network namespace. Otherwise policies have no effect between pods on the same host, and replies
-// from Services are lost. It loads the br_netfilter module if necessary. The error wraps
-// [os.ErrNotExist] if the module could not be loaded.
+// network namespace. Otherwise the rules have no effect between workloads on the same host, and
+// replies on connections with destination NAT are lost. It loads the br_netfilter module if
+// necessary. The error wraps [os.ErrNotExist] if the module could not be loaded.
 func BridgeNetfilter() error { return bridgenf.EnableAll() }

@@ -8,9 +8,10 @@ const (
 	defaultLogGroup = 86
 )
 
-// Config configures a [Filter] or a [Guard]. The zero value means the defaults.
+// Config says where the kernel keeps the rules. The zero value means the defaults.
 type Config struct {
-	// Table is the name of the nftables table. The default is overweave-policy.
+	// Table is the name of the two nftables tables, in the families inet and bridge.
+	// The default is overweave-policy.
 	Table string
 	// LogGroup is the NFLOG group that receives the headers of denied packets. The default is 86.
 	LogGroup uint16

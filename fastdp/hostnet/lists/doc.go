@@ -1,11 +1,21 @@
-// Package nft enforces network policies with nftables, using netlink directly.
+// Package lists enforces compiled connection rules with nftables.
 //
-// A [Filter] applies the updates that package policy compiles. It judges new connections in the
-// forward hook. That includes connections within a Linux bridge, provided that
-// bridge-nf-call-iptables is 1, which [BridgeNetfilter] ensures. The host's own traffic is never
-// denied, and only cluster policies restrict connections from pods to the host, in the input hook.
-// A [Guard] prevents pods from spoofing their source addresses.
+// A node enforces the access rules of its workloads by itself; see package fastdp/allow. Use this
+// package for rules from another source, such as Kubernetes network policies. You compile the rules
+// to the updates of package [acl], and apply the updates in one of two places:
 //
-// The filter and the guard have separate tables, which stay in effect after the process exits. The
-// first update of the next process replaces the rules in one transaction.
+//   - A [Gate] adds the rules to the protections of a [hostnet.Host]. The Host repairs the rules, and
+//     cuts the restricted workloads off while the rules are missing. Prefer a Gate.
+//   - A [Filter] and a [Guard] keep the rules in tables of their own, and work with any Linux bridge.
+//     You check and restore those tables yourself, and all traffic passes while they are missing.
+//
+// The rules judge new connections in the forward hook. That includes connections within a Linux
+// bridge, provided that bridge-nf-call-iptables is 1, which [BridgeNetfilter] ensures. The host's own
+// connections are never denied, and only subjects with [acl.Subject.ToNode] restrict connections to
+// the host. [OpenLog] reports the denied packets.
+//
+// The rules stay in effect after the process exits. The first update of the next process replaces
+// them in one transaction, and [Remove] deletes them.
+//
+// The package compiles on every operating system, but works only on Linux. It may change in any release.
 package lists

@@ -14,7 +14,8 @@ import (
 	"github.com/overweave/overweave/internal/kernel/prereq"
 )
 
-// Filter enforces the rules of a host. Only Watch and Disconnect may be called concurrently with other methods.
+// Filter enforces rules in a table of its own. It trusts source addresses, so use it with a [Guard].
+// Only Watch and Disconnect may be called concurrently with other methods.
 type Filter struct {
 	layout   *nftacl.Layout
 	netns    int
@@ -29,11 +30,17 @@ func NewFilter(c Config) *Filter {
 	return &Filter{layout: layout, netns: c.NetNS, table: nft.NewTable(nftables.TableFamilyINet, c.Table, c.NetNS)}
 }
 
-// Apply applies an update in one transaction. After an error the rules are as before, and the next update must be a reset.
+// Apply applies an update in one transaction. The first update must be a reset. After an error the
+// rules are as before, and the next update must be a reset too. The error wraps
+// [errors.ErrUnsupported] if the update has a part that only a node's access rules use.
 func (f *Filter) Apply(u acl.Update) error {
 	if u.Empty() {
 		return nil
 	}
+	if err := checkSupported(u); err != nil {
+		return err
+	}
+
 	commit := f.table.Update
 	if u.Reset {
 		commit = f.table.Replace
@@ -51,7 +58,7 @@ func (f *Filter) Installed() bool {
 	return len(chains) > 0
 }
 
-// Remove removes all rules, so that no policy is enforced. It succeeds if there are no rules.
+// Remove removes all rules, so that all connections are allowed. It succeeds if there are no rules.
 func (f *Filter) Remove() error {
 	_, err := f.table.Remove()
 	return err

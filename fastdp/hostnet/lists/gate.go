@@ -1,24 +1,43 @@
 package lists
 
 import (
+	"errors"
+	"fmt"
 	"sync"
 
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/allow/acl"
+	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/internal/host/engine"
 	"github.com/overweave/overweave/internal/host/gate"
 )
 
-// GateConfig configures a [Gate]. Only Endpoints is optional.
+// GateConfig configures a [Gate].
 type GateConfig struct {
-	Gate      *gate.Keeper
-	Table     string
-	LogGroup  uint16
-	Endpoints []acl.Endpoint // the pods of previous runs
-	Denies    func(allow.Connection) bool
-	Restored  func(ended int)
+	// Config names the tables and the log. Its NetNS must be zero, because a Host is always in the
+	// namespace of its process.
+	Config
+
+	// Endpoints are the workloads that were attached before this process started.
+	Endpoints []acl.Endpoint
+
+	// Denies reports whether the current rules deny a connection. After the Host has restored missing
+	// rules, it ends the open connections for which Denies returns true. Required.
+	Denies func(allow.Connection) bool
+	// Restored, if not nil, is called after each such repair, with the number of ended connections.
+	//
+	// [hostnet.Host.Run] calls both functions, but not before the first update. They may take a lock
+	// that you hold while you call the Gate.
+	Restored func(ended int)
 }
 
-// A Gate is both the Gate and the Guard of package enforce. It is safe for concurrent use.
+// A Gate enforces rules as a part of the protections of a [hostnet.Host]. It does the work of both a
+// [Filter] and a [Guard]. A connection must pass the Gate's rules and any access rules of a node.
+//
+// Pass every workload that the rules restrict or trust to [Gate.Set]. The Gate guards the ports of
+// those endpoints, and only those ports are cut off while the rules are missing.
+//
+// A Gate is safe for concurrent use. It needs no cleanup, and its rules outlive the process.
 type Gate struct {
 	source *gate.Source
 
@@ -30,21 +49,40 @@ type Gate struct {
 	unlogged  uint64
 }
 
-// NewGate adds a Gate to a gate that is not running yet. The rules of the previous run stay until the first call of Apply.
-func NewGate(c GateConfig) *Gate {
-	f := &Gate{rules: newRules(), endpoints: byPort(c.Endpoints), demanded: map[string]gate.Restriction{}}
-	f.source = c.Gate.AddSource(gate.SourceConfig{
+// NewGate adds a Gate to a Host. A Host can have one Gate. Call NewGate before [hostnet.Host.Run], and
+// not concurrently with methods of the Host. The rules of the previous run stay until the first update.
+//
+// The error wraps [errors.ErrUnsupported] if the bridge's frames do not pass nftables, because of the
+// Host's mode or the kernel. A [Filter] may still work in that case.
+func NewGate(h *hostnet.Host, c GateConfig) (*Gate, error) {
+	keeper := keeperOf(h)
+	switch {
+	case c.Denies == nil:
+		return nil, errors.New("lists: GateConfig.Denies is required")
+	case c.NetNS != 0:
+		return nil, errors.New("lists: GateConfig.NetNS must be zero")
+	case keeper.HasSource(gate.Policies):
+		return nil, errors.New("lists: the Host already has a Gate")
+	case !keeper.SupportsLists():
+		return nil, fmt.Errorf("lists: the bridge's frames do not pass nftables: %w", errors.ErrUnsupported)
+	}
+
+	c.Config = c.withDefaults()
+	g := &Gate{rules: newRules(), endpoints: byPort(c.Endpoints), demanded: map[string]gate.Restriction{}}
+	g.source = keeper.AddSource(gate.SourceConfig{
 		Kind:     gate.Policies,
 		Table:    c.Table,
 		LogGroup: c.LogGroup,
-		Ports:    f.takePortChanges(),
-		Lock:     &f.mu,
-		Rules:    func() gate.Change { return gate.Change{Update: f.rules.all()} },
+		Ports:    g.takePortChanges(),
+		Lock:     &g.mu,
+		Rules:    func() gate.Change { return gate.Change{Update: g.rules.all()} },
 		Judge:    func(flow gate.Flow) gate.Fate { return fateOf(flow, c.Denies) },
 		Restored: c.Restored,
 	})
-	return f
+	return g, nil
 }
+
+func keeperOf(h *hostnet.Host) *gate.Keeper { return (*engine.Host)(h).Gate() }
 
 func byPort(list []acl.Endpoint) map[string]acl.Endpoint {
 	endpoints := map[string]acl.Endpoint{}
@@ -54,92 +92,99 @@ func byPort(list []acl.Endpoint) map[string]acl.Endpoint {
 	return endpoints
 }
 
-// Apply changes the rules, and restricts the ports of the pods that they isolate. After an error, the gate keeps
-// trying to write the change.
-func (f *Gate) Apply(u acl.Update) error {
+// Apply changes the rules, and restricts the ports of the endpoints that have subjects. The first update
+// must be a reset. The Gate keeps the update's chains, so the caller must not modify them.
+//
+// The error wraps [errors.ErrUnsupported] if the update has a part that only a node's access rules
+// use, and nothing changes. After the kernel has refused an update, the Host keeps trying to write it.
+func (g *Gate) Apply(u acl.Update) error {
 	if u.Empty() {
 		return nil
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.rules.apply(u)
-	f.loaded = true
-	return f.write(u)
+	if err := checkSupported(u); err != nil {
+		return err
+	}
+
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.rules.apply(u)
+	g.loaded = true
+	return g.write(u)
 }
 
-// Reset replaces all endpoints.
-func (f *Gate) Reset(list []acl.Endpoint) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.endpoints = byPort(list)
-	return f.write(acl.Update{})
+// Reset replaces all endpoints. Like Set and Delete, it has no effect on the kernel before the first update.
+func (g *Gate) Reset(list []acl.Endpoint) error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.endpoints = byPort(list)
+	return g.write(acl.Update{})
 }
 
-// Set adds or replaces an endpoint.
-func (f *Gate) Set(e acl.Endpoint) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.endpoints[e.Port] = e
-	return f.write(acl.Update{})
+// Set adds an endpoint, or replaces the endpoint with the same port.
+func (g *Gate) Set(e acl.Endpoint) error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.endpoints[e.Port] = e
+	return g.write(acl.Update{})
 }
 
 // Delete removes the endpoint with a port.
-func (f *Gate) Delete(port string) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	delete(f.endpoints, port)
-	return f.write(acl.Update{})
+func (g *Gate) Delete(port string) error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	delete(g.endpoints, port)
+	return g.write(acl.Update{})
 }
 
-func (f *Gate) write(u acl.Update) error {
-	if !f.loaded {
+func (g *Gate) write(u acl.Update) error {
+	if !g.loaded {
 		return nil
 	}
-	return f.source.Apply(gate.Change{Update: u, Ports: f.takePortChanges()})
+	return g.source.Apply(gate.Change{Update: u, Ports: g.takePortChanges()})
 }
 
 // takePortChanges returns the restrictions that have changed. The caller must pass them to the gate.
-func (f *Gate) takePortChanges() map[string]gate.PortChange {
+func (g *Gate) takePortChanges() map[string]gate.PortChange {
 	changes := map[string]gate.PortChange{}
-	for port := range f.demanded {
-		if _, exists := f.endpoints[port]; !exists {
+	for port := range g.demanded {
+		if _, exists := g.endpoints[port]; !exists {
 			changes[port] = gate.PortChange{}
-			delete(f.demanded, port)
+			delete(g.demanded, port)
 		}
 	}
-	for port, e := range f.endpoints {
+	for port, e := range g.endpoints {
 		wanted := gate.Restriction{
 			Guarded: true,
-			Sent:    f.rules.judges(e.Addrs, acl.Egress),
-			// A pod also has a chain if it is only the peer of another pod's Deny rule, but must then get broadcast.
-			Received: e.DropBroadcast && f.rules.judges(e.Addrs, acl.Ingress),
+			Sent:    g.rules.judges(e.Addrs, acl.Egress),
+			// A workload may have a chain only to enforce the rules of its peers, and must then get broadcast.
+			Received: e.DropBroadcast && g.rules.judges(e.Addrs, acl.Ingress),
 		}
-		if wanted != f.demanded[port] {
+		if wanted != g.demanded[port] {
 			changes[port] = gate.PortChange{Restriction: wanted, MAC: e.MAC}
-			f.demanded[port] = wanted
+			g.demanded[port] = wanted
 		}
 	}
 	return changes
 }
 
-// Check returns an error if the gate has failed to restore the rules.
-func (f *Gate) Check() error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.unlogged = f.source.Unlogged()
-	return f.source.Err()
+// Check returns an error if the Host has failed to write or restore the rules.
+func (g *Gate) Check() error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.unlogged = g.source.Unlogged()
+	return g.source.Err()
 }
 
-// Unlogged returns the number of denied packets above the log's rate, as of the last call of Check.
-func (f *Gate) Unlogged() uint64 {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.unlogged
+// Unlogged is like [Filter.Unlogged].
+func (g *Gate) Unlogged() uint64 {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.unlogged
 }
 
-// Disconnect ends the connections for which denied returns true, and returns their number.
-func (f *Gate) Disconnect(denied func(allow.Connection) bool) (int, error) {
-	return f.source.Review(func(flow gate.Flow) gate.Fate { return fateOf(flow, denied) })
+// Disconnect is like [Filter.Disconnect].
+func (g *Gate) Disconnect(denied func(allow.Connection) bool) (int, error) {
+	return g.source.Review(func(flow gate.Flow) gate.Fate { return fateOf(flow, denied) })
 }
 
 func fateOf(flow gate.Flow, denied func(allow.Connection) bool) gate.Fate {

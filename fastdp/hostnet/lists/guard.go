@@ -8,17 +8,17 @@ import (
 	"github.com/overweave/overweave/internal/host/gate/nftchecks"
 )
 
-// Guard drops frames that a pod sends with a MAC or IP address other than its own, including ARP
+// Guard drops frames that a workload sends with a MAC or IP address other than its own, including ARP
 // packets and IPv6 neighbour advertisements that claim another address. It does so at the bridge
-// port, before any other processing. Otherwise a pod could evade its own policies or impersonate an
-// allowed pod.
+// port, before any other processing. Otherwise a workload could evade its own rules or impersonate an
+// allowed workload.
 //
 // It also drops frames that are neither IP nor ARP, because the packet filter cannot inspect them,
-// and packets between IPv6 link-local addresses, except ICMPv6, because no policy can name those
+// and packets between IPv6 link-local addresses, except ICMPv6, because no rule can name those
 // addresses.
 //
-// A [Filter] recognizes traffic for a pod by its destination address, so it cannot protect the pod
-// from broadcast. The Guard does that for ports with [acl.Endpoint.DropBroadcast].
+// A [Filter] recognizes traffic for a workload by its destination address, so it cannot protect the
+// workload from broadcast. The Guard does that for ports with [acl.Endpoint.DropBroadcast].
 //
 // Only Watch may be called concurrently with other methods.
 type Guard struct{ guard *nftchecks.Guard }

@@ -5,7 +5,7 @@ import (
 	"github.com/overweave/overweave/internal/host/nftacl"
 )
 
-// Log receives the denied packets of a [Filter] from the kernel.
+// Log receives the denied packets of a [Gate] or a [Filter] from the kernel.
 type Log struct{ log *nftacl.Log }
 
 // OpenLog opens the log. Only one process can have it open. The error wraps EPERM if another

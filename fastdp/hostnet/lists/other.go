@@ -10,7 +10,7 @@ import (
 	"github.com/overweave/overweave/fastdp/allow/acl"
 )
 
-// Filter enforces the rules of a host. It exists only on Linux.
+// Filter enforces rules in a table of its own. It exists only on Linux.
 type Filter struct{}
 
 func NewFilter(Config) *Filter                                      { return &Filter{} }

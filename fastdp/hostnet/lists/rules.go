@@ -9,7 +9,7 @@ import (
 )
 
 // rules is the sum of all updates since the last reset. The gate restores its table from this copy, because
-// compiling the policies again would renumber the chains under the enforcer's next update.
+// compiling the rules again would renumber the chains to which the caller's next update refers.
 type rules struct {
 	subjects map[acl.Subject]acl.Subject // the keys have no chain
 	members  map[acl.Member]bool
@@ -69,7 +69,7 @@ func (r *rules) all() acl.Update {
 	return u
 }
 
-// judges reports whether a pod has addresses, and each of them has a chain for a direction.
+// judges reports whether a workload has addresses, and each of them has a chain for a direction.
 func (r *rules) judges(addrs []netip.Addr, dir acl.Direction) bool {
 	for _, addr := range addrs {
 		if _, found := r.subjects[acl.Subject{Addr: addr, Direction: dir}]; !found {

@@ -11,12 +11,12 @@ import (
 	"github.com/overweave/overweave/internal/host/gate"
 )
 
-var pod, peer = netip.MustParseAddr("10.32.0.1"), netip.MustParseAddr("10.32.0.2")
+var subject, peer = netip.MustParseAddr("10.32.0.1"), netip.MustParseAddr("10.32.0.2")
 
 // A repair writes the copy, so anything that it keeps for too long would allow traffic again.
 func TestCopyOfRulesForgetsWhatWasRemoved(t *testing.T) {
 	added := acl.Update{
-		AddedSubjects: []acl.Subject{{Addr: pod, Chain: 1}},
+		AddedSubjects: []acl.Subject{{Addr: subject, Chain: 1}},
 		AddedMembers:  []acl.Member{{Addr: peer, Class: 2}},
 		AddedChains:   []acl.Chain{{ID: 1}},
 		AddedEntries:  []acl.Entry{{Chain: 1, Class: 2}},
@@ -38,12 +38,12 @@ func TestCopyOfRulesForgetsWhatWasRemoved(t *testing.T) {
 
 func TestRestrictionsOfPorts(t *testing.T) {
 	f := &Gate{rules: newRules(), demanded: map[string]gate.Restriction{}}
-	f.rules.apply(acl.Update{AddedSubjects: []acl.Subject{{Addr: pod, Direction: acl.Ingress}, {Addr: pod, Direction: acl.Egress}}})
+	f.rules.apply(acl.Update{AddedSubjects: []acl.Subject{{Addr: subject, Direction: acl.Ingress}, {Addr: subject, Direction: acl.Egress}}})
 
 	require.NoError(t, f.Reset([]acl.Endpoint{
-		{Port: "isolated", Addrs: []netip.Addr{pod}, DropBroadcast: true},
-		{Port: "denied peer", Addrs: []netip.Addr{pod}},
-		{Port: "half known", Addrs: []netip.Addr{pod, peer}, DropBroadcast: true},
+		{Port: "isolated", Addrs: []netip.Addr{subject}, DropBroadcast: true},
+		{Port: "denied peer", Addrs: []netip.Addr{subject}},
+		{Port: "half known", Addrs: []netip.Addr{subject, peer}, DropBroadcast: true},
 		{Port: "no address", DropBroadcast: true},
 	}))
 	require.Equal(t, map[string]gate.PortChange{

@@ -34,6 +34,7 @@ func (*Keeper) GuardDrops() uint64                { return 0 }
 func (*Keeper) Gaps() error                       { return nil }
 func (*Keeper) UnsealPolicies(string) error       { return nil }
 func (*Keeper) AddSource(SourceConfig) *Source    { return nil }
+func (*Keeper) HasSource(Kind) bool               { return false }
 func (*Keeper) SupportsLists() bool               { return false }
 func Remove(string) error                         { return nil }
 

@@ -100,6 +100,11 @@ func (k *Keeper) AddSource(c SourceConfig) *Source {
 	return s
 }
 
+// HasSource reports whether AddSource has been called for a kind.
+func (k *Keeper) HasSource(kind Kind) bool {
+	return slices.ContainsFunc(k.sources, func(s *Source) bool { return s.cfg.Kind == kind })
+}
+
 // hadLists reports whether the previous run enforced a source's lists. Running pods do not prove that, because policies
 // may have just been turned on.
 func hadLists(c SourceConfig) bool {

@@ -16,7 +16,6 @@ import (
 	"github.com/overweave/overweave/fastdp/hostnet/lists"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/host/engine"
 	"github.com/overweave/overweave/mesh"
 )
 
@@ -85,9 +84,9 @@ func (f *Feature) firewallBlocks() error {
 		return nil
 	}
 
-	st := (*engine.Host)(host).Firewall().Status()
+	st := host.Inspection()
 	switch {
-	case !st.Inspected:
+	case !st.Done:
 		return errors.New("the host's firewall has not been checked yet")
 	case st.Blocked != "":
 		return errors.New("the host's firewall blocks the pods: " + st.Blocked)

@@ -15,12 +15,9 @@ import (
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/hostnet/lists"
 	"github.com/overweave/overweave/fastdp/node"
-	"github.com/overweave/overweave/internal/host/engine"
-	"github.com/overweave/overweave/internal/host/gate"
 )
 
 // policiesFile is the name of the file with the objects of the cluster.
@@ -37,23 +34,12 @@ func policyTable(bridge string) lists.Config {
 }
 
 // RemovePolicies removes the rules of a run with network policies.
-func RemovePolicies(bridge string) error {
-	table := policyTable(bridge)
-	// The guard goes first, because it drops the packets that the filter has not labelled.
-	err := errors.Join(lists.NewGuard(table).Remove(), lists.NewFilter(table).Remove())
-	if errors.Is(err, errors.ErrUnsupported) {
-		return nil
-	}
-	return err
-}
-
-// gateOf returns the gate of a host, which is not part of the public API.
-func gateOf(host *hostnet.Host) *gate.Keeper { return (*engine.Host)(host).Gate() }
+func RemovePolicies(bridge string) error { return lists.Remove(policyTable(bridge)) }
 
 // turnPoliciesOff removes the network policies of the previous run without cutting the isolated pods off.
 func turnPoliciesOff(s Daemon) error {
 	if host := s.Host(); host != nil {
-		if err := gateOf(host).UnsealPolicies(policyTable(s.Config().Bridge).Table); err != nil {
+		if err := lists.Unseal(host, policyTable(s.Config().Bridge)); err != nil {
 			s.Log().Warn("isolated pods are cut off until the next repair", "err", err)
 		}
 	}
@@ -103,7 +89,10 @@ func (f *Feature) buildPolicies(s Daemon) (err error) {
 		}
 	}
 	c.Endpoints, c.Adopted = f.runningEndpoints()
-	c.Filter, c.Guard = f.policyFilter(s, c.Endpoints)
+	c.Filter, c.Guard, err = f.policyFilter(s, c.Endpoints)
+	if err != nil {
+		return err
+	}
 	f.enforcer, err = enforce.New(c)
 	return err
 }
@@ -121,24 +110,37 @@ func (f *Feature) runningEndpoints() (pods, adopted []policy.Endpoint) {
 	return pods, adopted
 }
 
+// The enforcer finds these optional methods at run time.
+var _, _ enforce.Watcher = (*lists.Filter)(nil), (*lists.Guard)(nil)
+
 // policyFilter returns the host's gate. If the host has no nftables on its bridge, it returns plain tables instead,
 // and the enforcer reports what those cannot do.
-func (f *Feature) policyFilter(s Daemon, running []policy.Endpoint) (enforce.Filter, enforce.Guard) {
+func (f *Feature) policyFilter(s Daemon, running []policy.Endpoint) (enforce.Filter, enforce.Guard, error) {
 	table := policyTable(s.Config().Bridge)
-	host := s.Host()
-	if host == nil || !gateOf(host).SupportsLists() {
-		return lists.NewFilter(table), lists.NewGuard(table)
+
+	if host := s.Host(); host != nil {
+		gate, err := lists.NewGate(host, f.gateConfig(table, running))
+		if err == nil {
+			return gate, gate, nil
+		}
+		if !errors.Is(err, errors.ErrUnsupported) {
+			return nil, nil, err
+		}
 	}
-	var endpoints []acl.Endpoint
-	for _, e := range running {
-		endpoints = append(endpoints, e.Guarded())
-	}
-	filter := lists.NewGate(lists.GateConfig{
-		Gate: gateOf(host), Table: table.Table, LogGroup: logGroup, Endpoints: endpoints,
+	return lists.NewFilter(table), lists.NewGuard(table), nil
+}
+
+func (f *Feature) gateConfig(table lists.Config, running []policy.Endpoint) lists.GateConfig {
+	// The enforcer does not exist yet, but the gate calls it only after the enforcer's first update.
+	c := lists.GateConfig{
+		Config:   table,
 		Denies:   func(c allow.Connection) bool { return f.enforcer.Denies(c) },
 		Restored: func(ended int) { f.enforcer.Restored(ended) },
-	})
-	return filter, filter
+	}
+	for _, e := range running {
+		c.Endpoints = append(c.Endpoints, e.Guarded())
+	}
+	return c
 }
 
 // isEndpoint reports whether network policies apply to an attachment: that of a pod that has started.

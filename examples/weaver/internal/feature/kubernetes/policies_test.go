@@ -14,7 +14,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/allow/acl"
-	"github.com/overweave/overweave/internal/host/firewall"
+	"github.com/overweave/overweave/fastdp/hostnet"
 )
 
 // isolatedAddrs is a packet filter that records the isolated addresses.
@@ -87,18 +87,18 @@ func TestPoliciesOfAdoptedPods(t *testing.T) {
 	require.Nil(t, none.Pod)
 
 	// The uncovered pod holds up the takeover only while a policy selects it, and Weave Net's rules exist.
-	withRules := firewall.Status{Inspected: true, WeaveNetPolicy: true}
+	withRules := hostnet.Inspection{Done: true, WeaveNetPolicy: true}
 	require.NoError(t, f.requireCovered(withRules))
 	deny := policy.Policy{NamespacedName: policy.NamespacedName{Namespace: "shop", Name: "deny"}, Isolate: [2]bool{policy.Ingress: true}}
 	policies.SetPolicy(deny)
-	require.NoError(t, f.requireCovered(firewall.Status{Inspected: true}))
+	require.NoError(t, f.requireCovered(hostnet.Inspection{Done: true}))
 	require.Error(t, f.takeover.check(f.requireCovered(withRules)))
 	require.ErrorContains(t, f.awaitsTakeover(withRules), "isolated pods: shop/db; delete those pods")
 
 	// The same holds for a leak and any running pod.
 	require.ErrorContains(t, f.requireNoLeak(withRules, "IPVS"), "could not start again: IPVS")
 	require.NoError(t, f.requireNoLeak(withRules, ""))
-	require.NoError(t, f.requireNoLeak(firewall.Status{Inspected: true}, "IPVS"))
+	require.NoError(t, f.requireNoLeak(hostnet.Inspection{Done: true}, "IPVS"))
 
 	policies.DeletePolicy(deny.NamespacedName)
 	require.NoError(t, f.requireNoLeak(withRules, "IPVS"))

@@ -17,8 +17,6 @@ import (
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/base/backoff"
-	"github.com/overweave/overweave/internal/host/engine"
-	"github.com/overweave/overweave/internal/host/firewall"
 )
 
 // This file takes the running pods over from Weave Net's policy controller.
@@ -28,11 +26,11 @@ import (
 func (f *Feature) replacePolicyController() error {
 	f.core.Host().Wake() // for labelAdopted
 
-	st := (*engine.Host)(f.core.Host()).Firewall().Status()
+	st := f.core.Host().Inspection()
 	if err := f.takeover.check(cmp.Or(f.requireCovered(st), f.requireNoLeak(st, leakByIPVS()))); err != nil {
 		return err
 	}
-	return f.removePolicyController(st)
+	return f.removePolicyController()
 }
 
 // dismissInterval is how often dismissPolicyController tries again, for example while iptables is locked.
@@ -43,8 +41,8 @@ const dismissInterval = 2 * time.Second
 func (f *Feature) dismissPolicyController(ctx context.Context) error {
 	for {
 		// The firewall reports the rules that stay.
-		st := (*engine.Host)(f.core.Host()).Firewall().Status()
-		if st.Inspected && (!st.WeaveNetPolicy || f.removePolicyController(st) == nil) {
+		st := f.core.Host().Inspection()
+		if st.Done && (!st.WeaveNetPolicy || f.removePolicyController() == nil) {
 			return nil
 		}
 		if backoff.Sleep(ctx, dismissInterval) != nil {
@@ -53,8 +51,8 @@ func (f *Feature) dismissPolicyController(ctx context.Context) error {
 	}
 }
 
-func (f *Feature) removePolicyController(st firewall.Status) error {
-	removed, err := firewall.RemoveWeaveNetPolicy(f.core.Config().Bridge, st.Subnets...)
+func (f *Feature) removePolicyController() error {
+	removed, err := f.core.Host().RemoveWeaveNetPolicy()
 	if len(removed) > 0 {
 		f.core.Log().Info("rules of Weave Net's policy controller removed", "removed", removed)
 	}
@@ -62,9 +60,9 @@ func (f *Feature) removePolicyController(st firewall.Status) error {
 }
 
 // requireCovered returns an error if a pod depends on Weave Net's rules for its isolation.
-func (f *Feature) requireCovered(st firewall.Status) error {
+func (f *Feature) requireCovered(st hostnet.Inspection) error {
 	_, selected := f.uncovered()
-	rulesAbsent := st.Inspected && !st.WeaveNetPolicy
+	rulesAbsent := st.Done && !st.WeaveNetPolicy
 	if len(selected) == 0 || rulesAbsent {
 		return nil
 	}
@@ -74,8 +72,8 @@ func (f *Feature) requireCovered(st firewall.Status) error {
 
 // requireNoLeak returns an error if a leak would keep a running pod from starting again. A rollout from Weave Net
 // then stops at the first such node, instead of succeeding and leaving pods to fail later.
-func (f *Feature) requireNoLeak(st firewall.Status, leak string) (err error) {
-	rulesAbsent := st.Inspected && !st.WeaveNetPolicy
+func (f *Feature) requireNoLeak(st hostnet.Inspection, leak string) (err error) {
+	rulesAbsent := st.Done && !st.WeaveNetPolicy
 	if leak == "" || rulesAbsent {
 		return nil
 	}
@@ -91,7 +89,7 @@ func (f *Feature) requireNoLeak(st firewall.Status, leak string) (err error) {
 }
 
 // awaitsTakeover returns an error while Weave Net's rules still have to isolate the pods.
-func (f *Feature) awaitsTakeover(st firewall.Status) error {
+func (f *Feature) awaitsTakeover(st hostnet.Inspection) error {
 	// In mode fastdp, no rules apply to the pods, and the enforcer reports that.
 	if f.enforcer == nil || !st.WeaveNetPolicy || f.core.Mode() == hostnet.ModeFastdp {
 		return nil
