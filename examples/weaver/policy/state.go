@@ -65,7 +65,7 @@ type Endpoint struct {
 
 // Guarded returns the endpoint as the packet filter's guard needs it.
 func (e Endpoint) Guarded() acl.Endpoint {
-	return acl.Endpoint{Port: e.Port, MAC: e.MAC, Addrs: e.Addrs, DropBroadcast: e.DropBroadcast}
+	return acl.Endpoint{Port: e.Port, MAC: e.MAC, Addrs: e.Addrs, OpenIngress: !e.DropBroadcast}
 }
 
 // NewState returns an empty State.

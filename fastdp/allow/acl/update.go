@@ -139,9 +139,12 @@ type Endpoint struct {
 	Port  string           // the host's end of the workload's interface; it need not exist yet
 	MAC   net.HardwareAddr // of the workload's end
 	Addrs []netip.Addr
-	// DropBroadcast makes the port drop broadcast for the workload, and the multicast groups that
-	// the kernel joins by itself, such as 224.0.0.1. Set it if the workload's ingress is restricted.
-	DropBroadcast bool
+	// OpenIngress reports that the workload's own rules do not restrict who may reach it. It has no
+	// ingress chain, or has that chain only to enforce the rules of its peers.
+	//
+	// Rules cannot protect a workload from broadcast, nor from the multicast groups that the kernel
+	// joins by itself, such as 224.0.0.1. Unless OpenIngress is set, the port may drop that traffic.
+	OpenIngress bool
 }
 
 // Denial describes a denied packet that would have opened a connection.

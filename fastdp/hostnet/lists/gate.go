@@ -35,7 +35,9 @@ type GateConfig struct {
 // [Filter] and a [Guard]. A connection must pass the Gate's rules and any access rules of a node.
 //
 // Pass every workload that the rules restrict or trust to [Gate.Set]. The Gate guards the ports of
-// those endpoints, and only those ports are cut off while the rules are missing.
+// those endpoints. If all addresses of an endpoint have subjects for a direction, the Gate also blocks
+// that direction while the rules are missing, and for ingress it drops broadcast. An endpoint with
+// [acl.Endpoint.OpenIngress] gets that treatment only for egress.
 //
 // A Gate is safe for concurrent use. It needs no cleanup, and its rules outlive the process.
 type Gate struct {
@@ -157,7 +159,7 @@ func (g *Gate) takePortChanges() map[string]gate.PortChange {
 			Guarded: true,
 			Sent:    g.rules.judges(e.Addrs, acl.Egress),
 			// A workload may have a chain only to enforce the rules of its peers, and must then get broadcast.
-			Received: e.DropBroadcast && g.rules.judges(e.Addrs, acl.Ingress),
+			Received: !e.OpenIngress && g.rules.judges(e.Addrs, acl.Ingress),
 		}
 		if wanted != g.demanded[port] {
 			changes[port] = gate.PortChange{Restriction: wanted, MAC: e.MAC}

@@ -18,7 +18,7 @@ import (
 // addresses.
 //
 // A [Filter] recognizes traffic for a workload by its destination address, so it cannot protect the
-// workload from broadcast. The Guard does that for ports with [acl.Endpoint.DropBroadcast].
+// workload from broadcast. The Guard does that for all ports without [acl.Endpoint.OpenIngress].
 //
 // Only Watch may be called concurrently with other methods.
 type Guard struct{ guard *nftchecks.Guard }
@@ -65,6 +65,6 @@ func (g *Guard) Check() error { return g.guard.Check() }
 func (g *Guard) Watch(ctx context.Context, changed func()) error { return g.guard.Watch(ctx, changed) }
 
 func guarded(e acl.Endpoint) (checks.Port, error) {
-	p := checks.Port{Name: e.Port, MAC: e.MAC, Addrs: e.Addrs, Spoof: true, Broadcast: e.DropBroadcast}
+	p := checks.Port{Name: e.Port, MAC: e.MAC, Addrs: e.Addrs, Spoof: true, Broadcast: !e.OpenIngress}
 	return p, p.Check()
 }

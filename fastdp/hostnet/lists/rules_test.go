@@ -41,10 +41,10 @@ func TestRestrictionsOfPorts(t *testing.T) {
 	f.rules.apply(acl.Update{AddedSubjects: []acl.Subject{{Addr: subject, Direction: acl.Ingress}, {Addr: subject, Direction: acl.Egress}}})
 
 	require.NoError(t, f.Reset([]acl.Endpoint{
-		{Port: "isolated", Addrs: []netip.Addr{subject}, DropBroadcast: true},
-		{Port: "denied peer", Addrs: []netip.Addr{subject}},
-		{Port: "half known", Addrs: []netip.Addr{subject, peer}, DropBroadcast: true},
-		{Port: "no address", DropBroadcast: true},
+		{Port: "isolated", Addrs: []netip.Addr{subject}},
+		{Port: "denied peer", Addrs: []netip.Addr{subject}, OpenIngress: true},
+		{Port: "half known", Addrs: []netip.Addr{subject, peer}},
+		{Port: "no address"},
 	}))
 	require.Equal(t, map[string]gate.PortChange{
 		"isolated":    {Restriction: gate.Restriction{Guarded: true, Sent: true, Received: true}},

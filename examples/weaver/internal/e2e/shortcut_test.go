@@ -182,7 +182,7 @@ func TestShortcutObeysPolicies(t *testing.T) {
 	enforce(b, apply, remove)
 
 	guard := lists.NewGuard(lists.Config{Table: "test"})
-	other := acl.Endpoint{Port: a.report().Attachments[0].Port, MAC: net.HardwareAddr{2, 0, 0, 0, 0, 9}} // the container now spoofs
+	other := acl.Endpoint{Port: a.report().Attachments[0].Port, MAC: net.HardwareAddr{2, 0, 0, 0, 0, 9}, OpenIngress: true} // the container now spoofs
 	enforce(a, func() error { return guard.Reset([]acl.Endpoint{other}) }, guard.Remove)
 }
 

@@ -393,7 +393,7 @@ func TestReusedAddressIsReviewedOnce(t *testing.T) {
 // portGuard is a guard in memory.
 type portGuard struct {
 	mu      sync.Mutex
-	dropped map[string]bool // DropBroadcast, by port
+	dropped map[string]bool // whether broadcast is dropped, by port
 	errSet  error
 }
 
@@ -402,7 +402,7 @@ func (g *portGuard) Reset(list []acl.Endpoint) error {
 	defer g.mu.Unlock()
 	g.dropped = map[string]bool{}
 	for _, p := range list {
-		g.dropped[p.Port] = p.DropBroadcast
+		g.dropped[p.Port] = !p.OpenIngress
 	}
 	return nil
 }
@@ -411,7 +411,7 @@ func (g *portGuard) Set(p acl.Endpoint) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.errSet == nil {
-		g.dropped[p.Port] = p.DropBroadcast
+		g.dropped[p.Port] = !p.OpenIngress
 	}
 	return g.errSet
 }

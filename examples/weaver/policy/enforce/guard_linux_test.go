@@ -102,16 +102,16 @@ func TestGuard(t *testing.T) {
 		}
 	}
 	check(false)
-	require.NoError(t, guard.Reset([]acl.Endpoint{{Port: a.Port, MAC: a.MAC, Addrs: a.Addrs}}))
+	require.NoError(t, guard.Reset([]acl.Endpoint{{Port: a.Port, MAC: a.MAC, Addrs: a.Addrs, OpenIngress: true}}))
 	check(true)
 	require.NoError(t, guard.Delete(a.Port))
 	check(false)
-	require.NoError(t, guard.Set(acl.Endpoint{Port: a.Port, MAC: a.MAC, Addrs: a.Addrs}))
+	require.NoError(t, guard.Set(acl.Endpoint{Port: a.Port, MAC: a.MAC, Addrs: a.Addrs, OpenIngress: true}))
 	check(true)
-	require.NoError(t, guard.Set(acl.Endpoint{Port: a.Port, MAC: a.MAC, Addrs: a.Addrs}), "the same again")
+	require.NoError(t, guard.Set(acl.Endpoint{Port: a.Port, MAC: a.MAC, Addrs: a.Addrs, OpenIngress: true}), "the same again")
 
 	// All these frames are addressed to the MAC address of b, which does not make them unicast for b.
-	require.NoError(t, guard.Reset([]acl.Endpoint{{Port: b.Port, MAC: b.MAC, Addrs: b.Addrs, DropBroadcast: true}}))
+	require.NoError(t, guard.Reset([]acl.Endpoint{{Port: b.Port, MAC: b.MAC, Addrs: b.Addrs}}))
 	to4 := func(to string, protocol layers.IPProtocol) gopacket.SerializableLayer {
 		return &layers.IPv4{Version: 4, TTL: 1, Protocol: protocol, SrcIP: net.ParseIP("10.32.0.1"), DstIP: net.ParseIP(to)}
 	}
