@@ -1,6 +1,7 @@
 package fastdp
 
 import (
+	"errors"
 	"net/netip"
 	"testing"
 
@@ -37,4 +38,19 @@ func TestRefusedLinks(t *testing.T) {
 	require.ErrorIs(t, err, ErrNoAddress)
 	_, err = d.Overlay().Prepare(zoned)
 	require.ErrorIs(t, err, ErrNoAddress)
+}
+
+// TestProtectorErr checks that the refusal of an encrypted link names the reason why there is no Protector.
+func TestProtectorErr(t *testing.T) {
+	cause := errors.New("the kernel has no ESP")
+	d, err := New(Config{Self: testbed.Self, Forwarder: vswitch.NewForwarder(testbed.Self), ProtectorErr: cause})
+	require.NoError(t, err)
+
+	_, err = d.Overlay().Prepare(overlay.Params{
+		Self: testbed.Self, Remote: testbed.NameB, Local: testbed.AddrPort(testbed.SelfAddr), RemoteAddr: testbed.AddrPort(testbed.AddrB),
+		SendControl: func(byte, []byte) error { return nil }, Report: func(overlay.Event) {}, Receive: func([]overlay.Frame) {},
+		Key: new([32]byte),
+	})
+	require.ErrorIs(t, err, ErrNoProtector)
+	require.ErrorIs(t, err, cause)
 }
