@@ -15,6 +15,9 @@ import (
 type execution struct {
 	Packet
 	result *Result // nil unless the fake has run all actions
+
+	// fromTunnel marks a packet that the kernel has forwarded by itself. It has only a result.
+	fromTunnel bool
 }
 
 // execute answers a request of the packet family.

@@ -33,7 +33,7 @@ func (r request) refuse(errno syscall.Errno, reason string) syscall.Errno {
 
 // handle answers all requests in a datagram, and delivers the packets that they send to tunnels.
 func (k *Kernel) handle(s *socket, b []byte) error {
-	defer k.carry() // runs after the lock is released
+	defer k.carry(0) // runs after the lock is released
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for len(b) > 0 {

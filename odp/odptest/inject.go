@@ -52,11 +52,16 @@ type Output struct {
 //
 // The outputs are only returned. They are not recorded for [Kernel.Delivered] or sent to a [Network].
 func (k *Kernel) Inject(port string, frame []byte, metadata ...odp.Key) (Result, error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.inject(port, frame, metadata...)
+}
+
+// inject implements Inject. The caller holds mu.
+func (k *Kernel) inject(port string, frame []byte, metadata ...odp.Key) (Result, error) {
 	if len(frame) < ethernetLen {
 		return Result{}, fmt.Errorf("odptest: frame of %d bytes is shorter than an Ethernet header", len(frame))
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
 	d, v := k.portNamed(port)
 	if v == nil {
 		return Result{}, fmt.Errorf("odptest: no vport named %q: %w", port, syscall.ENODEV)

@@ -124,7 +124,9 @@ func (k *Kernel) Requests() (n int) {
 func (k *Kernel) Executed() (out []Packet) {
 	k.with(func() {
 		for _, e := range k.executed {
-			out = append(out, e.Packet)
+			if !e.fromTunnel {
+				out = append(out, e.Packet)
+			}
 		}
 	})
 	return out

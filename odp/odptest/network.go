@@ -3,15 +3,21 @@ package odptest
 import (
 	"net/netip"
 	"sync"
+	"sync/atomic"
 
 	"github.com/overweave/overweave/odp"
 )
 
+// maxTunnels is how many tunnels a packet may pass, which ends forwarding loops.
+const maxTunnels = 64
+
 // Network connects the tunnels of several kernels. It delivers a packet sent to a tunnel port to the kernel with the tunnel's
 // destination address, at the port with the same type and UDP port. It loses no packets. Its methods are safe for concurrent use.
 //
-// Every delivered packet causes an upcall. Use [Kernel.Inject] to apply flows to a packet.
+// Every delivered packet causes an upcall, unless you call [Network.ApplyFlows].
 type Network struct {
+	applyFlows atomic.Bool
+
 	mu    sync.Mutex
 	hosts map[netip.Addr]*Kernel
 }
@@ -27,6 +33,12 @@ func (n *Network) Attach(k *Kernel, addr netip.Addr) {
 	defer n.mu.Unlock()
 	n.hosts[addr] = k
 }
+
+// ApplyFlows makes the kernels apply their flows to the packets from tunnels, as [Kernel.Inject] does. Use
+// it to test that a kernel keeps forwarding while its program is down. A flow's outputs to tunnels travel on,
+// through up to 64 tunnels, and [Kernel.Delivered] lists all outputs. A packet causes an upcall if no flow
+// matches, or if it needs a feature that is not modelled.
+func (n *Network) ApplyFlows() { n.applyFlows.Store(true) }
 
 func (n *Network) host(addr netip.Addr) *Kernel {
 	n.mu.Lock()
@@ -48,7 +60,8 @@ func (k *Kernel) Send(device string, frame []byte) (delivered bool) {
 
 // Delivered returns the frames that [odp.Conn.Execute] has output to the named vport, in order. The
 // frames are returned as they were passed to Execute, without the effects of other actions, unless
-// the actions include CT or Recirc. Such actions run in full, as they do in [Kernel.Inject].
+// the actions include CT or Recirc. Such actions run in full, as they do in [Kernel.Inject]. After
+// [Network.ApplyFlows], the result includes the outputs of flows for the packets from tunnels.
 func (k *Kernel) Delivered(device string) (frames [][]byte) {
 	k.with(func() {
 		for _, e := range k.executed {
@@ -97,13 +110,18 @@ func (k *Kernel) sendOut(e execution) {
 }
 
 // carry delivers the queued packets. The caller must not hold a lock, because two kernels may send to each other at the same
-// time.
-func (k *Kernel) carry() {
+// time. tunnels is the number of tunnels that the packets have passed.
+func (k *Kernel) carry(tunnels int) {
 	var leaving []tunneled
 	k.with(func() { leaving, k.leaving = k.leaving, nil })
+	if tunnels == maxTunnels {
+		return
+	}
+
 	for _, p := range leaving {
 		if to := k.network.host(p.tunnel.Dst); to != nil {
 			to.with(func() { to.receive(p) })
+			to.carry(tunnels + 1)
 		}
 	}
 }
@@ -114,8 +132,24 @@ func (k *Kernel) receive(p tunneled) {
 		for _, v := range d.ports {
 			if v.tunnel == p.port.tunnel {
 				t := odp.Tunnel{ID: p.tunnel.ID, Src: p.tunnel.Src, Dst: p.tunnel.Dst, TTL: p.tunnel.TTL, Flags: odp.TunnelKey}
-				k.arrive(d, v, &t, p.frame)
+				if !k.network.applyFlows.Load() || !k.forward(v, t, p.frame) {
+					k.arrive(d, v, &t, p.frame)
+				}
 			}
 		}
 	}
+}
+
+// forward applies the flows to a packet from a tunnel, and reports whether the fake was able to. The caller
+// holds mu.
+func (k *Kernel) forward(v *vport, tunnel odp.Tunnel, frame []byte) bool {
+	result, err := k.inject(v.name, frame, tunnel)
+	if err != nil {
+		return false
+	}
+
+	e := execution{result: &result, fromTunnel: true}
+	k.executed = append(k.executed, e)
+	k.sendOut(e)
+	return true
 }

@@ -101,6 +101,41 @@ func TestTunnelDevice(t *testing.T) {
 	require.ErrorIs(t, err, os.ErrNotExist)
 }
 
+// Both kernels copy every packet to a local port, and return it through the tunnel.
+func TestNetworkAppliesFlows(t *testing.T) {
+	ctx, network := t.Context(), odptest.NewNetwork()
+	network.ApplyFlows()
+	addrs := []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")}
+
+	var kernels []*odptest.Kernel
+	for i, addr := range addrs {
+		k, c, dp := openFake(t)
+		network.Attach(k, addr)
+		kernels = append(kernels, k)
+
+		tunnel, err := c.CreateVport(ctx, dp, odp.VportSpec{Name: "vx", Type: odp.VXLAN})
+		require.NoError(t, err)
+		local, err := c.CreateVport(ctx, dp, odp.VportSpec{Name: "web", Type: odp.Netdev})
+		require.NoError(t, err)
+
+		send := []odp.Action{odp.Set{Key: odp.Tunnel{Dst: addrs[1-i], TTL: 64}}, odp.Output(tunnel.Number)}
+		flow := odp.Flow{
+			Match:   odp.Match{odp.Exact(odp.InPort(tunnel.Number))},
+			Actions: append([]odp.Action{odp.Output(local.Number)}, send...),
+		}
+		require.NoError(t, c.PutFlow(ctx, dp, flow))
+
+		if i == 1 {
+			require.NoError(t, c.Execute(ctx, dp, odp.Execute{Packet: plainFrame, Actions: send}))
+		}
+	}
+
+	for _, k := range kernels {
+		require.Len(t, k.Delivered("web"), 32, "the loop ends after 64 tunnels")
+	}
+	require.Empty(t, kernels[0].Executed())
+}
+
 func TestEveryFeatureIsSupported(t *testing.T) {
 	_, c, dp := openFake(t)
 	for _, f := range []odp.Feature{
