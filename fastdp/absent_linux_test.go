@@ -7,6 +7,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/mesh/presence"
 )
 
 func TestEchoWithBridge(t *testing.T) {
@@ -24,7 +25,7 @@ func TestEchoWithOpenVSwitch(t *testing.T) {
 	}
 }
 
-// testEcho checks that Forwards follows the kernel of a host whose daemon has stopped.
+// testEcho checks that the evidence for presence follows the kernel of a host whose daemon has stopped.
 func testEcho(s *sites, backend func(*fastdp.Config)) {
 	t, a, b := s.t, s.all[0], s.all[1]
 	start := func(at *site) {
@@ -37,16 +38,17 @@ func testEcho(s *sites, backend func(*fastdp.Config)) {
 		at.node = s.w.join(t, spec)
 		s.running(at)
 	}
+	echoes := func() bool { return a.node.fwd.Evidence(b.node.name).Echo == presence.Up }
 	await := func(forwards bool, when string) {
 		t.Helper()
-		require.Eventually(t, func() bool { return a.node.dp.Forwards(b.node.name) == forwards }, patience, pollEvery, when)
+		require.Eventually(t, func() bool { return echoes() == forwards }, patience, pollEvery, when)
 	}
 	start(a)
 	start(b)
 	c := s.w.connect(t, a.node, b.node, nil)
 	c.awaitUse(t, "fastdp2")
 	require.Eventually(t, func() bool { return a.node.dp.Reflectors() == 1 && b.node.dp.Reflectors() == 1 }, patience, pollEvery)
-	require.False(t, a.node.dp.Forwards(b.node.name), "the daemon is running")
+	require.False(t, echoes(), "the daemon is running")
 
 	c.close()
 	s.w.leave(b.node)

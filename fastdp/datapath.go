@@ -14,8 +14,6 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/simkernel"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/internal/base/cowmap"
-	"github.com/overweave/overweave/internal/link/paths"
-	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/odp"
 )
 
@@ -70,19 +68,6 @@ func (d *Datapath) Run(ctx context.Context) error {
 	watching.Go(func() { d.watchEvictions(ctx) })
 	watching.Go(func() { d.keeper.Run(ctx) })
 	return d.driver.Run(ctx)
-}
-
-// Forwards reports whether the kernel of a peer still forwards frames although the peer's daemon is
-// unreachable, because it has stopped, crashed or frozen. It takes no lock.
-//
-// The evidence is an echo frame that the peer's kernel reflects through the tunnel. The result becomes
-// true at most one round trip after the direct path to the peer has stopped working. It becomes false within
-// 0.7 s after the peer's host has failed, and when the tunnel is removed; see [Config.Hold].
-//
-// The result is always false for a peer without a direct tunnel, and for Weave Net.
-func (d *Datapath) Forwards(name peer.Name) bool {
-	e, ok := d.translator.Entry(name)
-	return ok && e.State == paths.Up
 }
 
 // AddPort attaches a device, such as the host end of a container's veth pair, as a local port. If
