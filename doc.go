@@ -19,6 +19,7 @@
 //   - mesh discovers peers, tracks membership, and carries gossip and streams between peers.
 //   - mesh/gossip replicates values, maps and messages over the mesh or over your own transport.
 //   - mesh/rpc makes request/response calls between peers.
+//   - mesh/presence tells whether a host is still there, even if its daemon is down.
 //   - mesh/peer defines peer names.
 //   - ipam allocates IP addresses from a range that all peers share.
 //   - dns replicates DNS records to all peers, and dns/dnsserver serves them.

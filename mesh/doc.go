@@ -103,6 +103,8 @@
 // A frozen peer is reported within five seconds; see Config.FailureTimeout. Call [Router.SetMeta] to
 // change the local metadata, and [Router.Leave] to stop without being reported as failed.
 //
+// A host may keep forwarding frames after it has left the mesh. [Router.Presence] tells which hosts do.
+//
 // # Sharing data
 //
 // Components exchange messages on named channels, which they can join and leave at any time. Messages

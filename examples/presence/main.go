@@ -5,7 +5,8 @@
 //	presence -nick ben -listen 127.0.0.1:7002 127.0.0.1:7001
 //
 // It needs no gossip channel, because the mesh itself tracks membership. A peer that exits is
-// removed immediately, and an unreachable peer is removed within five seconds.
+// removed immediately, and an unreachable peer is removed within five seconds. A program that
+// also forwards frames can learn more about absent hosts from mesh.Router.Presence.
 package main
 
 import (

@@ -1,30 +1,42 @@
-// Package presence decides whether another host is still there.
+// Package presence tells whether another host is still there.
 //
 // A host can be missing in several ways. Its daemon may be down while its kernel forwards, or the mesh
-// may have lost it while a direct path still answers. This package turns the evidence from the table of
-// paths and from the membership into one [State] for each peer:
+// may have lost it while a direct path still answers. A mesh.Router combines the evidence from its
+// switch and from the membership into one [State] for each peer:
 //
-//	p := tracker.Of(name)
+//	p := router.Presence().Of(name)
 //	if !p.State.Answers() {
 //		log.Printf("%s has been %s since %v", name, p.State, p.Since)
 //	}
 //
-// Names, services, routes and reports read that state, and apply their own policies to it. They do not
-// look at the evidence, so they cannot disagree about a host. Votes and the reclamation of addresses
-// use the membership instead, because they need a peer's daemon and not only its host.
+// Pass the same [Tracker] as Config.Presence to packages ipam, network and dns, so that names, services and
+// routes cannot disagree about a host. Votes and the reclamation of addresses use the membership instead,
+// because they need a peer's daemon and not only its host.
 //
 // Reading a state never sends a probe. An idle path is rarely probed, so a sleeping leaf stays [Present]
 // until its watchers report a failure, or until frames to it go unanswered.
 //
-// The rules are pure functions of the [Evidence] and the time. A [Tracker] applies them whenever the
-// evidence changes.
+// # Testing
+//
+// Let your code accept a [Source], which has only two methods, and pass it a fake as the example does. To
+// test with real routers, connect them through package meshtest.
+//
+// # Feeding a Tracker
+//
+// [NewTracker], [Config], [Evidence], [Paths] and [Verdict] are for the router and its switch, and may change
+// in any release. The rules are pure functions of the Evidence and the time, and a Tracker applies them
+// whenever the evidence changes.
 package presence
 
-import "time"
+import (
+	"fmt"
+	"time"
+)
 
 // A State says how present a peer is. Lower values are better.
 type State uint8
 
+// The states of a peer.
 const (
 	// Present means that a path over the connections of the mesh is not known to be dead.
 	Present State = iota
@@ -40,9 +52,13 @@ const (
 	Gone
 )
 
-// String returns the word for the state in reports and metrics.
+// String returns the name of the state in lower case.
 func (s State) String() string {
-	return [...]string{"present", "detached", "forwarding", "suspect", "gone"}[s]
+	names := [...]string{"present", "detached", "forwarding", "suspect", "gone"}
+	if int(s) >= len(names) {
+		return fmt.Sprintf("State(%d)", uint8(s))
+	}
+	return names[s]
 }
 
 // Answers reports whether frames are believed to reach the workloads of a peer in this state.

@@ -22,11 +22,12 @@ type Paths struct {
 // A Verdict is the outcome of the probes on a path.
 type Verdict uint8
 
+// The verdicts on a path.
 const (
 	NoPath  Verdict = iota // the path does not exist, or must not be used now
 	Pending                // the first probe has not been answered yet
-	Up
-	Down
+	Up                     // the path works
+	Down                   // the path has stopped answering
 )
 
 // departureTime is how long a peer may need to leave the mesh after it has released its address ranges.

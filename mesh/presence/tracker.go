@@ -22,8 +22,8 @@ const (
 	pausePerMember = 100 * time.Microsecond
 )
 
-// Config connects a [Tracker] to the evidence. All fields are required. The functions must not block, send
-// probes or call the Tracker.
+// Config connects a [Tracker] to the evidence. The functions must not block, send probes or call the Tracker.
+// A nil function reports nothing.
 type Config struct {
 	Self     peer.Name                // the local peer
 	Members  func() []peer.Name       // returns the peers in the mesh
@@ -49,6 +49,13 @@ type Tracker struct {
 // NewTracker returns a Tracker that knows no peers. Call [Tracker.Run], and call [Tracker.Notify] after
 // each change of the evidence. A program with a mesh.Router uses the router's Tracker instead.
 func NewTracker(c Config) *Tracker {
+	if c.Members == nil {
+		c.Members = func() []peer.Name { return nil }
+	}
+	if c.Evidence == nil {
+		c.Evidence = func(peer.Name) Evidence { return Evidence{} }
+	}
+
 	return &Tracker{
 		cfg:     c,
 		created: time.Now(),

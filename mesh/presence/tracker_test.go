@@ -109,6 +109,12 @@ func TestPeersWithoutHistory(t *testing.T) {
 	})
 }
 
+func TestTrackerWithoutEvidence(t *testing.T) {
+	tracker := NewTracker(Config{})
+	require.Equal(t, Suspect, tracker.Of(other).State)
+	require.Empty(t, tracker.All())
+}
+
 func TestChanged(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		w.set(other, connected)

@@ -96,6 +96,7 @@ var complete = map[string]string{
 	"odp.NewLSE":                 "every label is valid",
 	"vswitch.NewForwarder":       "SwitchConfig and fastdp.Config check the name",
 	"peer.NewUID":                "it takes none",
+	"presence.NewTracker":        "without evidence, all other peers are suspect",
 	"sleeve.Listen":              "it means all addresses and any free port",
 	"tcp.New":                    "it takes none",
 }

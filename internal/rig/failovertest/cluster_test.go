@@ -126,6 +126,7 @@ func (c *cluster) startWith(n int, spec hostSpec) {
 		MinSecurity: mesh.SecurityLegacy, // some tests add a legacy host
 	})
 	require.NoError(c.t, err)
+	h.router.Presence() // runs the tracker, as on a node
 	for _, other := range spec.targets {
 		target := uplink(0, other).String()
 		if c.withPorts {

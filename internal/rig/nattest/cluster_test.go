@@ -139,6 +139,7 @@ func (c *cluster) start(h *Host, port overlay.Port, options ...func(*mesh.Config
 	}
 	m.router, err = mesh.New(cfg)
 	require.NoError(c.t, err)
+	m.router.Presence() // runs the tracker, as on a node
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	for _, run := range []func(context.Context) error{m.sleeve.Run, m.sw.Run, m.router.Run} {
