@@ -15,7 +15,7 @@ import (
 // The result holds no keys. It needs about 100 bytes for each member, and stays the same while the mesh does.
 func (r *Router) AddressBook() []byte {
 	var b addressbook.Book
-	<-r.core.loop.Do(func() { b = r.core.planner.AddressBook() })
+	<-r.loop.Do(func() { b = r.planner.AddressBook() })
 	return b.Encode()
 }
 
@@ -32,9 +32,9 @@ func (r *Router) RestoreAddressBook(data []byte) error {
 		return fmt.Errorf("mesh: restore address book: %w", err)
 	}
 
-	<-r.core.loop.Do(func() {
-		if b.Owner == r.core.cfg.Name && sameMesh(b.Targets, r.core.planner.ConfiguredAddresses()) {
-			r.core.planner.RestoreAddressBook(b)
+	<-r.loop.Do(func() {
+		if b.Owner == r.cfg.Name && sameMesh(b.Targets, r.planner.ConfiguredAddresses()) {
+			r.planner.RestoreAddressBook(b)
 		}
 	})
 	return nil
@@ -44,7 +44,7 @@ func (r *Router) RestoreAddressBook(data []byte) error {
 // for peers that are gone for good, but could not call [Router.Leave]. It changes no targets, and a peer that
 // returns is remembered again.
 func (r *Router) ForgetPeers(names ...peer.Name) {
-	<-r.core.loop.Do(func() { r.core.planner.ForgetPeers(names) })
+	<-r.loop.Do(func() { r.planner.ForgetPeers(names) })
 }
 
 var _ dial.Health = (*membership)(nil)

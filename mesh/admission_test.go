@@ -77,7 +77,7 @@ func TestForgedVersions(t *testing.T) {
 			three := start(t, inMemory(n, 3, 2))
 			time.Sleep(time.Minute)
 			for _, r := range []*running{one, two, three} {
-				e := r.core.view.Load().graph.Entry(name(2))
+				e := r.view.Load().graph.Entry(name(2))
 				require.Equal(t, uidOf(2), e.UID)
 				require.Equal(t, 2, e.Conns.Len(), "%s of %x", r.Self().Name, lie.Version)
 			}
@@ -107,7 +107,7 @@ func TestWantsAreBounded(t *testing.T) {
 			c.send(t, wire.WantMessage(names))
 		}
 		synctest.Wait()
-		require.LessOrEqual(t, one.core.view.Load().neighbours[name(9)].Out.Stats().Entries, 3)
+		require.LessOrEqual(t, one.view.Load().neighbours[name(9)].Out.Stats().Entries, 3)
 		_ = c.Close()
 		time.Sleep(5 * time.Second)
 		requireUnharmed(t, one, two)

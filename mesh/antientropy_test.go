@@ -104,7 +104,7 @@ func TestAntiEntropySendsOnlyDifferences(t *testing.T) {
 		require.Empty(t, b.receivedAfter(5*time.Minute))
 
 		a.add("e")
-		require.Equal(t, "e", b.receivedAfter(a.core.cfg.GossipInterval))
+		require.Equal(t, "e", b.receivedAfter(a.cfg.GossipInterval))
 
 		a.add("f")
 		require.NoError(t, a.Leave(t.Context()))
@@ -252,7 +252,7 @@ func TestRelayPullsEachStateOncePerInterval(t *testing.T) {
 			for _, state := range []string{"a", "a", "b", "a"} {
 				c.send(t, wire.ChannelMessage(wire.DeltaOffer, "letters", wire.DigestHash([]byte(state))))
 			}
-			time.Sleep(relay.core.cfg.GossipInterval)
+			time.Sleep(relay.cfg.GossipInterval)
 		}
 		require.NoError(t, c.SetReadDeadline(time.Now().Add(time.Millisecond)))
 		pulls := 0

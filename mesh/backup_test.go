@@ -164,7 +164,7 @@ func TestInboundConnectionOnBackupUplink(t *testing.T) {
 
 			// This is what the hub does when its frames have moved.
 			s.net.Cut(fixedLine, hubAddr)
-			stalled := s.hub.core.view.Load().neighbours[name(1)]
+			stalled := s.hub.view.Load().neighbours[name(1)]
 			go s.hub.connector.dial(t.Context(), dial.Replacement(netip.AddrPortFrom(mobileLine, DefaultPort)), stalled.Session.ConnUID)
 			time.Sleep(time.Minute)
 			require.Equal(t, mobileLine, s.lineInUse())

@@ -37,7 +37,7 @@ func TestUnicastOnEndingLink(t *testing.T) {
 		})
 		two := start(t, inMemory(n, 2, 1))
 		time.Sleep(10 * time.Second)
-		one.core.view.Load().neighbours[name(2)].Out.Close() // as it does before the engine hears of it
+		one.view.Load().neighbours[name(2)].Out.Close() // as it does before the engine hears of it
 		err := s.Unicast(t.Context(), name(2), []byte("x"))
 		require.ErrorIs(t, err, gossip.ErrUnreachable)
 		require.NotErrorIs(t, err, ErrClosed)
@@ -71,7 +71,7 @@ func TestNothingStaysOfLinks(t *testing.T) {
 			two.stop()
 			time.Sleep(10 * time.Second)
 		}
-		require.Empty(t, one.core.view.Load().neighbours)
+		require.Empty(t, one.view.Load().neighbours)
 		c.inbox.mu.Lock()
 		require.Empty(t, c.inbox.stateTo)
 		c.inbox.mu.Unlock()
@@ -155,7 +155,7 @@ func TestStatusBesideJoin(t *testing.T) {
 	}
 	wg.Wait()
 	require.Len(t, r.Status().Channels, 101)
-	require.Equal(t, trusted, r.core.cfg.TrustedSubnets[0])
+	require.Equal(t, trusted, r.cfg.TrustedSubnets[0])
 }
 
 // TestNothingRunsAfterRun: when Run returns no goroutine of the router is left, whatever it was in: not one that would end a

@@ -107,7 +107,7 @@ func TestLeafIsSparedTheEventsOfOtherChannels(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := settledMesh(t, 3, func(i int, c *Config) { c.Leaf = i == 3 })
 		leafBytes := func() (total uint64) {
-			for _, n := range s.rs[2].core.view.Load().neighbours {
+			for _, n := range s.rs[2].view.Load().neighbours {
 				_, received, _ := n.Stats()
 				total += received
 			}

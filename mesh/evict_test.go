@@ -30,7 +30,7 @@ func TestEvictedPeers(t *testing.T) {
 		b := launch(2, name(2))
 		a := launch(1, name(1), 2)
 		target, onlyB := host(2).String(), map[peer.Name]netip.Addr{name(2): a.Status().Connections[0].Address.Addr()}
-		evicted := func() map[peer.Name]netip.Addr { synctest.Wait(); return a.core.cfg.Switch.Forwarder().Evicted() }
+		evicted := func() map[peer.Name]netip.Addr { synctest.Wait(); return a.cfg.Switch.Forwarder().Evicted() }
 
 		a.Forget(target)
 		require.Equal(t, onlyB, evicted(), "forgotten")

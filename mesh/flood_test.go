@@ -99,11 +99,11 @@ func TestComparisonRate(t *testing.T) {
 		one, _ := victims(t, n)
 		c := joinDelta(t, n, name(9))
 		time.Sleep(5 * time.Second)
-		before := one.core.tree.Counters.Sent.Load()
+		before := one.tree.Counters.Sent.Load()
 		for range 100 {
 			c.send(t, []byte{wire.TagDelta, wire.DeltaKnown})
 			time.Sleep(100 * time.Millisecond)
 		}
-		require.InDelta(t, 14, one.core.tree.Counters.Sent.Load()-before, 3)
+		require.InDelta(t, 14, one.tree.Counters.Sent.Load()-before, 3)
 	})
 }

@@ -25,11 +25,11 @@ func TestLastVersionOfFrozenPeer(t *testing.T) {
 		start := time.Now()
 		m.split(3)
 		require.NoError(t, m.rs[3].SetMeta("last"))
-		for !m.rs[1].core.topo.Own().Details.HasSuspects() {
+		for !m.rs[1].topo.Own().Details.HasSuspects() {
 			time.Sleep(100 * time.Millisecond)
 		}
-		late, _ := wire.AppendDelta(nil, []*topology.Entry{m.rs[3].core.topo.Own()}, nil)
-		require.NoError(t, m.rs[2].core.view.Load().neighbours[name(1)].Out.Send(late))
+		late, _ := wire.AppendDelta(nil, []*topology.Entry{m.rs[3].topo.Own()}, nil)
+		require.NoError(t, m.rs[2].view.Load().neighbours[name(1)].Out.Send(late))
 		time.Sleep(time.Until(start.Add(reportTime)))
 		for _, r := range m.rs[:3] {
 			require.Len(t, r.Peers(), 3)
@@ -65,17 +65,17 @@ func TestLostReportIsRepaired(t *testing.T) {
 	const peers, unlucky = topology.LargeMesh + 1, 30
 	withWatchedMesh(t, peers, func(_ int, c *Config) { c.NoDiscovery, c.GossipInterval = true, time.Hour }, func(m *watchedMesh) {
 		parent := m.rs[unlucky/2-1]
-		link := parent.core.view.Load().neighbours[name(unlucky)].tree
+		link := parent.view.Load().neighbours[name(unlucky)].tree
 		keepChanging := func(period time.Duration) {
 			for end := time.Now().Add(period); time.Now().Before(end); time.Sleep(time.Second) {
 				require.NoError(t, m.rs[0].SetMeta(time.Now().String()))
 			}
 		}
-		<-parent.core.loop.Do(func() { parent.core.tree.Remove(link) })
+		<-parent.loop.Do(func() { parent.tree.Remove(link) })
 		m.split(peers - 1)
 		keepChanging(3 * time.Second)
-		require.True(t, parent.core.topo.Entry(name(peers/2)).Details.HasSuspects())
-		<-parent.core.loop.Do(func() { parent.core.tree.Add(link, false) })
+		require.True(t, parent.topo.Entry(name(peers/2)).Details.HasSuspects())
+		<-parent.loop.Do(func() { parent.tree.Add(link, false) })
 		keepChanging(reportTime - 3*time.Second)
 		for i, r := range m.rs[:peers-1] {
 			require.Equal(t, peers-1, len(r.Peers()), "live peers of peer %d", i+1)

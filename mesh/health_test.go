@@ -41,10 +41,10 @@ func TestStalledConnectionIsReplaced(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		replaced := 0
 		for range 8 {
-			old := rs[0].core.view.Load().neighbours[name(2)]
+			old := rs[0].view.Load().neighbours[name(2)]
 			rs[0].connector.health.report(old, overlay.Event{Kind: overlay.Up})
 			time.Sleep(stallInterval + 10*time.Second)
-			require.NotSame(t, old, rs[0].core.view.Load().neighbours[name(2)])
+			require.NotSame(t, old, rs[0].view.Load().neighbours[name(2)])
 			for _, r := range rs {
 				require.Len(t, r.Status().Connections, 1)
 				require.Equal(t, "established", r.Status().Connections[0].State)
@@ -105,11 +105,11 @@ func TestConnectionIsReplacedWhenOtherEndBacksOff(t *testing.T) {
 			rs = append(rs, start(t, c))
 			time.Sleep(10 * time.Second)
 		}
-		old := rs[1].core.view.Load().neighbours[name(1)]
+		old := rs[1].view.Load().neighbours[name(1)]
 		survivesRecovery := func() bool {
 			rs[1].connector.health.report(old, overlay.Event{Kind: overlay.Up})
 			time.Sleep(stallInterval + time.Second)
-			n := rs[1].core.view.Load().neighbours[name(1)]
+			n := rs[1].view.Load().neighbours[name(1)]
 			require.NotNil(t, n)
 			return n == old
 		}
@@ -129,17 +129,17 @@ func TestOnlyLinkIsAdvertisedImmediately(t *testing.T) {
 		tcp := meshtest.NewNetwork(time.Millisecond)
 		r, other := start(t, inMemory(tcp, 1, 2)), start(t, inMemory(tcp, 2))
 		time.Sleep(10 * time.Second)
-		n := r.core.view.Load().neighbours[name(2)]
-		<-r.core.loop.Do(func() {
+		n := r.view.Load().neighbours[name(2)]
+		<-r.loop.Do(func() {
 			for i := range topology.LargeMesh {
-				r.core.topo.Put(&topology.Entry{Name: 1<<40 + peer.Name(i)})
+				r.topo.Put(&topology.Entry{Name: 1<<40 + peer.Name(i)})
 			}
 			n.established = false
 			r.routing.advertise(time.Now())
 		})
 		r.connector.health.report(n, overlay.Event{Kind: overlay.Established})
 		synctest.Wait()
-		conns := slices.Collect(r.core.topo.Own().Conns.All())
+		conns := slices.Collect(r.topo.Own().Conns.All())
 		require.Len(t, conns, 1)
 		require.True(t, conns[0].Established)
 		r.stop()
@@ -159,7 +159,7 @@ func TestFirstResumedConnectionHasAllUpdates(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		away, others := s.rs[peers-1], s.rs[:peers-1]
-		toAway := func(r *running) *neighbour { return r.core.view.Load().neighbours[name(peers)] }
+		toAway := func(r *running) *neighbour { return r.view.Load().neighbours[name(peers)] }
 		lazy := slices.IndexFunc(others, func(r *running) bool { return !toAway(r).tree.Eager() })
 		require.NotEqual(t, -1, lazy)
 
@@ -174,7 +174,7 @@ func TestFirstResumedConnectionHasAllUpdates(t *testing.T) {
 		s.net.Heal(host(lazy+1), host(peers))
 		time.Sleep(500 * time.Millisecond)
 		for i, r := range others {
-			require.Equal(t, r.core.topo.Own().Version, away.core.topo.Entry(name(i+1)).Version, "peer %d", i+1)
+			require.Equal(t, r.topo.Own().Version, away.topo.Entry(name(i+1)).Version, "peer %d", i+1)
 		}
 	})
 }

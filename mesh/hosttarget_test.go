@@ -473,10 +473,10 @@ func TestSitesWithALeaf(t *testing.T) {
 			}
 
 			time.Sleep(10 * time.Minute)
-			digest := leaf.core.topo.Digest()
+			digest := leaf.topo.Digest()
 			laptop.dials.Store(0)
 			time.Sleep(20 * time.Minute)
-			require.Equal(t, digest, leaf.core.topo.Digest(), "the topology has changed")
+			require.Equal(t, digest, leaf.topo.Digest(), "the topology has changed")
 			require.Less(t, laptop.dials.Load(), int64(20))
 		})
 	}

@@ -43,11 +43,11 @@ func (r *Router) JoinPeers(ctx context.Context, targets ...string) ([]JoinResult
 	var patience <-chan time.Time
 	found, impatient := 0, false
 	for {
-		changed := r.core.changed.Next()
+		changed := r.changed.Next()
 		ended := cmp.Or(ctx.Err(), r.gaveUp())
 		var results []JoinResult
 		var done bool
-		<-r.core.loop.Do(func() { results, done = r.joinResults(targets, ended, impatient) })
+		<-r.loop.Do(func() { results, done = r.joinResults(targets, ended, impatient) })
 		if done || ended != nil {
 			return results, r.joinError(results)
 		}
@@ -80,11 +80,11 @@ func (r *Router) joinResults(targets []string, ended error, impatient bool) (res
 	done = true
 	for _, target := range targets {
 		result := JoinResult{Target: target, Err: CheckTarget(target)}
-		if r.core.hasStopped() {
+		if r.hasStopped() {
 			result.Err = cmp.Or(result.Err, r.gaveUp())
 		}
 		if result.Err == nil {
-			outcome := r.core.planner.Outcome(target)
+			outcome := r.planner.Outcome(target)
 			result.Peers, result.Err = outcome.Peers, outcome.Err
 			if outcome.Pending && !r.foundOthers(result) {
 				result.Err = cmp.Or(result.Err, ended, errSlowTarget)
@@ -100,7 +100,7 @@ func (r *Router) joinResults(targets []string, ended error, impatient bool) (res
 }
 
 func (r *Router) foundOthers(result JoinResult) bool {
-	return slices.ContainsFunc(result.Peers, func(name peer.Name) bool { return name != r.core.cfg.Name })
+	return slices.ContainsFunc(result.Peers, func(name peer.Name) bool { return name != r.cfg.Name })
 }
 
 // joinError returns the errors of the results, unless a target has led to another peer.

@@ -174,7 +174,7 @@ func TestLeafReturnsToItsTarget(t *testing.T) {
 					time.Sleep(limit)
 					require.Contains(t, neighboursOf(co.routers[leaf]), name(hub))
 					require.Len(t, neighboursOf(co.routers[leaf]), 2)
-					require.False(t, co.routers[leaf].core.view.Load().graph.Silent(name(hub)), "the hub is the uplink again")
+					require.False(t, co.routers[leaf].view.Load().graph.Silent(name(hub)), "the hub is the uplink again")
 					require.Empty(t, co.dialsDuring(10 * time.Minute)[leaf])
 				}
 			})

@@ -39,7 +39,7 @@ import (
 // last case the router never starts, so it is safe to call Leave right after "go r.Run(ctx)".
 func (r *Router) Leave(ctx context.Context) error {
 	var stop context.CancelFunc
-	<-r.core.loop.Do(func() { stop = r.beginLeaving() })
+	<-r.loop.Do(func() { stop = r.beginLeaving() })
 	if stop == nil {
 		return ErrClosed
 	}
@@ -47,7 +47,7 @@ func (r *Router) Leave(ctx context.Context) error {
 	defer cancel()
 	err := r.handOver(ctx)
 	stop()
-	<-r.core.stopped
+	<-r.stopped
 	if err != nil {
 		return fmt.Errorf("mesh: leave: %w", err)
 	}
@@ -58,18 +58,18 @@ func (r *Router) Leave(ctx context.Context) error {
 // nil if there is nothing to hand over. It must be called on the loop.
 func (r *Router) beginLeaving() (stop context.CancelFunc) {
 	switch {
-	case r.core.left || r.core.hasStopped():
-	case r.core.stop == nil:
+	case r.left || r.hasStopped():
+	case r.stop == nil:
 		r.stopUnused()
-	case !r.core.started(): // Run is opening the listener
-		r.core.stop()
+	case !r.started(): // Run is opening the listener
+		r.stop()
 	default:
 		r.routing.members.profile.Left = true
 		r.routing.announceNow()
 		r.routing.refresh() // a large mesh would otherwise publish the local PeerLeft event too late
-		stop = r.core.stop
+		stop = r.stop
 	}
-	r.core.left = true
+	r.left = true
 	return stop
 }
 
@@ -81,7 +81,7 @@ func (r *Router) handOver(ctx context.Context) error {
 	defer watching.Wait()
 	defer end()
 	watching.Go(func() {
-		for changed := r.core.changed.Next(); !r.meshEnds(); changed = r.core.changed.Next() {
+		for changed := r.changed.Next(); !r.meshEnds(); changed = r.changed.Next() {
 			select {
 			case <-changed:
 			case <-replicating.Done():
@@ -107,7 +107,7 @@ func (r *Router) handOver(ctx context.Context) error {
 	if lost := state.Wait(); !r.meshEnds() {
 		errs = append(errs, lost...)
 	}
-	if err := r.core.streams.Flush(ctx); err != nil {
+	if err := r.streams.Flush(ctx); err != nil {
 		errs = append(errs, err)
 	}
 	return reason.Join(errs)
@@ -116,17 +116,17 @@ func (r *Router) handOver(ctx context.Context) error {
 // meshEnds reports whether all other peers have called Leave, or there have never been any. A peer
 // that has lost another peer, or has never reached its targets, may only be cut off.
 func (r *Router) meshEnds() (ends bool) {
-	<-r.core.loop.Do(func() {
-		entries := r.core.topo.Entries()
+	<-r.loop.Do(func() {
+		entries := r.topo.Entries()
 		ends = !slices.ContainsFunc(entries, func(e *topology.Entry) bool { return !e.Details.Left() })
 		if len(r.channels.all()) == 0 {
 			return
 		}
 		if len(entries) == 1 {
-			ends = r.names.joined.Load() != 0 || r.core.planner.Live() == 0
+			ends = r.names.joined.Load() != 0 || r.planner.Live() == 0
 		}
 		for name := range r.routing.members.lost {
-			ends = ends && r.core.topo.Entry(name) != nil
+			ends = ends && r.topo.Entry(name) != nil
 		}
 	})
 	return ends
@@ -136,13 +136,13 @@ func (r *Router) meshEnds() (ends bool) {
 // neighbour may be frozen, so it succeeds if at least one neighbour that stays in the mesh confirms.
 func (r *Router) confirmNeighbours(ctx context.Context) error {
 	var neighbours []*neighbour
-	<-r.core.loop.Do(func() { neighbours = slices.Collect(maps.Values(r.core.neighbours)) })
+	<-r.loop.Do(func() { neighbours = slices.Collect(maps.Values(r.neighbours)) })
 	var confirmed atomic.Bool
 	var waiting sync.WaitGroup
 	for _, n := range neighbours {
 		waiting.Go(func() {
 			if n.flush(ctx, r.channels.all()) {
-				if e := r.core.topo.Entry(n.name()); e != nil && !e.Details.Left() {
+				if e := r.topo.Entry(n.name()); e != nil && !e.Details.Left() {
 					confirmed.Store(true)
 				}
 			}

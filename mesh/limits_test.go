@@ -121,7 +121,7 @@ func (s *simulation) watchLimit(limit int) (end func() time.Duration) {
 			rs := slices.Clone(s.rs)
 			s.mu.Unlock()
 			for _, r := range rs {
-				if len(r.core.view.Load().neighbours) <= limit {
+				if len(r.view.Load().neighbours) <= limit {
 					delete(since, r)
 					continue
 				}

@@ -60,7 +60,7 @@ func TestStateAfterView(t *testing.T) {
 	require.NoError(t, r.connector.table.add(l, time.Now()))
 	require.Empty(t, r.channels.all()[0].inbox.stateTo)
 	r.routing.advertise(time.Now())
-	require.Equal(t, l, r.core.view.Load().neighbours[name(2)])
+	require.Equal(t, l, r.view.Load().neighbours[name(2)])
 	require.Equal(t, []*neighbour{l}, r.channels.all()[0].inbox.stateTo)
 }
 
@@ -94,7 +94,7 @@ func TestRoutesWithoutChange(t *testing.T) {
 	r.routing.refresh()
 	routes := sw.Forwarder().Routes()
 	routes.Flood(name(1))
-	r.core.topo.SetOwn(func(*topology.Entry) {})
+	r.topo.SetOwn(func(*topology.Entry) {})
 	r.routing.refresh()
 	require.Same(t, routes, sw.Forwarder().Routes())
 	require.Len(t, r.Status().BroadcastRoutes, 1)
@@ -173,7 +173,7 @@ func TestLimitWithoutSurplus(t *testing.T) {
 	require.NoError(t, err)
 	s, now := r.connector.shedder, time.Now()
 	for i := range 100 {
-		r.core.neighbours[name(2+i)] = &neighbour{}
+		r.neighbours[name(2+i)] = &neighbour{}
 	}
 	s.shed(now)
 	require.Equal(t, now.Add(shedPause), s.task.Due())

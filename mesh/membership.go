@@ -21,10 +21,10 @@ func (r *Router) SetMeta(meta string) error {
 	if err := checkMeta(meta); err != nil {
 		return fmt.Errorf("mesh: %w", err)
 	}
-	if r.core.hasStopped() {
+	if r.hasStopped() {
 		return ErrClosed
 	}
-	<-r.core.loop.Do(func() {
+	<-r.loop.Do(func() {
 		if m := r.routing.members; m.profile.Meta != meta {
 			m.profile.Meta = meta
 			r.routing.advertise(time.Now())

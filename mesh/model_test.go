@@ -260,7 +260,7 @@ func (m *model) partition(side uint64) {
 // freeze stops the traffic and the event loop of host i for a while.
 func (m *model) freeze(i int, d time.Duration) {
 	m.partition(1 << i)
-	<-m.procs[i].core.loop.Do(func() { time.Sleep(d) })
+	<-m.procs[i].loop.Do(func() { time.Sleep(d) })
 	m.partition(0)
 }
 
@@ -385,7 +385,7 @@ func (m *model) expect(p *modelProcess, want ...string) {
 func (m *model) checkFreeze() {
 	i := m.random.IntN(modelHosts)
 	p, other := m.procs[i], m.procs[(i+1)%modelHosts]
-	timeout, tied := p.core.cfg.FailureTimeout, m.write(p, modelWrite{key: "once/", tied: true})
+	timeout, tied := p.cfg.FailureTimeout, m.write(p, modelWrite{key: "once/", tied: true})
 	lease := m.write(p, modelWrite{key: "any/lease", ttl: time.Minute})
 	time.Sleep(time.Second)
 	m.freeze(i, timeout*49/100)

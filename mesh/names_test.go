@@ -71,11 +71,11 @@ func (s *site) replicas(first, last int, targets ...string) (rs []*running) {
 // connection or changes its entry meanwhile.
 func (s *site) work(period time.Duration, rs ...*running) (dials, lookups int) {
 	s.t.Helper()
-	digest := rs[0].core.topo.Digest()
+	digest := rs[0].topo.Digest()
 	s.dials.Store(0)
 	s.lookups.Store(0)
 	time.Sleep(period)
-	require.Equal(s.t, digest, rs[0].core.topo.Digest(), "the topology has changed")
+	require.Equal(s.t, digest, rs[0].topo.Digest(), "the topology has changed")
 	return int(s.dials.Load()), int(s.lookups.Load())
 }
 

@@ -66,7 +66,7 @@ const (
 // seconds instead of after a minute. Once this peer begins to stop, the list no longer changes.
 func (r *Router) Peers() (list []Peer) {
 	var now roster
-	<-r.core.loop.Do(func() { now = r.routing.members.published })
+	<-r.loop.Do(func() { now = r.routing.members.published })
 	for i, e := range now.graph.Entries() {
 		if alive, _ := now.state(i); alive && now.connected(e) {
 			list = append(list, now.peer(e))
@@ -91,14 +91,14 @@ func (r *Router) Peers() (list []Peer) {
 func (r *Router) WatchPeers(ctx context.Context) iter.Seq[PeerEvent] {
 	return func(yield func(PeerEvent) bool) {
 		m, s := r.routing.members, &subscription{wake: make(chan struct{}, 1), behind: true}
-		r.core.loop.Do(func() { m.subscriptions = append(m.subscriptions, s) })
-		defer r.core.loop.Do(func() {
+		r.loop.Do(func() { m.subscriptions = append(m.subscriptions, s) })
+		defer r.loop.Do(func() {
 			m.subscriptions = slices.DeleteFunc(m.subscriptions, func(other *subscription) bool { return other == s })
 		})
 		for {
-			stopped := r.core.hasStopped() // read first, so that the caller still gets the last events
+			stopped := r.hasStopped() // read first, so that the caller still gets the last events
 			var events []PeerEvent
-			<-r.core.loop.Do(func() { events = s.take(m.published) })
+			<-r.loop.Do(func() { events = s.take(m.published) })
 			for _, e := range events {
 				if ctx.Err() != nil || !yield(e) {
 					return
@@ -109,7 +109,7 @@ func (r *Router) WatchPeers(ctx context.Context) iter.Seq[PeerEvent] {
 			}
 			select {
 			case <-s.wake:
-			case <-r.core.stopped:
+			case <-r.stopped:
 			case <-ctx.Done():
 				return
 			}

@@ -86,7 +86,7 @@ func TestSilentPeer(t *testing.T) {
 	}{{0, 0}, {5, 0}, {0, time.Second}, {0, 20 * time.Second}} {
 		t.Run(fmt.Sprint(c), func(t *testing.T) {
 			withWatchedMesh(t, 16, func(_ int, cfg *Config) { cfg.ConnLimit, cfg.FailureTimeout = c.limit, c.timeout }, func(m *watchedMesh) {
-				timeout, conns := m.rs[0].core.cfg.FailureTimeout, m.rs[15].Status().Connections
+				timeout, conns := m.rs[0].cfg.FailureTimeout, m.rs[15].Status().Connections
 				m.split(15)
 				time.Sleep(timeout * 49 / 100)
 				m.healAll()
@@ -156,7 +156,7 @@ func TestLatePeerAccusesNobody(t *testing.T) {
 	withWatchedMesh(t, 6, nil, func(m *watchedMesh) {
 		m.split(5)
 		time.Sleep(2200 * time.Millisecond) // its pings are now outstanding
-		<-m.rs[5].core.loop.Do(func() { time.Sleep(3 * time.Second) })
+		<-m.rs[5].loop.Do(func() { time.Sleep(3 * time.Second) })
 		time.Sleep(3 * time.Second) // the responses are still waiting to be read
 		m.healAll()
 		time.Sleep(time.Minute)
@@ -171,7 +171,7 @@ func TestThawedPeerRecoversEverywhere(t *testing.T) {
 		for frozen := 4; frozen <= 7; frozen++ { // the leaves of the tree, which have different watchers
 			parent := host(frozen / 2)
 			m.net.Cut(parent, host(frozen))
-			<-m.rs[frozen-1].core.loop.Do(func() { time.Sleep(8 * time.Second) })
+			<-m.rs[frozen-1].loop.Do(func() { time.Sleep(8 * time.Second) })
 			m.expect(1, 1, describe(PeerFailed, name(frozen), reasonSilent))
 			m.net.Heal(parent, host(frozen))
 			time.Sleep(2 * time.Minute)

@@ -21,7 +21,7 @@ var errNoNeighbour = fmt.Errorf("%w: no direct connection", gossip.ErrUnreachabl
 // are not; [Status.Connections] lists the neighbours. It wraps [errors.ErrUnsupported] if the peer runs Weave
 // Net, and [ErrClosed] if the router has stopped.
 func (r *Router) Ping(ctx context.Context, to peer.Name) (rtt time.Duration, err error) {
-	switch n := r.core.view.Load().neighbours[to]; {
+	switch n := r.view.Load().neighbours[to]; {
 	case n == nil:
 		err = errNoNeighbour
 	case !n.Delta:
@@ -32,7 +32,7 @@ func (r *Router) Ping(ctx context.Context, to peer.Name) (rtt time.Duration, err
 	switch {
 	case err == nil:
 		return rtt, nil
-	case r.core.hasStopped():
+	case r.hasStopped():
 		err = ErrClosed
 	case errors.Is(err, reason.ErrClosing):
 		err = errNoNeighbour

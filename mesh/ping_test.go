@@ -35,7 +35,7 @@ func TestPing(t *testing.T) {
 				assert.Equal(t, 40*time.Millisecond, rtt)
 			})
 			time.Sleep(5 * time.Millisecond)
-			r.core.view.Load().neighbours[name(2)].SendHeartbeat()
+			r.view.Load().neighbours[name(2)].SendHeartbeat()
 		}
 		pinging.Wait()
 

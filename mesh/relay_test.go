@@ -202,7 +202,7 @@ func TestVectorCoalescing(t *testing.T) {
 		synctest.Wait()
 		ch := sender.(*channel)
 		ch.broadcast(1, 0, words{"x"}, 0) // a source that is not known has no tree
-		lane := ch.lane(r.core.view.Load().neighbours[name(2)])
+		lane := ch.lane(r.view.Load().neighbours[name(2)])
 		lane.Push(1, &sendq.Item{Data: words{"x"}})
 		sender.Gossip(words{"b"})
 		sender.Gossip(words{"a"})

@@ -14,7 +14,7 @@ import (
 
 // Status returns a snapshot of the router. It may also be called before and after [Router.Run].
 func (r *Router) Status() Status {
-	cfg, d, v := &r.core.cfg, r.connector.dispatcher, r.core.view.Load()
+	cfg, d, v := &r.cfg, r.connector.dispatcher, r.view.Load()
 	st := Status{
 		Name: cfg.Name, Nickname: cfg.Nickname, UID: cfg.UID, ShortID: v.graph.Own().ShortID, Listen: r.Addr(),
 		MinProtocol: cfg.MinProtocol, MaxProtocol: wire.MaxVersion,
@@ -23,33 +23,33 @@ func (r *Router) Status() Status {
 		Peers: peerStatuses(v.graph), Refused: r.gate.Refused(),
 		UnknownTags: d.unknownTags.Load(), Unrouted: d.unrouted.Load(), Unrelayed: d.surrogates.dropped.Load(),
 	}
-	if p := r.core.keys.policy.Load(); len(p.Passwords) > 0 {
+	if p := r.keys.policy.Load(); len(p.Passwords) > 0 {
 		st.Encryption, st.MinSecurity = true, securityOf(p.Min)
 	}
-	st.Streams = StreamStatus(r.core.streams.Stats())
-	st.UnicastRoutes, st.BroadcastRoutes = r.core.routeTables(v.graph)
+	st.Streams = StreamStatus(r.streams.Stats())
+	st.UnicastRoutes, st.BroadcastRoutes = r.routeTables(v.graph)
 	for _, c := range r.channels.all() {
 		st.Channels = append(st.Channels, channelStatus(c))
 	}
-	st.Channels = append(st.Channels, trafficStatus(wire.TopologyChannel, &r.core.tree.Counters))
+	st.Channels = append(st.Channels, trafficStatus(wire.TopologyChannel, &r.tree.Counters))
 
 	health := map[*neighbour]linkHealth{}
-	<-r.core.loop.Do(func() {
-		for _, t := range r.core.planner.Status() {
+	<-r.loop.Do(func() {
+		for _, t := range r.planner.Status() {
 			st.Targets = append(st.Targets, TargetStatus(t))
 		}
-		for _, n := range r.core.neighbours {
+		for _, n := range r.neighbours {
 			health[n] = linkHealth{n.established, n.failure}
 		}
 		st.Ended, st.Terminations = newestFirst(r.connector.history.ended), r.connector.history.terminations
-		st.Sparse = r.core.planner.Sparse()
+		st.Sparse = r.planner.Sparse()
 		st.Clones = newestFirst(r.clones.list)
 		st.LivePeers, st.FailedPeers = r.routing.members.published.count()
 	})
 	for _, name := range slices.Sorted(maps.Keys(v.neighbours)) {
 		n := v.neighbours[name]
 		c := connStatus(n)
-		r.core.describePath(&c, health[n], v)
+		r.describePath(&c, health[n], v)
 		st.Connections = append(st.Connections, c)
 	}
 	return st
@@ -76,10 +76,10 @@ func (r *Router) problems() (list []string) {
 	if err := r.names.duplicate.Load(); err != nil {
 		errs = append(errs, err)
 	}
-	if r.core.cfg.Switch != nil {
-		errs = append(errs, r.core.cfg.Switch.Problem())
-		if len(r.core.keys.policy.Load().Passwords) > 0 {
-			errs = append(errs, r.core.cfg.Switch.CheckEncryption())
+	if r.cfg.Switch != nil {
+		errs = append(errs, r.cfg.Switch.Problem())
+		if len(r.keys.policy.Load().Passwords) > 0 {
+			errs = append(errs, r.cfg.Switch.CheckEncryption())
 		}
 	}
 	for _, err := range errs {

@@ -38,8 +38,8 @@ const (
 func (r *Router) PrepareRestart(ctx context.Context) (state []byte) {
 	var confirmed chan struct{}
 	var saved resumeState
-	<-r.core.loop.Do(func() {
-		if r.core.started() && !r.core.departing() && r.core.cfg.Switch != nil {
+	<-r.loop.Do(func() {
+		if r.started() && !r.departing() && r.cfg.Switch != nil {
 			saved, confirmed = r.resumeState(), r.routing.restarts.announce()
 		}
 	})
@@ -49,12 +49,12 @@ func (r *Router) PrepareRestart(ctx context.Context) (state []byte) {
 	select {
 	case <-confirmed:
 	case <-ctx.Done():
-	case <-r.core.stopped:
+	case <-r.stopped:
 	}
 	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
-	r.core.cfg.Switch.Drain(ctx)
-	return saved.encode(r.core.cfg.Switch.Forwarder().MACs())
+	r.cfg.Switch.Drain(ctx)
+	return saved.encode(r.cfg.Switch.Forwarder().MACs())
 }
 
 // Restarting reports whether the current instance of a peer has announced its stop, or has closed its connection
@@ -62,7 +62,7 @@ func (r *Router) PrepareRestart(ctx context.Context) (state []byte) {
 // has a working host, and may be about to return. If a new connection has replaced the old connection, the
 // result is true until frames pass again.
 func (r *Router) Restarting(name peer.Name) (restarting bool) {
-	<-r.core.loop.Do(func() { restarting = r.routing.restarts.hasEnded(name, time.Now()) })
+	<-r.loop.Do(func() { restarting = r.routing.restarts.hasEnded(name, time.Now()) })
 	return restarting
 }
 

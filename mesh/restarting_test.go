@@ -65,7 +65,7 @@ func TestRestartingUntilNewLinkWorks(t *testing.T) {
 			time.Sleep(time.Minute)
 
 			links.Cut(name(2))
-			<-watcher.core.loop.Do(func() { watcher.core.neighbours[name(2)].Fail(cause) })
+			<-watcher.loop.Do(func() { watcher.neighbours[name(2)].Fail(cause) })
 			time.Sleep(2 * time.Second)
 			require.Len(t, watcher.Status().Connections, 1)
 			require.True(t, watcher.Restarting(name(2)), cause)
@@ -90,7 +90,7 @@ func TestAnnouncedInstanceIsReplacedAtOnce(t *testing.T) {
 
 		network.Cut(host(2), host(3)) // the third peer keeps advertising its connection
 		notice := wire.Stop{Name: name(2), UID: first.Self().UID}
-		<-watcher.core.loop.Do(func() { watcher.routing.restarts.receive(watcher.core.neighbours[name(2)], notice) })
+		<-watcher.loop.Do(func() { watcher.routing.restarts.receive(watcher.neighbours[name(2)], notice) })
 		first.stop()
 		time.Sleep(200 * time.Millisecond)
 
@@ -137,8 +137,8 @@ func TestNoticesOfTwoInstances(t *testing.T) {
 
 		next := inMemory(network, 2, 3)
 		next.UID = first.Self().UID + 1
-		<-watcher.core.loop.Do(func() {
-			relay := watcher.core.neighbours[name(3)]
+		<-watcher.loop.Do(func() {
+			relay := watcher.neighbours[name(3)]
 			watcher.routing.restarts.receive(relay, wire.Stop{Name: name(2), UID: first.Self().UID})
 			watcher.routing.restarts.receive(relay, wire.Stop{Name: name(2), UID: next.UID})
 		})

@@ -34,14 +34,14 @@ type resumeState struct {
 
 // resumeState returns the state without the FDB. It must be called on the loop.
 func (r *Router) resumeState() resumeState {
-	s := resumeState{Name: r.core.cfg.Name, Version: r.core.topo.Own().Version, Stopped: time.Now(), Targets: r.core.planner.ConfiguredAddresses()}
-	for _, n := range r.core.neighbours {
-		former := r.core.planner.FormerOf(n.dialInfo())
+	s := resumeState{Name: r.cfg.Name, Version: r.topo.Own().Version, Stopped: time.Now(), Targets: r.planner.ConfiguredAddresses()}
+	for _, n := range r.neighbours {
+		former := r.planner.FormerOf(n.dialInfo())
 		former.Dials = former.Dials && n.fastFailover
 		s.Neighbours = append(s.Neighbours, former)
 	}
-	for _, former := range r.core.planner.Expected() {
-		if !r.core.connected(former.Name) {
+	for _, former := range r.planner.Expected() {
+		if !r.connected(former.Name) {
 			s.Neighbours = append(s.Neighbours, former)
 		}
 	}
@@ -86,8 +86,8 @@ func (r *Router) Resume(state []byte) error {
 	if err != nil {
 		return fmt.Errorf("mesh: resume: %w", err)
 	}
-	<-r.core.loop.Do(func() {
-		if age := time.Since(s.Stopped); age >= 0 && age < maxResumeAge && s.Name == r.core.cfg.Name && sameMesh(s.Targets, r.core.planner.ConfiguredAddresses()) {
+	<-r.loop.Do(func() {
+		if age := time.Since(s.Stopped); age >= 0 && age < maxResumeAge && s.Name == r.cfg.Name && sameMesh(s.Targets, r.planner.ConfiguredAddresses()) {
 			r.resume(s)
 		}
 	})
@@ -102,7 +102,7 @@ func sameMesh(before, now []string) bool {
 // resume must be called on the loop.
 func (r *Router) resume(s resumeState) {
 	// The other peers may still have the previous entry, and would ignore the new entry until its version is higher.
-	r.core.topo.SetOwn(func(own *topology.Entry) { own.Version = max(own.Version, s.Version+versionMargin) })
+	r.topo.SetOwn(func(own *topology.Entry) { own.Version = max(own.Version, s.Version+versionMargin) })
 	now, peersGiveUp := time.Now(), s.Stopped.Add(vswitch.RestartTimeout)
 	var expected []peer.Name
 	for _, former := range s.Neighbours {
@@ -111,15 +111,15 @@ func (r *Router) resume(s resumeState) {
 		if !former.Dials {
 			until = now.Add(vswitch.RestartTimeout)
 		}
-		r.core.planner.Resume(former, until)
+		r.planner.Resume(former, until)
 		expected = append(expected, former.Name)
 	}
-	if r.core.cfg.Switch == nil {
+	if r.cfg.Switch == nil {
 		return
 	}
-	f := r.core.cfg.Switch.Forwarder()
+	f := r.cfg.Switch.Forwarder()
 	for _, e := range s.MACs {
-		if e.Peer == r.core.cfg.Name {
+		if e.Peer == r.cfg.Name {
 			f.LearnLocal(e.LastSeen, e.MAC)
 		} else {
 			f.LearnRemote(e.LastSeen, e.MAC, e.Peer)

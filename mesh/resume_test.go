@@ -38,7 +38,7 @@ func TestResumeIgnoresForeignState(t *testing.T) {
 				s := sampleResumeState()
 				c.change(&s)
 				require.NoError(t, r.Resume(s.encode(nil)))
-				require.Equal(t, c.used, len(r.core.planner.Expected()) == 1)
+				require.Equal(t, c.used, len(r.planner.Expected()) == 1)
 			})
 		})
 	}

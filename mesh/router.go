@@ -20,7 +20,7 @@ import (
 
 // A Router is one peer of a mesh. It is safe for concurrent use.
 type Router struct {
-	core      *core
+	*core
 	channels  *channelSet
 	routing   *routing
 	names     *nameGuard
@@ -94,7 +94,7 @@ func (r *Router) Join(name string, recv gossip.Receiver) (gossip.Sender, error) 
 	}
 	var c *channel
 	var err error
-	<-r.core.loop.Do(func() { c, err = r.addChannel(name, recv) })
+	<-r.loop.Do(func() { c, err = r.addChannel(name, recv) })
 	if err != nil {
 		return nil, fmt.Errorf("mesh: join %q: %w", name, err)
 	}
@@ -104,7 +104,7 @@ func (r *Router) Join(name string, recv gossip.Receiver) (gossip.Sender, error) 
 // addChannel must be called on the loop.
 func (r *Router) addChannel(name string, recv gossip.Receiver) (*channel, error) {
 	switch {
-	case r.core.departing() || r.core.hasStopped():
+	case r.departing() || r.hasStopped():
 		return nil, ErrClosed
 	case name == wire.TopologyChannel || name == identity.Channel || name == stream.Channel || r.channels.named([]byte(name)) != nil:
 		return nil, gossip.ErrChannelTaken
@@ -124,12 +124,12 @@ func (r *Router) addChannel(name string, recv gossip.Receiver) (*channel, error)
 // A host name is looked up about every 15 seconds. The router keeps a connection to one of its peers, and
 // dials every address that no member of the mesh is known to have.
 func (r *Router) Connect(replace bool, targets ...string) (err error) {
-	if r.core.hasStopped() {
+	if r.hasStopped() {
 		return ErrClosed
 	}
-	<-r.core.loop.Do(func() {
-		err = r.core.planner.Connect(replace, targets)
-		r.core.publishEvicted()
+	<-r.loop.Do(func() {
+		err = r.planner.Connect(replace, targets)
+		r.publishEvicted()
 	})
 	return err
 }
@@ -139,10 +139,10 @@ func (r *Router) Connect(replace bool, targets ...string) (err error) {
 // would for other former neighbours, and the data plane removes the peer's kernel tunnels at once
 // instead of after a grace period.
 func (r *Router) Forget(targets ...string) {
-	if !r.core.hasStopped() {
-		<-r.core.loop.Do(func() {
-			r.core.planner.Forget(targets)
-			r.core.publishEvicted()
+	if !r.hasStopped() {
+		<-r.loop.Do(func() {
+			r.planner.Forget(targets)
+			r.publishEvicted()
 		})
 	}
 }
@@ -150,7 +150,7 @@ func (r *Router) Forget(targets ...string) {
 // Targets returns the number of configured targets, and how many of them are live. A target is live
 // unless it turned out to be this peer, or another peer with the same name.
 func (r *Router) Targets() (given, live int) {
-	<-r.core.loop.Do(func() { given, live = r.core.planner.Counts() })
+	<-r.loop.Do(func() { given, live = r.planner.Counts() })
 	return given, live
 }
 
@@ -161,24 +161,24 @@ func (r *Router) Targets() (given, live int) {
 // to the same peer count once. If a peer connects before each name has been looked up once, the number is
 // unknown, and the result is the largest possible size of a mesh until the lookups have ended.
 func (r *Router) ExpectedPeers() int {
-	if r.core.planner.SizeUnknown() {
+	if r.planner.SizeUnknown() {
 		return topology.MaxPeers
 	}
-	return r.core.planner.Live() + 1
+	return r.planner.Live() + 1
 }
 
 // Addr returns the address on which the router listens. The address is invalid until [Router.Run] has
 // opened the listener, and stays invalid if the router does not listen.
-func (r *Router) Addr() netip.AddrPort { return r.core.listenAddr() }
+func (r *Router) Addr() netip.AddrPort { return r.listenAddr() }
 
 // Self returns the identity of this peer. It implements [gossip.Bus].
 func (r *Router) Self() gossip.Member {
-	return gossip.Member{Name: r.core.cfg.Name, UID: r.core.cfg.UID, Nickname: r.core.cfg.Nickname, Leaf: r.core.cfg.Leaf}
+	return gossip.Member{Name: r.cfg.Name, UID: r.cfg.UID, Nickname: r.cfg.Nickname, Leaf: r.cfg.Leaf}
 }
 
 // Member looks up a peer by name. It implements [gossip.Bus].
 func (r *Router) Member(name peer.Name) (gossip.Member, bool) {
-	g := r.core.view.Load().graph
+	g := r.view.Load().graph
 	if e := g.Entry(name); e != nil {
 		return member(g, e), true
 	}
@@ -191,7 +191,7 @@ func (r *Router) Member(name peer.Name) (gossip.Member, bool) {
 // replicated state survives short outages. Most programs want [Router.Peers] instead, which drops such
 // a peer within seconds and includes addresses and metadata.
 func (r *Router) Members() []gossip.Member {
-	g := r.core.view.Load().graph
+	g := r.view.Load().graph
 	out := make([]gossip.Member, len(g.Entries()))
 	for i, e := range g.Entries() {
 		out[i] = member(g, e)

@@ -48,7 +48,7 @@ func start(t testing.TB, c Config, join ...func(*Router)) *running {
 	r, err := New(c)
 	require.NoError(t, err)
 	if !soaking() { // an attempt that happens to coincide with a step of a test must do so in every run, or in none
-		r.core.planner.SetJitter(rand.New(rand.NewPCG(uint64(c.Name), 0)).Int64N)
+		r.planner.SetJitter(rand.New(rand.NewPCG(uint64(c.Name), 0)).Int64N)
 	}
 	for _, j := range join {
 		j(r)

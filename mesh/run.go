@@ -31,23 +31,23 @@ func (r *Router) Run(ctx context.Context) error {
 	serving, stop := context.WithCancel(ctx)
 	defer stop()
 	var left bool
-	<-r.core.loop.Do(func() { r.core.stop, left = stop, r.core.left })
+	<-r.loop.Do(func() { r.stop, left = stop, r.left })
 	if left {
 		return nil
 	}
-	defer r.core.changed.Notify()
-	defer r.core.runStreams(serving)()
-	defer r.core.presence.start(ctx)()
+	defer r.changed.Notify()
+	defer r.runStreams(serving)()
+	defer r.presence.start(ctx)()
 	listener, err := r.listen(ctx)
 	if err != nil {
-		r.core.cfg.Log.Error("mesh not started", "err", err)
+		r.cfg.Log.Error("mesh not started", "err", err)
 		r.setResult(err)
-		close(r.core.stopped)
+		close(r.stopped)
 		return err
 	}
 	r.serve(serving, listener, ctx.Err)
-	close(r.core.stopped)
-	r.core.changed.Notify()
+	close(r.stopped)
+	r.changed.Notify()
 	err = r.awaitReceivers()
 	r.setResult(err)
 	return err
@@ -55,23 +55,23 @@ func (r *Router) Run(ctx context.Context) error {
 
 // stopUnused stops a router whose Run has not been called. It must be called on the loop.
 func (r *Router) stopUnused() {
-	if r.core.cfg.Listener != nil {
-		_ = r.core.cfg.Listener.Close()
+	if r.cfg.Listener != nil {
+		_ = r.cfg.Listener.Close()
 	}
-	r.core.streams.Close(ErrClosed)
-	close(r.core.stopped)
-	r.core.changed.Notify()
+	r.streams.Close(ErrClosed)
+	close(r.stopped)
+	r.changed.Notify()
 }
 
 // listen opens the listener. It returns nil if the router is not configured to listen.
 func (r *Router) listen(ctx context.Context) (net.Listener, error) {
-	if !r.core.cfg.Listen.IsValid() {
+	if !r.cfg.Listen.IsValid() {
 		return nil, nil
 	}
-	listener := r.core.cfg.Listener
+	listener := r.cfg.Listener
 	if listener == nil {
 		var err error
-		if listener, err = r.core.cfg.Network.Listen(ctx, r.core.cfg.Listen); err != nil {
+		if listener, err = r.cfg.Network.Listen(ctx, r.cfg.Listen); err != nil {
 			return nil, fmt.Errorf("mesh: listen: %w", err)
 		}
 	}
@@ -81,13 +81,13 @@ func (r *Router) listen(ctx context.Context) (net.Listener, error) {
 			err = transport.ClampMSS(raw)
 		}
 		if err != nil {
-			r.core.cfg.Log.Debug("cannot limit the TCP segment size of inbound connections", "err", err)
+			r.cfg.Log.Debug("cannot limit the TCP segment size of inbound connections", "err", err)
 		}
 	}
 	addr := transport.AddrPortOf(listener.Addr())
-	r.core.addr.Store(&addr)
+	r.addr.Store(&addr)
 	if err := r.checkPort(); err != nil {
-		r.core.cfg.Log.Warn("data plane on another port", "err", err)
+		r.cfg.Log.Warn("data plane on another port", "err", err)
 	}
 	return listener, nil
 }
@@ -95,10 +95,10 @@ func (r *Router) listen(ctx context.Context) (net.Listener, error) {
 // checkPort returns an error if the data plane needs the mesh to listen on a different port.
 func (r *Router) checkPort() error {
 	addr := r.Addr()
-	if r.core.cfg.Switch == nil || !addr.IsValid() {
+	if r.cfg.Switch == nil || !addr.IsValid() {
 		return nil
 	}
-	return r.core.cfg.Switch.CheckPort(addr.Port())
+	return r.cfg.Switch.CheckPort(addr.Port())
 }
 
 // serve runs the loop, the channels and the connections until ctx is done. listener may be nil.
@@ -109,29 +109,29 @@ func (r *Router) serve(ctx context.Context, listener net.Listener, parentErr fun
 	connCtx, withdraw := context.WithCancelCause(ctx)
 	defer withdraw(nil)
 	r.names.withdraw = withdraw
-	<-r.core.loop.Do(func() {
-		r.core.topo.SetOwn(func(own *topology.Entry) {
+	<-r.loop.Do(func() {
+		r.topo.SetOwn(func(own *topology.Entry) {
 			own.Version-- // nobody has seen the entry yet
-			if !r.core.cfg.NoDeltas {
-				own.Port, own.Details = r.core.publicAddr().Port(), r.routing.members.details()
+			if !r.cfg.NoDeltas {
+				own.Port, own.Details = r.publicAddr().Port(), r.routing.members.details()
 			}
 		})
-		r.core.startedAt = time.Now()
+		r.startedAt = time.Now()
 		r.routing.refresh()
 		r.channels.start(ctx)
-		r.core.closing = func() bool { return parentErr() != nil || connCtx.Err() != nil }
-		r.core.planner.Start(connCtx, func(t dial.Target) { r.core.workers.Go(func() { r.connector.dial(connCtx, t, 0) }) })
+		r.closing = func() bool { return parentErr() != nil || connCtx.Err() != nil }
+		r.planner.Start(connCtx, func(t dial.Target) { r.workers.Go(func() { r.connector.dial(connCtx, t, 0) }) })
 		r.routing.dial = func(t dial.Target) { r.connector.dial(connCtx, t, 0) }
-		r.core.keys.encrypt = func(n *neighbour) { r.connector.dial(connCtx, dial.Replacement(n.Remote), n.Session.ConnUID) }
+		r.keys.encrypt = func(n *neighbour) { r.connector.dial(connCtx, dial.Replacement(n.Remote), n.Session.ConnUID) }
 		r.connector.health.replace = func(n *neighbour) { r.connector.replace(connCtx, n) }
 	})
 	// The loop outlives ctx, so that it keeps the view up to date while the connections close.
 	loopCtx, stopLoop := context.WithCancel(context.Background())
 	var looping, accepting sync.WaitGroup
-	looping.Go(func() { r.core.loop.Run(loopCtx, r.tasks()...) })
+	looping.Go(func() { r.loop.Run(loopCtx, r.tasks()...) })
 	if listener != nil {
 		accepting.Go(func() {
-			r.gate.Serve(ctx, listener, r.core.cfg.Log, &r.core.workers, func(c net.Conn, done func()) {
+			r.gate.Serve(ctx, listener, r.cfg.Log, &r.workers, func(c net.Conn, done func()) {
 				r.connector.accept(connCtx, c, done)
 			})
 		})
@@ -141,7 +141,7 @@ func (r *Router) serve(ctx context.Context, listener net.Listener, parentErr fun
 		_ = listener.Close()
 	}
 	accepting.Wait()
-	r.core.workers.Close()
+	r.workers.Close()
 	stopLoop()
 	looping.Wait()
 }
@@ -150,11 +150,11 @@ func (r *Router) serve(ctx context.Context, listener net.Listener, parentErr fun
 func (r *Router) tasks() []*loop.Task {
 	antiEntropy, rounds := &loop.Task{}, 0
 	antiEntropy.Run = func(now time.Time) {
-		antiEntropy.Schedule(now.Add(r.core.cfg.GossipInterval))
+		antiEntropy.Schedule(now.Add(r.cfg.GossipInterval))
 		r.channels.antiEntropy()
 		r.connector.dispatcher.surrogates.expire(now)
-		r.core.forwardEarly() // frees those that no change of the routes has released
-		r.core.tree.AntiEntropy()
+		r.forwardEarly() // frees those that no change of the routes has released
+		r.tree.AntiEntropy()
 
 		rounds++
 		if rounds%leafRounds == 0 {
@@ -163,17 +163,17 @@ func (r *Router) tasks() []*loop.Task {
 	}
 
 	// Hosts that were started together must not all send their digests to a slow host in the same moment.
-	antiEntropy.Schedule(time.Now().Add(r.core.cfg.GossipInterval - rand.N(r.core.cfg.GossipInterval/2+1)))
+	antiEntropy.Schedule(time.Now().Add(r.cfg.GossipInterval - rand.N(r.cfg.GossipInterval/2+1)))
 
-	if r.core.cfg.Leaf && r.core.cfg.Switch != nil {
+	if r.cfg.Leaf && r.cfg.Switch != nil {
 		r.routing.uplink.checking.Schedule(time.Now())
 	}
 
 	return slices.Concat(
 		[]*loop.Task{r.routing.members.task(), &r.routing.advertising, &r.routing.collecting, &r.routing.refreshing, &r.routing.repeating, antiEntropy},
-		r.core.tree.Tasks(),
+		r.tree.Tasks(),
 		[]*loop.Task{&r.routing.redialling, &r.routing.uplink.checking, &r.routing.uplink.offering},
-		[]*loop.Task{&r.routing.restarts.task, &r.core.keys.enforcer, &r.connector.shedder.task, &r.core.planner.Task},
+		[]*loop.Task{&r.routing.restarts.task, &r.keys.enforcer, &r.connector.shedder.task, &r.planner.Task},
 	)
 }
 

@@ -250,7 +250,7 @@ func TestVectorTieBreak(t *testing.T) {
 			return idleNeighbour(t, r, uint64(uid), wire.Features{Name: 2, UID: 5})
 		}
 		one, two := open(w.Existing), open(w.New)
-		r.core.neighbours[2] = one
+		r.neighbours[2] = one
 		err = r.connector.table.resolveDuplicate(two)
 		kept := map[bool]string{true: "keep-new-close-existing", false: "keep-existing-close-new"}[err == nil]
 		if err != nil && one.Context().Err() != nil {

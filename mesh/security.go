@@ -64,7 +64,7 @@ func (s Security) levelFor(passwords [][]byte) (auth.Level, error) {
 
 // Passwords returns a copy of the current passwords.
 func (r *Router) Passwords() [][]byte {
-	ring, _ := auth.Keyring(r.core.keys.policy.Load().Passwords) // they have been validated
+	ring, _ := auth.Keyring(r.keys.policy.Load().Passwords) // they have been validated
 	return ring
 }
 
@@ -75,11 +75,11 @@ func (r *Router) Passwords() [][]byte {
 // connection that has not proved one of the new passwords after 30 seconds is closed. Removing all
 // passwords is an error unless the minimum security is [SecurityNone].
 func (r *Router) SetPasswords(passwords ...[]byte) error {
-	return r.core.keys.update(func(p *auth.Policy) (err error) {
+	return r.keys.update(func(p *auth.Policy) (err error) {
 		if len(passwords) == 0 && len(p.Passwords) > 0 && p.Min != auth.None {
 			return errors.New("cannot remove all passwords unless the minimum security is none")
 		}
-		p.Passwords, err = r.core.keys.cfg.keyring(passwords)
+		p.Passwords, err = r.keys.cfg.keyring(passwords)
 		return err
 	})
 }
@@ -90,7 +90,7 @@ func (r *Router) SetPasswords(passwords ...[]byte) error {
 // [SecurityNone], set a password, and raise the minimum again. Two peers replace their connection with
 // an encrypted connection as soon as both have a password, which can lose frames for a few round trips.
 func (r *Router) SetMinSecurity(s Security) error {
-	return r.core.keys.update(func(p *auth.Policy) (err error) {
+	return r.keys.update(func(p *auth.Policy) (err error) {
 		p.Min, err = s.levelFor(p.Passwords)
 		return err
 	})
@@ -100,7 +100,7 @@ func (r *Router) SetMinSecurity(s Security) error {
 // key is in the list, and closes its connections, streams and tunnels immediately. The list applies only
 // to this router; package mesh/keyring distributes signed revocations to all peers.
 func (r *Router) SetRevoked(revoked []peer.Identity) {
-	_ = r.core.keys.update(func(p *auth.Policy) error { // cannot make a valid policy invalid
+	_ = r.keys.update(func(p *auth.Policy) error { // cannot make a valid policy invalid
 		p.RevokedNames, p.RevokedKeys = map[peer.Name]bool{}, map[peer.Key]bool{}
 		for _, id := range revoked {
 			p.RevokedNames[id.Name] = true

@@ -55,9 +55,7 @@ func admittingWeaveNet(c Config) Config {
 	return c
 }
 
-func identityOf(r *running) peer.Key {
-	return peer.Key(r.core.cfg.IdentityKey.Public().(ed25519.PublicKey))
-}
+func identityOf(r *running) peer.Key { return peer.Key(r.cfg.IdentityKey.Public().(ed25519.PublicKey)) }
 
 func onlyConn(t *testing.T, r *running) ConnStatus {
 	t.Helper()

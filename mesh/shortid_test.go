@@ -29,7 +29,7 @@ func TestNewcomerLeavesShortIDToIncumbent(t *testing.T) {
 			newcomer := startWithShortID(t, inMemory(n, 1, targets...), 7)
 			require.EqualValues(t, 7, incumbent.Status().ShortID)
 			require.NotContains(t, []peer.ShortID{7, 8}, newcomer.Status().ShortID)
-			seen := incumbent.core.topo.Entry(name(1))
+			seen := incumbent.topo.Entry(name(1))
 			require.True(t, seen.HasShortID)
 			require.Equal(t, newcomer.Status().ShortID, seen.ShortID)
 

@@ -25,7 +25,7 @@ func TestRerouted(t *testing.T) {
 			r.connector.transport.Unanswered = func(net.Conn) bool { return true }
 			n := idleNeighbour(t, r, 0, wire.Features{Name: name(2)})
 			n.Source, n.Remote = netip.MustParseAddr(source), netip.MustParseAddrPort("127.0.0.1:6783")
-			r.core.neighbours[n.name()] = n
+			r.neighbours[n.name()] = n
 			r.connector.health.report(n, overlay.Event{Kind: overlay.OnHold})
 			time.Sleep(ackInterval + time.Second)
 			defer n.Fail(reason.ErrStopped)

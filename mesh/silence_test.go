@@ -35,7 +35,7 @@ func TestRouteAroundFailedHost(t *testing.T) {
 		}
 		report := func(kind overlay.EventKind) {
 			for _, r := range rs {
-				for to, l := range r.core.view.Load().neighbours {
+				for to, l := range r.view.Load().neighbours {
 					if r == rs[1] || to == name(2) {
 						r.connector.health.report(l, overlay.Event{Kind: kind})
 					}
@@ -43,13 +43,13 @@ func TestRouteAroundFailedHost(t *testing.T) {
 			}
 		}
 		hop := func(from, to int) peer.Name {
-			g := rs[from-1].core.view.Load().graph
+			g := rs[from-1].view.Load().graph
 			hop, _ := g.FrameHop(name(to))
 			return hop
 		}
 		time.Sleep(20 * time.Second)
 		require.Equal(t, name(2), hop(1, 3))
-		link := rs[0].core.view.Load().neighbours[name(2)]
+		link := rs[0].view.Load().neighbours[name(2)]
 
 		report(overlay.OnHold) // only the data plane is blocked, or the program is busy
 		time.Sleep(20 * time.Second)
@@ -82,7 +82,7 @@ func TestRouteAroundFailedHost(t *testing.T) {
 		failed.Store(true)
 		time.Sleep(2 * time.Second)
 		require.Equal(t, name(4), hop(1, 3))
-		require.Same(t, link, rs[0].core.view.Load().neighbours[name(2)], "the connection is the same")
+		require.Same(t, link, rs[0].view.Load().neighbours[name(2)], "the connection is the same")
 		for _, r := range rs {
 			r.stop()
 		}
@@ -108,7 +108,7 @@ func TestRouteAroundMostRelays(t *testing.T) {
 			}))
 		}
 		report := func(from, to int, kind overlay.EventKind) {
-			if l := rs[from-1].core.view.Load().neighbours[name(to)]; l != nil {
+			if l := rs[from-1].view.Load().neighbours[name(to)]; l != nil {
 				rs[from-1].connector.health.report(l, overlay.Event{Kind: kind})
 			}
 		}
@@ -119,14 +119,14 @@ func TestRouteAroundMostRelays(t *testing.T) {
 			report(3, dead, overlay.OnHold)
 		}
 		time.Sleep(7 * time.Second)
-		g := rs[0].core.view.Load().graph
+		g := rs[0].view.Load().graph
 		hop, _ := g.FrameHop(name(3))
 		require.Equal(t, name(5), hop)
 
 		established := func() (list []peer.Name) {
 			for _, c := range rs[0].Status().Connections {
-				<-rs[0].core.loop.Do(func() {
-					for own := range rs[0].core.topo.Own().Conns.All() {
+				<-rs[0].loop.Do(func() {
+					for own := range rs[0].topo.Own().Conns.All() {
 						if own.Remote == c.Name && own.Established {
 							list = append(list, c.Name)
 						}

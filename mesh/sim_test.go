@@ -76,7 +76,7 @@ func (s *simulation) disagreement() string {
 			}
 		}
 		mine := map[peer.Name]uint64{}
-		for _, e := range r.core.view.Load().graph.Entries() {
+		for _, e := range r.view.Load().graph.Entries() {
 			mine[e.Name] = e.Version
 		}
 		if versions == nil {
@@ -195,8 +195,8 @@ func (s *simulation) healAll() {
 // shape returns the most links of a peer, and the longest way between two.
 func (s *simulation) shape() (most, diameter int) {
 	for _, r := range s.rs {
-		g := r.core.view.Load().graph
-		most = max(most, len(r.core.view.Load().neighbours))
+		g := r.view.Load().graph
+		most = max(most, len(r.view.Load().neighbours))
 		depth := map[peer.Name]int{g.Own().Name: 0}
 		for queue := []peer.Name{g.Own().Name}; len(queue) > 0; queue = queue[1:] {
 			diameter = max(diameter, depth[queue[0]])
@@ -277,10 +277,10 @@ func TestEagerLinks(t *testing.T) {
 		s.agree(time.Minute)
 		eager, total := map[peer.Name][]peer.Name{}, 0
 		for _, r := range s.rs {
-			<-r.core.loop.Do(func() {
-				require.Len(t, r.core.neighbours, peers-1)
+			<-r.loop.Do(func() {
+				require.Len(t, r.neighbours, peers-1)
 				self := r.Self().Name
-				for name, n := range r.core.neighbours {
+				for name, n := range r.neighbours {
 					if n.tree.Eager() {
 						eager[self] = append(eager[self], name)
 					}

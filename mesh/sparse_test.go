@@ -48,7 +48,7 @@ func withSparseMesh(t *testing.T, peers int, configure func(s *simulation, i int
 // versions returns the number of changes that all peers have made to their entries.
 func (s *simulation) versions() (sum uint64) {
 	for _, r := range s.rs {
-		sum += r.core.view.Load().graph.Own().Version
+		sum += r.view.Load().graph.Own().Version
 	}
 	return sum
 }
@@ -65,7 +65,7 @@ func (s *simulation) requireCalm(period time.Duration) {
 }
 
 func (s *simulation) connected(i, j int) bool {
-	return s.rs[i-1].core.view.Load().neighbours[name(j)] != nil
+	return s.rs[i-1].view.Load().neighbours[name(j)] != nil
 }
 
 // TestSparseMeshReconnects: half of the peers fail at once, including the entry points, and then the
@@ -115,7 +115,7 @@ func TestSparseMeshReconnects(t *testing.T) {
 func TestIsolatedPeerFindsOthers(t *testing.T) {
 	labtest.Heavy(t)
 	withSparseMesh(t, 40, nil, func(s *simulation) {
-		neighbours := s.rs[39].core.view.Load().neighbours
+		neighbours := s.rs[39].view.Load().neighbours
 		s.rs = slices.DeleteFunc(s.rs, func(r *running) bool {
 			if n := r.Self().Name; neighbours[n] == nil && n != name(1) && n != name(2) {
 				return false

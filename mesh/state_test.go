@@ -73,7 +73,7 @@ func TestStateAfterStart(t *testing.T) {
 				})
 				go func() {
 					if r.WaitPeers(t.Context(), 1) == nil {
-						states[i-1].Change(func(tally) tally { return tally{r.core.cfg.Name.String(): true} })
+						states[i-1].Change(func(tally) tally { return tally{r.cfg.Name.String(): true} })
 					}
 				}()
 				time.Sleep(time.Duration(late) * 200 * time.Microsecond)

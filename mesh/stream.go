@@ -28,10 +28,10 @@ func (r *Router) Listen(service string) (net.Listener, error) {
 	var l net.Listener
 	err := checkService(service)
 	if err == nil {
-		l, err = r.core.streams.Listen(service)
+		l, err = r.streams.Listen(service)
 	}
 	if err != nil {
-		return nil, streamError("listen", StreamAddr{r.core.cfg.Name, service}, err)
+		return nil, streamError("listen", StreamAddr{r.cfg.Name, service}, err)
 	}
 	return l, nil
 }
@@ -67,7 +67,7 @@ func (r *Router) Dial(ctx context.Context, to peer.Name, service string) (net.Co
 	var c net.Conn
 	err := checkService(service)
 	if err == nil {
-		c, err = r.core.streams.DialWait(ctx, to, service)
+		c, err = r.streams.DialWait(ctx, to, service)
 	}
 	if err != nil {
 		return nil, streamError("dial", StreamAddr{to, service}, err)

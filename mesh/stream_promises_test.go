@@ -44,8 +44,8 @@ func TestWindowIsSmallBehindOldRelay(t *testing.T) {
 	for _, old := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			a, _, _ := relayed(t, meshtest.NewNetwork(time.Millisecond), old)
-			require.Equal(t, old, a.core.mayUseOldRelay(name(3)))
-			require.False(t, a.core.mayUseOldRelay(name(2)), "a neighbour needs no relay")
+			require.Equal(t, old, a.mayUseOldRelay(name(3)))
+			require.False(t, a.mayUseOldRelay(name(2)), "a neighbour needs no relay")
 		})
 	}
 }

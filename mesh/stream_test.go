@@ -132,7 +132,7 @@ func TestStreamSurvivesReroute(t *testing.T) {
 		sendNoise(out, 8<<20)
 		expectNoise(t, in, 8<<20, func(mib int) {
 			if mib == 2 {
-				relays[a.core.view.Load().nextHop(name(3)).name()].stop()
+				relays[a.view.Load().nextHop(name(3)).name()].stop()
 			}
 		})
 	})

@@ -36,7 +36,7 @@ func settledMesh(t *testing.T, peers int, configure func(int, *Config)) *simulat
 // sentBytes returns the traffic of all open connections.
 func (s *simulation) sentBytes() (total uint64) {
 	for _, r := range s.rs {
-		for _, n := range r.core.view.Load().neighbours {
+		for _, n := range r.view.Load().neighbours {
 			sent, _, _ := n.Stats()
 			total += sent
 		}
@@ -76,7 +76,7 @@ func TestMessageTravelsOnlyTowardsItsSubscriber(t *testing.T) {
 		s := settledMesh(t, 50, nil)
 		hops := func(r *running) (n int) {
 			for ; r != s.rs[49]; n++ {
-				r = s.rs[r.core.view.Load().nextHop(name(50)).name()-name(1)]
+				r = s.rs[r.view.Load().nextHop(name(50)).name()-name(1)]
 			}
 			return n
 		}
@@ -158,13 +158,13 @@ func TestFirstPeerOfAChannel(t *testing.T) {
 
 // hideFilter makes a peer publish an entry without a filter, as if its details were full, until its connections change.
 func hideFilter(r *running) {
-	<-r.core.loop.Do(func() {
-		r.core.topo.SetOwn(func(own *topology.Entry) {
+	<-r.loop.Do(func() {
+		r.topo.SetOwn(func(own *topology.Entry) {
 			profile := own.Details.Profile()
 			profile.Channels = ""
 			own.Details = profile.Encode()
 		})
-		r.core.tree.AnnounceNow()
+		r.tree.AnnounceNow()
 	})
 	time.Sleep(time.Second)
 }

@@ -32,8 +32,8 @@ var (
 // explains why each target has failed.
 func (r *Router) WaitPeers(ctx context.Context, n int) error {
 	for {
-		changed := r.core.changed.Next()
-		have := r.core.view.Load().graph.Reachable()
+		changed := r.changed.Next()
+		have := r.view.Load().graph.Reachable()
 		if have >= n {
 			return nil
 		}
@@ -57,13 +57,13 @@ func (r *Router) WaitPeers(ctx context.Context, n int) error {
 // [gossip.Map.WaitSync] or [gossip.State.WaitSync] instead.
 func (r *Router) WaitSync(ctx context.Context) error {
 	for {
-		changed := r.core.changed.Next()
+		changed := r.changed.Next()
 		var synced bool
-		<-r.core.loop.Do(func() { synced = r.routing.members.checkSynced() })
-		if synced && !r.core.hasStopped() {
+		<-r.loop.Do(func() { synced = r.routing.members.checkSynced() })
+		if synced && !r.hasStopped() {
 			return nil
 		}
-		have := r.core.view.Load().graph.Reachable()
+		have := r.view.Load().graph.Reachable()
 		if why := r.cannotGrow(have); why != nil {
 			return fmt.Errorf("mesh: wait for members: %w", why)
 		}
@@ -84,13 +84,13 @@ func (r *Router) WaitSync(ctx context.Context) error {
 // discard state that belongs to the old name, such as allocated addresses.
 func (r *Router) WaitDuplicate(ctx context.Context) error {
 	for {
-		changed := r.core.changed.Next()
+		changed := r.changed.Next()
 		if err := r.names.duplicate.Load(); err != nil {
 			return err
 		}
 		select {
 		case <-changed:
-		case <-r.core.stopped:
+		case <-r.stopped:
 			return cmp.Or(ctx.Err(), ErrClosed) // ctx is often the context of Run
 		case <-ctx.Done():
 			return ctx.Err()
@@ -108,7 +108,7 @@ func (r *Router) WatchMembers(ctx context.Context) iter.Seq[[]gossip.Member] {
 	return func(yield func([]gossip.Member) bool) {
 		var last []gossip.Member
 		for {
-			changed := r.core.changed.Next()
+			changed := r.changed.Next()
 			if now := r.Members(); !slices.Equal(now, last) {
 				last = slices.Clone(now)
 				if !yield(now) {
@@ -117,7 +117,7 @@ func (r *Router) WatchMembers(ctx context.Context) iter.Seq[[]gossip.Member] {
 			}
 			select {
 			case <-changed:
-			case <-r.core.stopped:
+			case <-r.stopped:
 				return
 			case <-ctx.Done():
 				return
@@ -141,7 +141,7 @@ func (r *Router) cannotGrow(have int) error {
 	}
 
 	// With a lower minimum, ErrNoPAKE comes from a public address or a backup uplink, and the usual path may return.
-	admitsLegacy := r.core.keys.policy.Load().Min < auth.PAKE
+	admitsLegacy := r.keys.policy.Load().Min < auth.PAKE
 	errs, all := r.targetErrors(func(err error) bool {
 		return reason.Misconfigured(err) && !(admitsLegacy && errors.Is(err, ErrNoPAKE))
 	})
@@ -149,7 +149,7 @@ func (r *Router) cannotGrow(have int) error {
 		return nil
 	}
 	var undecided bool
-	<-r.core.loop.Do(func() { undecided = r.core.planner.HasUndecidedName() })
+	<-r.loop.Do(func() { undecided = r.planner.HasUndecidedName() })
 	if undecided {
 		return nil
 	}
@@ -158,7 +158,7 @@ func (r *Router) cannotGrow(have int) error {
 
 // gaveUp returns the reason why the router has stopped connecting to peers, or nil if it has not.
 func (r *Router) gaveUp() error {
-	if r.core.hasStopped() {
+	if r.hasStopped() {
 		return cmp.Or(r.result(), ErrClosed)
 	}
 	if err := r.names.duplicate.Load(); err != nil {
@@ -187,7 +187,7 @@ func (r *Router) whyNoPeers() error {
 		return reason.Join(errs)
 	}
 	var last error
-	<-r.core.loop.Do(func() {
+	<-r.loop.Do(func() {
 		if ended := r.connector.history.ended; len(ended) > 0 {
 			st := ended[len(ended)-1]
 			last = fmt.Errorf("%s: %w", st.Address, st.Err)
@@ -199,7 +199,7 @@ func (r *Router) whyNoPeers() error {
 		return last
 	case len(pending) > 0:
 		return fmt.Errorf("%w (%s)", errNoAnswer, strings.Join(pending, ", "))
-	case r.core.cfg.Listen.IsValid():
+	case r.cfg.Listen.IsValid():
 		return errNoTargets
 	}
 	return errNoneListen
@@ -207,8 +207,8 @@ func (r *Router) whyNoPeers() error {
 
 // targetAddresses returns the addresses of the configured targets, except those that lead to this peer.
 func (r *Router) targetAddresses() (list []string) {
-	<-r.core.loop.Do(func() {
-		for _, st := range r.core.planner.Status() {
+	<-r.loop.Do(func() {
+		for _, st := range r.planner.Status() {
 			if st.Direct && !errors.Is(st.Err, reason.ErrSelf) {
 				list = append(list, st.Address)
 			}
@@ -221,8 +221,8 @@ func (r *Router) targetAddresses() (list []string) {
 // there is at least one such target and no other. Targets that lead to this peer are ignored.
 func (r *Router) targetErrors(want func(error) bool) (errs []error, all bool) {
 	all = true
-	<-r.core.loop.Do(func() {
-		for _, st := range r.core.planner.Status() {
+	<-r.loop.Do(func() {
+		for _, st := range r.planner.Status() {
 			switch {
 			case !st.Direct || errors.Is(st.Err, reason.ErrSelf):
 			case want(st.Err):
