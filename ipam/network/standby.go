@@ -73,9 +73,9 @@ type watch struct {
 	gateway peer.Name
 	machine *standby.Machine
 
-	presence presence.Presence // the last reading
-	changed  <-chan struct{}   // closed when that reading may be outdated
-	calls    sync.WaitGroup
+	state   presence.State  // at the last reading
+	changed <-chan struct{} // closed when that reading may be outdated
+	calls   sync.WaitGroup
 }
 
 // standBy takes over the routes of an active gateway when that gateway fails. It returns when ctx is done.
@@ -92,7 +92,7 @@ func (f *failover) standBy(ctx context.Context, gateway peer.Name) {
 		switch action, wakeAt := w.machine.Next(time.Now()); action {
 		case standby.Probe:
 			direct := w.reachesDirectly()
-			w.machine.Probed(w.readForProbe(), direct, time.Now())
+			w.machine.Probed(w.read(), direct, time.Now())
 		case standby.BeginRound:
 			current = w.beginRound(ctx)
 		case standby.CallGateway:
@@ -120,33 +120,21 @@ func (f *failover) standBy(ctx context.Context, gateway peer.Name) {
 func (w *watch) followPresence() {
 	w.changed = w.cluster.presence.Changed()
 
-	before := w.presence.State
+	before := w.state
 	if w.read().Presence.State != before {
 		w.machine.PresenceChanged()
 	}
 }
 
-// read returns what the mesh knows about the gateway now.
+// read returns what the mesh knows about the gateway now. Each probe reads it too, because a large cluster
+// announces changes only after a pause.
 func (w *watch) read() standby.Gateway {
-	w.presence = w.cluster.presence.Of(w.gateway)
-	return w.withMember()
-}
-
-// readForProbe is like read, but trusts that a present gateway stays present until a change is announced. In
-// any other state it reads again, because a late announcement would start a round for a gateway that is back.
-func (w *watch) readForProbe() standby.Gateway {
-	if w.presence.State == presence.Present {
-		return w.withMember()
-	}
-	return w.read()
-}
-
-// withMember combines the last reading of the presence with the current membership.
-func (w *watch) withMember() standby.Gateway {
-	g := standby.Gateway{Presence: w.presence}
+	g := standby.Gateway{Presence: w.cluster.presence.Of(w.gateway)}
 	if member, ok := w.cluster.bus.Member(w.gateway); ok {
 		g.Member = member
 	}
+
+	w.state = g.Presence.State
 	return g
 }
 
