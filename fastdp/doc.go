@@ -97,7 +97,7 @@
 //
 // If most links on a UDP port fail the test, tx-checksumming is turned off on the device
 // vxlan-PORT, so that the kernel completes packets before they enter the tunnel. The setting lasts
-// until the device is removed, even across restarts, and appears in [Status] and
+// until the device is removed, even across restarts, and appears in [snapshot.Datapath] and
 // [overlay.LinkStatus]. To undo it, stop the program and turn tx-checksumming on with ethtool. If
 // the setting does not help, it is reverted, and the link stays on hold until it passes a test.
 //

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/internal/base/lifecycle"
 	"github.com/overweave/overweave/internal/kernel/prereq"
 )
@@ -26,7 +27,7 @@ type Config struct {
 	// in every scan until it returns true, and it must not retain the Record. Nil selects everything.
 	Select func(*Record) bool
 	// Report receives the updates. Select and Report are called by the goroutine that calls Run. If
-	// they block, the kernel drops events, which [Status.Dropped] counts.
+	// they block, the kernel drops events, which [snapshot.Recorder.Dropped] counts.
 	Report func(Update)
 	// Interval is the time between scans of the conntrack table. The default is one second. For a
 	// large table, the Recorder stretches it to at most 30 seconds to use about 2 % of a CPU.
@@ -38,28 +39,13 @@ type Config struct {
 	Log *slog.Logger
 }
 
-// Status is a snapshot of the counters of a [Recorder].
-type Status struct {
-	// Recording reports that the host is set up and new connections are recorded.
-	Recording bool `json:"recording"`
-	// Fault is the reason why Recording is false. It is empty while the Recorder starts.
-	Fault string `json:"fault,omitempty"`
-	// Tracked is the number of connections that count towards Config.MaxConnections.
-	Tracked int `json:"tracked"`
-	// Recorded is the number of connections that were reported.
-	Recorded uint64 `json:"recorded"`
-	// Dropped is the number of events that the kernel dropped because they were not read in time.
-	// Each stands for a connection that may be missing, or whose last packets were not counted.
-	Dropped uint64 `json:"dropped"`
-}
-
 // Recorder reports the connections of a host. It is safe for concurrent use.
 type Recorder struct {
 	cfg Config
 	run lifecycle.Run
 
 	mu     sync.Mutex
-	status Status
+	status snapshot.Recorder
 }
 
 // New returns a Recorder. It changes nothing on the host.
@@ -105,7 +91,7 @@ func (r *Recorder) Run(ctx context.Context) error {
 }
 
 // Status returns the state of the Recorder.
-func (r *Recorder) Status() Status {
+func (r *Recorder) Status() snapshot.Recorder {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.status
@@ -113,7 +99,7 @@ func (r *Recorder) Status() Status {
 
 // publish updates the status after a scan.
 func (r *Recorder) publish(t *tracker, dropped uint64, fault error) {
-	s := Status{Recording: fault == nil, Tracked: len(t.known), Recorded: t.lastID, Dropped: dropped}
+	s := snapshot.Recorder{Recording: fault == nil, Tracked: len(t.known), Recorded: t.lastID, Dropped: dropped}
 	if fault != nil {
 		s.Fault = fault.Error()
 	}

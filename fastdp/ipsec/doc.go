@@ -42,7 +42,7 @@
 //
 // The kernel's modules esp4_offload and esp6_offload make ESP cheaper, but affect all IPsec on the host,
 // so this package does not load them. If another program does, the Protector replaces its outbound
-// associations to make use of them; see [TunnelStatus.Offloaded].
+// associations to make use of them; see [snapshot.Tunnel.Offloaded].
 //
 // # Cleaning up
 //

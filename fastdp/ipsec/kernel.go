@@ -37,7 +37,7 @@ type Kernel interface {
 type native interface {
 	// packets returns the packet counter of one association, which is much cheaper than List.
 	packets(Association) (uint64, error)
-	// errorCounts returns the counters for [Status.Errors].
+	// errorCounts returns the counters for [snapshot.Encryption.Errors].
 	errorCounts() map[string]uint64
 	// offloadLoaded reports whether the module with the ESP offload for the IP version of an address is loaded.
 	offloadLoaded(netip.Addr) bool
@@ -114,7 +114,7 @@ type Association struct {
 
 	Packets, Bytes uint64 // carried so far; set by List
 
-	dropped uint64 // see [TunnelStatus.Dropped]; set by List
+	dropped uint64 // see [snapshot.Tunnel.Dropped]; set by List
 }
 
 // Event is a change of the databases.

@@ -2,53 +2,17 @@ package ipsec
 
 import (
 	"maps"
-	"net/netip"
 	"slices"
 
 	"github.com/overweave/overweave/fastdp"
-	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/fastdp/snapshot"
 )
 
-// Status is a snapshot of a [Protector]. Packet counters are updated during each sweep.
-type Status struct {
-	Ports   []uint16       `json:"ports"` // guarded ports
-	Tunnels []TunnelStatus `json:"tunnels,omitempty"`
-	// Adopted, Repaired and Removed count the policies and associations that were adopted from a
-	// previous run, repaired after another program changed them, and removed because they were
-	// unused.
-	Adopted  uint64 `json:"adopted"`
-	Repaired uint64 `json:"repaired"`
-	Removed  uint64 `json:"removed"`
-	Error    string `json:"error,omitempty"` // error from the last sweep
-	// Errors holds the kernel's current IPsec error counters by their names in /proc/net/xfrm_stat. They
-	// include the errors of other programs in the network namespace. It is nil without CONFIG_XFRM_STATISTICS.
-	Errors map[string]uint64 `json:"errors,omitempty"`
-}
-
-// TunnelStatus describes the state between two addresses.
-type TunnelStatus struct {
-	Local, Remote netip.Addr
-	Port          uint16    `json:"port"`
-	Peer          peer.Name `json:"peer,omitempty" metric:"label=peer"` // remote peer of the newest tunnel
-	Open          int       `json:"open"`                               // number of open tunnels; 0 while the state is on hold
-	Action        string    `json:"action"`
-	SPI           uint32    `json:"spi,omitempty"` // SPI of outbound packets
-	Sent          uint64    `json:"sent"`          // packets sent with the current associations
-	Received      uint64    `json:"received"`
-	// Dropped counts the packets for the current associations that arrived corrupted, or too late for the
-	// replay window.
-	Dropped uint64 `json:"dropped,omitempty"`
-	// Offloaded is true once the current outbound association has sent a GSO packet with the kernel's ESP
-	// offload, which is in the modules esp4_offload and esp6_offload. This package never loads them.
-	Offloaded bool   `json:"offloaded,omitempty"`
-	Error     string `json:"error,omitempty"`
-}
-
 // Status returns a snapshot of the Protector's state.
-func (g *Protector) Status() Status {
+func (g *Protector) Status() snapshot.Encryption {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	s := Status{
+	s := snapshot.Encryption{
 		Ports:   slices.Sorted(maps.Keys(g.ports)),
 		Adopted: g.counters.adopted, Repaired: g.counters.repaired, Removed: g.counters.removed,
 	}
@@ -64,8 +28,8 @@ func (g *Protector) Status() Status {
 	return s
 }
 
-func (g *Protector) tunnelStatus(p *pair) TunnelStatus {
-	s := TunnelStatus{Local: p.local, Remote: p.remote, Port: p.port, Open: len(p.open), Action: p.action().String()}
+func (g *Protector) tunnelStatus(p *pair) snapshot.Tunnel {
+	s := snapshot.Tunnel{Local: p.local, Remote: p.remote, Port: p.port, Open: len(p.open), Action: p.action().String()}
 	for _, t := range p.open {
 		s.Peer = t.t.Remote
 		if t.err != nil {

@@ -8,6 +8,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/backup"
 	"github.com/overweave/overweave/fastdp/node/internal/declared"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -83,7 +84,7 @@ func (n *Node) awayLeaves() (names []peer.Name) {
 	}
 
 	for _, p := range n.presence(&st) {
-		if p.State == PeerAway || (p.Leaf && p.State == PeerGone) {
+		if p.State == snapshot.PeerAway || (p.Leaf && p.State == snapshot.PeerGone) {
 			names = append(names, p.Peer)
 		}
 	}

@@ -6,29 +6,8 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
+	"github.com/overweave/overweave/fastdp/snapshot"
 )
-
-// WorkloadStatus counts the workloads of a host, and the calls of [Node.Attach] since [Join]. Package mesh/metrics
-// turns it into samples.
-type WorkloadStatus struct {
-	// Each workload is counted in one state.
-	Attaching int // Attach is creating the interface, or is waiting for an address or a hook
-	Ready     int
-	NotReady  int
-	Unhealthy int
-	Unplugged int // the interface is gone or its container has exited, and the addresses are still reserved
-
-	Attaches       uint64        // calls that succeeded, including repeated requests
-	AttachFailures uint64        // calls that returned an error, including invalid and canceled requests
-	AttachTime     time.Duration // the total duration of the calls that succeeded
-	// AttachBuckets is a cumulative histogram of the durations of successful calls, as in
-	// Prometheus. Each bucket's Count is the number of calls that took at most Seconds. Calls that
-	// were slower than the last bucket are counted only in Attaches.
-	AttachBuckets []struct {
-		Seconds float64 `metric:"label=le"`
-		Count   uint64
-	}
-}
 
 // attachBounds are the upper bounds of the histogram in seconds. An attach takes milliseconds, unless it has to wait
 // for other peers.
@@ -60,10 +39,10 @@ func (s *attachStats) record(began time.Time, err *error) {
 	}
 }
 
-func (s *attachStats) status() WorkloadStatus {
+func (s *attachStats) status() snapshot.Workloads {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	st := WorkloadStatus{Attaches: s.succeeded, AttachFailures: s.failed, AttachTime: s.total}
+	st := snapshot.Workloads{Attaches: s.succeeded, AttachFailures: s.failed, AttachTime: s.total}
 	st.AttachBuckets = make([]struct {
 		Seconds float64 `metric:"label=le"`
 		Count   uint64
@@ -75,7 +54,7 @@ func (s *attachStats) status() WorkloadStatus {
 }
 
 // workloadStatus counts the attachments by state. ports may lack a port that is new.
-func (n *Node) workloadStatus(attachments []workload.Record, ports attach.Ports) WorkloadStatus {
+func (n *Node) workloadStatus(attachments []workload.Record, ports attach.Ports) snapshot.Workloads {
 	st := n.attachStats.status()
 	for _, att := range attachments {
 		switch health := Health(att.Health); {

@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/fastdp/shortcut"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
@@ -43,27 +44,27 @@ type Status struct {
 
 	// Presence lists the other members of the mesh, the hosts outside it that still answer, and the hosts
 	// that still own anything. It is sorted by peer name, and is never nil.
-	Presence []PeerPresence
+	Presence []snapshot.PeerPresence
 
 	Routes         []network.Route `json:",omitempty"` // of all networks and gateways
 	RouteConflicts []string        `json:",omitempty"` // routes that workloads do not use because of their own or the host's subnets
 
 	GuardDrops uint64 // the frames with forged addresses and the router advertisements that this host has dropped
 
-	Workloads   WorkloadStatus
+	Workloads   snapshot.Workloads
 	Mesh        mesh.Status
 	Switch      vswitch.SwitchStatus
 	Host        hostnet.Status
-	NAT         *sleeve.NATStatus `json:",omitempty"` // nil until a peer has reported this host's address
-	PortMapping *portmap.Status   `json:",omitempty"`
-	Datapath    *fastdp.Status    `json:",omitempty"`
-	Shortcut    *shortcut.Status  `json:",omitempty"`
-	Encryption  *ipsec.Status     `json:",omitempty"` // of kernel tunnels; sleeve encrypts by itself
-	IPAM        *ipam.Status      `json:",omitempty"`
-	IPAM6       *ipam.BlockStatus `json:",omitempty"`
-	Networks    *network.Status   `json:",omitempty"`
-	Names       *dns.Status       `json:",omitempty"`
-	Resolver    *dnsserver.Status `json:",omitempty"`
+	NAT         *sleeve.NATStatus    `json:",omitempty"` // nil until a peer has reported this host's address
+	PortMapping *portmap.Status      `json:",omitempty"`
+	Datapath    *snapshot.Datapath   `json:",omitempty"`
+	Shortcut    *snapshot.Shortcut   `json:",omitempty"`
+	Encryption  *snapshot.Encryption `json:",omitempty"` // of kernel tunnels; sleeve encrypts by itself
+	IPAM        *ipam.Status         `json:",omitempty"`
+	IPAM6       *ipam.BlockStatus    `json:",omitempty"`
+	Networks    *network.Status      `json:",omitempty"`
+	Names       *dns.Status          `json:",omitempty"`
+	Resolver    *dnsserver.Status    `json:",omitempty"`
 }
 
 // A Conflict is an address that a workload has added to its own interface although it has another owner.

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/fastdp/shortcut/internal/program"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/internal/host/ruleset"
 	"github.com/overweave/overweave/internal/kernel/tchook"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -183,9 +184,9 @@ func (e *engine) stateChanged() {
 	e.syncTables()
 }
 
-func (e *engine) status() Status {
+func (e *engine) status() snapshot.Shortcut {
 	sent, received := e.programs.Counts()
-	return Status{Ports: e.ports, Sent: sent, Received: received}
+	return snapshot.Shortcut{Ports: e.ports, Sent: sent, Received: received}
 }
 
 func (e *engine) linkPath(name peer.Name) (path, reason string) { return e.links[name].describe() }

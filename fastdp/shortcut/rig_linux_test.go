@@ -17,6 +17,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/shortcut/internal/program"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
@@ -201,7 +202,7 @@ func awaitShortcut(t *testing.T, a, b *host) {
 	}
 }
 
-func grew(old, now Status) bool {
+func grew(old, now snapshot.Shortcut) bool {
 	return now.Sent.Frames > old.Sent.Frames && now.Received.Frames > old.Received.Frames
 }
 

@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/overweave/overweave/fastdp"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/internal/base/lifecycle"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -45,18 +46,6 @@ type Config struct {
 	Log *slog.Logger
 }
 
-// Status is a snapshot of a [Shortcut].
-type Status struct {
-	Active bool   `json:"active"`
-	Reason string `json:"reason,omitempty"` // why it is not active
-	// Ports is the number of containers' ports that have the program. A port gets the program when its
-	// container exchanges frames with another host.
-	Ports int `json:"ports"`
-	// Sent and Received count the frames that have bypassed the bridge.
-	Sent     overlay.Counter `json:"sent"`
-	Received overlay.Counter `json:"received"`
-}
-
 // Shortcut implements [fastdp.Shortcut]. It is safe for concurrent use.
 type Shortcut struct {
 	cfg     Config
@@ -74,7 +63,7 @@ type Shortcut struct {
 // kernel is the part of a Shortcut that exists only on Linux. The caller holds Shortcut.mu.
 type kernel interface {
 	stateChanged()
-	status() Status
+	status() snapshot.Shortcut
 	linkPath(peer.Name) (path, reason string)
 	linkCounts(peer.Name) (sent, received overlay.Counter)
 }
@@ -103,7 +92,7 @@ func New(c Config) (*Shortcut, error) {
 }
 
 // Run maintains the programs in the calling thread's network namespace until ctx is cancelled, and
-// then detaches them. If the kernel refuses the programs, Run reports that in [Status] and waits for
+// then detaches them. If the kernel refuses the programs, Run reports that in [snapshot.Shortcut] and waits for
 // ctx, because the bridge still works. It returns an error only if it is called twice.
 func (s *Shortcut) Run(ctx context.Context) error {
 	if err := s.run.Begin(); err != nil {
@@ -182,7 +171,7 @@ func (s *Shortcut) Link(neighbour peer.Name) (path string, sent overlay.Counter)
 
 // LinkReason implements [fastdp.ExplainingShortcut]. It returns the first rule or setting that
 // forces a neighbour's tunnel packets through the host's IP stack. The result is "" if nothing
-// does, or if the shortcut is not active; see [Status] for that case.
+// does, or if the shortcut is not active; see [snapshot.Shortcut] for that case.
 func (s *Shortcut) LinkReason(neighbour peer.Name) (reason string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -204,7 +193,7 @@ func (s *Shortcut) Decapsulated(neighbour peer.Name) (received overlay.Counter) 
 }
 
 // Status returns the current state of the shortcut.
-func (s *Shortcut) Status() (st Status) {
+func (s *Shortcut) Status() (st snapshot.Shortcut) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.kernel != nil {

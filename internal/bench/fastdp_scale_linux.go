@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/fastdp"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -241,7 +242,7 @@ func (n *node) flowCounts(ctx context.Context) (map[odp.MAC]uint64, error) {
 	return counts, nil
 }
 
-func flowsOf(st fastdp.Status) (n int) {
+func flowsOf(st snapshot.Datapath) (n int) {
 	for _, k := range st.Flows {
 		n += k
 	}

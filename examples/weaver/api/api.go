@@ -17,11 +17,8 @@ import (
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
-	"github.com/overweave/overweave/fastdp"
-	"github.com/overweave/overweave/fastdp/ipsec"
-	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/fastdp/shortcut"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
@@ -236,22 +233,22 @@ type Report struct {
 	NAT             *sleeve.NATStatus `json:",omitempty"` // nil until a peer has reported this host's address
 	PortMapping     *portmap.Status   `json:",omitempty"` // nil without --port-mapping
 	Bridge          BridgeStatus
-	Datapath        *fastdp.Status    `json:",omitempty"` // nil without a kernel datapath
-	Shortcut        *shortcut.Status  `json:",omitempty"` // nil unless the mode is bridged_vxlan and --shortcut is not off
-	Encryption      *ipsec.Status     `json:",omitempty"` // nil unless the datapath's tunnels are encrypted
-	IPAM            *ipam.Status      `json:",omitempty"` // nil if no IPv4 addresses are allocated
-	IPv6            *ipam.BlockStatus `json:",omitempty"` // nil if no IPv6 addresses are allocated
-	IPv6Off         string            `json:",omitempty"` // why IPv6 is not used although it is configured
-	Networks        *network.Status   `json:",omitempty"` // nil if there are no named networks
-	NetworkWarnings []string          `json:",omitempty"` // Docker networks that are less separate than they look
-	Services        []network.Service `json:",omitempty"`
-	Routes          []network.Route   `json:",omitempty"` // of all networks
-	RouteConflicts  []string          `json:",omitempty"` // routes that containers do not use because of their other interfaces
-	DNS             *DNSStatus        `json:",omitempty"` // nil if DNS is disabled
-	Policies        *enforce.Status   `json:",omitempty"` // nil if no network policies are enforced
-	Cluster         *ClusterStatus    `json:",omitempty"` // nil unless the daemon runs as a Kubernetes add-on
-	Problems        []problem.Problem // including warnings
-	Gaps            []ProtectionGap   `json:",omitempty"`
+	Datapath        *snapshot.Datapath   `json:",omitempty"` // nil without a kernel datapath
+	Shortcut        *snapshot.Shortcut   `json:",omitempty"` // nil unless the mode is bridged_vxlan and --shortcut is not off
+	Encryption      *snapshot.Encryption `json:",omitempty"` // nil unless the datapath's tunnels are encrypted
+	IPAM            *ipam.Status         `json:",omitempty"` // nil if no IPv4 addresses are allocated
+	IPv6            *ipam.BlockStatus    `json:",omitempty"` // nil if no IPv6 addresses are allocated
+	IPv6Off         string               `json:",omitempty"` // why IPv6 is not used although it is configured
+	Networks        *network.Status      `json:",omitempty"` // nil if there are no named networks
+	NetworkWarnings []string             `json:",omitempty"` // Docker networks that are less separate than they look
+	Services        []network.Service    `json:",omitempty"`
+	Routes          []network.Route      `json:",omitempty"` // of all networks
+	RouteConflicts  []string             `json:",omitempty"` // routes that containers do not use because of their other interfaces
+	DNS             *DNSStatus           `json:",omitempty"` // nil if DNS is disabled
+	Policies        *enforce.Status      `json:",omitempty"` // nil if no network policies are enforced
+	Cluster         *ClusterStatus       `json:",omitempty"` // nil unless the daemon runs as a Kubernetes add-on
+	Problems        []problem.Problem    // including warnings
+	Gaps            []ProtectionGap      `json:",omitempty"`
 	Attachments     []Attachment
 	Conflicts       []Conflict
 	Targets         []string // the peers to connect to, as configured
@@ -259,8 +256,8 @@ type Report struct {
 
 	Flows *FlowStatus `json:",omitempty"` // nil if flow records are off
 
-	Workloads *node.WorkloadStatus `json:",omitempty"`
-	Presence  []node.PeerPresence  // of the other hosts
+	Workloads *snapshot.Workloads     `json:",omitempty"`
+	Presence  []snapshot.PeerPresence // of the other hosts
 }
 
 // ClusterStatus describes the Kubernetes add-on on this node.

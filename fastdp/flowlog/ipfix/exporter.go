@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/flowlog"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/internal/base/lifecycle"
 )
 
@@ -51,16 +52,6 @@ type Config struct {
 	ActiveTimeout time.Duration
 }
 
-// Status is a snapshot of the counters of an [Exporter].
-type Status struct {
-	// Exported is the number of data records that were written.
-	Exported uint64 `json:"exported"`
-	// Dropped is the number of data records that were lost because a write failed or was too slow.
-	Dropped uint64 `json:"dropped"`
-	// Fault is the error of a write in the last minute, or empty.
-	Fault string `json:"fault,omitempty"`
-}
-
 // Exporter encodes and sends flow records. It is safe for concurrent use.
 type Exporter struct {
 	cfg   Config
@@ -72,7 +63,7 @@ type Exporter struct {
 	current  message
 	scratch  []byte
 	sequence uint32 // data records in all previous messages, whether sent or dropped
-	status   Status
+	status   snapshot.Exporter
 	failed   time.Time
 }
 
@@ -216,7 +207,7 @@ func (e *Exporter) write(m message) (ok bool) {
 }
 
 // Status returns the counters of the Exporter.
-func (e *Exporter) Status() Status {
+func (e *Exporter) Status() snapshot.Exporter {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	// A UDP socket reports an unreachable collector only on every other write, so a successful write

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/fastdp/flowlog"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
@@ -28,7 +29,7 @@ func update(id uint64, source, destination string) flowlog.Update {
 }
 
 // exportAll exports the updates and stops the exporter.
-func exportAll(t *testing.T, w io.Writer, updates ...flowlog.Update) Status {
+func exportAll(t *testing.T, w io.Writer, updates ...flowlog.Update) snapshot.Exporter {
 	e, err := New(Config{Writer: w})
 	require.NoError(t, err)
 	for _, u := range updates {
@@ -124,7 +125,7 @@ func TestMessagesAreBoundedAndNumbered(t *testing.T) {
 		}
 		go e.Run(t.Context())
 		time.Sleep(2 * flushInterval)
-		require.Equal(t, Status{Exported: maxQueue + 1, Dropped: 4}, e.Status())
+		require.Equal(t, snapshot.Exporter{Exported: maxQueue + 1, Dropped: 4}, e.Status())
 		for i, m := range w.messages[1:] {
 			require.LessOrEqual(t, len(m), maxMessage)
 			if i == maxQueue {
@@ -166,5 +167,5 @@ func TestActiveTimeoutAndTemplates(t *testing.T) {
 
 func TestFailedWritesAreCounted(t *testing.T) {
 	s := exportAll(t, &recording{err: errors.New("refused")}, update(1, "10.0.0.1", "10.0.0.2"))
-	require.Equal(t, Status{Dropped: 1, Fault: "refused"}, s)
+	require.Equal(t, snapshot.Exporter{Dropped: 1, Fault: "refused"}, s)
 }

@@ -10,11 +10,12 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/nodetest"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/ipam"
 )
 
 // presenceOf returns what the host a says about another host, which must be listed.
-func (c *cluster) presenceOf(host string) node.PeerPresence {
+func (c *cluster) presenceOf(host string) snapshot.PeerPresence {
 	list := c.nodes["a"].Status().Presence
 	for _, p := range list {
 		if p.Nickname == host {
@@ -22,7 +23,7 @@ func (c *cluster) presenceOf(host string) node.PeerPresence {
 		}
 	}
 	require.Failf(c.t, "host not listed", "%s in %+v", host, list)
-	return node.PeerPresence{}
+	return snapshot.PeerPresence{}
 }
 
 // powerOff stops a host without closing its connections.

@@ -9,8 +9,7 @@ import (
 
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/dns/dnsserver"
-	"github.com/overweave/overweave/fastdp"
-	"github.com/overweave/overweave/fastdp/ipsec"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -43,8 +42,8 @@ func TestMetrics(t *testing.T) {
 		Server dnsserver.Status
 		Switch vswitch.SwitchStatus
 		Sleeve sleeve.Status
-		Fastdp fastdp.Status
-		ESP    ipsec.Status
+		Fastdp snapshot.Datapath
+		ESP    snapshot.Encryption
 	}
 	populate(reflect.ValueOf(&status).Elem())
 	samples, names := metrics.Read("", status), map[string]bool{}

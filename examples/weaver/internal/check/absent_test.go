@@ -6,13 +6,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
 func TestAbsentHosts(t *testing.T) {
-	r := api.Report{Presence: []node.PeerPresence{
+	r := api.Report{Presence: []snapshot.PeerPresence{
 		{Peer: 2, Nickname: "laptop", State: "away", Leaf: true},
 		{Peer: 3, Nickname: "office", State: "away", Leaf: true, Expected: true},
 		{Peer: 4, Nickname: "server", State: "unreachable", Expected: true},
@@ -30,8 +30,8 @@ func TestSilentHostWithOpenConnection(t *testing.T) {
 	conn := mesh.ConnStatus{Name: 2, Nickname: "b", State: "unreachable", Reason: "no answer"}
 	silent := map[peer.Name]trouble{conn.Name: {rounds: 100, silent: true}}
 
-	for _, word := range []node.PeerState{"forwarding", "away", "unreachable"} {
-		r := api.Report{Presence: []node.PeerPresence{{Peer: conn.Name, Nickname: "b", State: word, Expected: true}}}
+	for _, word := range []snapshot.PeerState{"forwarding", "away", "unreachable"} {
+		r := api.Report{Presence: []snapshot.PeerPresence{{Peer: conn.Name, Nickname: "b", State: word, Expected: true}}}
 		r.Router.Connections = []mesh.ConnStatus{conn}
 
 		results := checkLinks(t.Context(), &Config{}, observation{r, silent})

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/fastdp/ipsec"
+	"github.com/overweave/overweave/fastdp/snapshot"
 )
 
 // arrivals captures the headers of tunnel packets as they enter the host's IP stack, which is after GRO. The
@@ -75,7 +75,7 @@ func captureArrivals(version ipVersion, port uint16) *arrivals {
 }
 
 // reception judges by the first packet from one of the tunnels. If there is none yet, it waits for the given time.
-func (a *arrivals) reception(ctx context.Context, tunnels []ipsec.TunnelStatus, wait time.Duration) reception {
+func (a *arrivals) reception(ctx context.Context, tunnels []snapshot.Tunnel, wait time.Duration) reception {
 	if a == nil {
 		return notObserved
 	}
@@ -95,7 +95,7 @@ func (a *arrivals) reception(ctx context.Context, tunnels []ipsec.TunnelStatus, 
 		}
 
 		source, _ := netip.AddrFromSlice(packet[h.sourceAt:][:h.addrLen])
-		if !slices.ContainsFunc(tunnels, func(t ipsec.TunnelStatus) bool { return t.Remote == source }) {
+		if !slices.ContainsFunc(tunnels, func(t snapshot.Tunnel) bool { return t.Remote == source }) {
 			continue // another VPN, or an unencrypted tunnel in a trusted subnet
 		}
 		if packet[h.protocolAt] == unix.IPPROTO_ESP {

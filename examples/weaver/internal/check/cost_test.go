@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/vswitch"
@@ -29,7 +29,7 @@ func TestPoorPathsAreNoFailure(t *testing.T) {
 		test.path.Peer = conn.Name
 		var o observation
 		o.Router.Connections = []mesh.ConnStatus{conn}
-		o.Presence = []node.PeerPresence{{Peer: conn.Name, Nickname: "b", State: "present", Expected: true}}
+		o.Presence = []snapshot.PeerPresence{{Peer: conn.Name, Nickname: "b", State: "present", Expected: true}}
 		o.Switch.Paths = []vswitch.PathStatus{test.path}
 
 		results := checkLinks(t.Context(), &Config{}, o)

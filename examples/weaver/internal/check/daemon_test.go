@@ -10,9 +10,9 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/probe"
-	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/nodetest"
 	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -31,7 +31,7 @@ func judge(t *testing.T, change func(*api.Report)) (State, string) {
 			Connections: []mesh.ConnStatus{{Name: 2, Nickname: "b", State: "established", Link: link, Links: []overlay.LinkStatus{link}}},
 		},
 		IPAM:     &ipam.Status{Entries: []ipam.Entry{{Peer: 1}}},
-		Presence: []node.PeerPresence{{Peer: 2, Nickname: "b", State: "present", Expected: true}},
+		Presence: []snapshot.PeerPresence{{Peer: 2, Nickname: "b", State: "present", Expected: true}},
 	}
 	change(&r)
 
@@ -55,12 +55,12 @@ func TestVerdicts(t *testing.T) {
 	noRing := func(s ipam.Status) func(*api.Report) {
 		return func(r *api.Report) { s.NotGiving = "no ring"; r.IPAM = &s }
 	}
-	stranger := func(state node.PeerState, reason string) func(*api.Report) {
+	stranger := func(state snapshot.PeerState, reason string) func(*api.Report) {
 		return func(r *api.Report) {
 			r.Router.Sparse, r.Router.Peers = true, append(r.Router.Peers, mesh.PeerStatus{Name: 3, Nickname: "c"})
 			r.Router.UnicastRoutes = []mesh.UnicastRoute{{Dest: 3, Via: 2}}
 			r.Switch.Paths = []vswitch.PathStatus{{Peer: 3, Reason: reason}}
-			r.Presence = append(r.Presence, node.PeerPresence{Peer: 3, Nickname: "c", State: state, Expected: true})
+			r.Presence = append(r.Presence, snapshot.PeerPresence{Peer: 3, Nickname: "c", State: state, Expected: true})
 		}
 	}
 	for _, tt := range []struct {

@@ -9,7 +9,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/hostnet"
-	"github.com/overweave/overweave/fastdp/ipsec"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/mesh"
 )
 
@@ -40,7 +40,7 @@ func checkESP(c *Config, first api.Report, settled func() observation) []Result 
 }
 
 // judgeESP implements checkESP. bypassed is true if the firewall has had to drop unencrypted packets.
-func judgeESP(c *Config, before *ipsec.Status, o observation, bypassed bool) (list []Result) {
+func judgeESP(c *Config, before *snapshot.Encryption, o observation, bypassed bool) (list []Result) {
 	warn := func(format string, args ...any) {
 		list = append(list, Result{Check: "encryption", State: Warning, Text: fmt.Sprintf(format, args...)})
 	}
@@ -73,14 +73,14 @@ func judgeESP(c *Config, before *ipsec.Status, o observation, bypassed bool) (li
 // isProbed reports whether a connection's tunnel has its keys and fits the path, so that probes should pass.
 func isProbed(o observation, conn mesh.ConnStatus) bool {
 	tooLarge := conn.Link.MTU > 0 && espMTU(conn.Link.MTU) < o.Bridge.MTU
-	return !tooLarge && slices.ContainsFunc(o.Encryption.Tunnels, func(t ipsec.TunnelStatus) bool { return t.Peer == conn.Name && t.SPI != 0 })
+	return !tooLarge && slices.ContainsFunc(o.Encryption.Tunnels, func(t snapshot.Tunnel) bool { return t.Peer == conn.Name && t.SPI != 0 })
 }
 
 // espMTU returns the MTU of an ESP tunnel on a path on which sleeve2 has the given MTU.
 func espMTU(sleeve int) int { return sleeve - sleeve%espAlignment }
 
 // risingErrors describes the kernel's error counters that have grown.
-func risingErrors(before, now *ipsec.Status) string {
+func risingErrors(before, now *snapshot.Encryption) string {
 	var list []string
 	for _, name := range slices.Sorted(maps.Keys(now.Errors)) {
 		if n := now.Errors[name]; n > before.Errors[name] {

@@ -11,7 +11,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/diagnosis"
 	"github.com/overweave/overweave/examples/weaver/internal/paths"
 	"github.com/overweave/overweave/examples/weaver/internal/status"
-	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -157,12 +157,12 @@ func checkLinks(_ context.Context, c *Config, o observation) (list []Result) {
 
 // describeSilent describes a host whose connection is still open, although its daemon responds on no path.
 func describeSilent(p paths.Path, conn mesh.ConnStatus) string {
-	if p.State == node.PeerForwarding {
+	if p.State == snapshot.PeerForwarding {
 		return hostOf(conn) + " is forwarding: its kernel still forwards frames, but its daemon does not respond; check that the daemon is not frozen or overloaded"
 	}
 
-	word := node.PeerUnreachable
-	if p.State == node.PeerAway {
+	word := snapshot.PeerUnreachable
+	if p.State == snapshot.PeerAway {
 		word = p.State
 	}
 	return fmt.Sprintf("%s is %s: %s; its daemon does not respond over TCP either, so check that the host is running, reachable and not overloaded",
@@ -178,9 +178,9 @@ func checkAbsent(p paths.Path) Result {
 		text += ": " + p.Reason + "; start a host without --leaf"
 	case p.Excused():
 		return note("links", text)
-	case p.State == node.PeerDetached:
+	case p.State == snapshot.PeerDetached:
 		text += ": frames reach it, but no connection does; check the hosts that it connects to"
-	case p.State == node.PeerForwarding:
+	case p.State == snapshot.PeerForwarding:
 		text += ": its kernel still forwards frames, but its daemon does not respond; start the daemon"
 	default:
 		text += ": " + p.Reason + "; check that the host is running"

@@ -10,7 +10,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/fastdp"
-	"github.com/overweave/overweave/fastdp/ipsec"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/internal/format/phrase"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/peer"
@@ -69,7 +69,7 @@ func checkOffloads(ctx context.Context, first api.Report, settled func() observa
 }
 
 // espTunnels returns the open tunnels of an IP version that have an outbound key.
-func espTunnels(r api.Report, version ipVersion) (list []ipsec.TunnelStatus) {
+func espTunnels(r api.Report, version ipVersion) (list []snapshot.Tunnel) {
 	if r.Encryption == nil {
 		return nil
 	}
@@ -84,14 +84,14 @@ func espTunnels(r api.Report, version ipVersion) (list []ipsec.TunnelStatus) {
 
 // sendsWithOffload reports whether one of the tunnels sends with the offload. One is proof enough, because a
 // tunnel whose link is down has had no occasion to.
-func sendsWithOffload(r api.Report, tunnels []ipsec.TunnelStatus) bool {
+func sendsWithOffload(r api.Report, tunnels []snapshot.Tunnel) bool {
 	// A tunnel has also used the offload if that made its self-test fail, but it no longer does.
 	withoutGSO := map[peer.Name]bool{}
 	for _, conn := range r.Router.Connections {
 		_, withoutGSO[conn.Name] = whyNoGSO(conn)
 	}
 
-	return slices.ContainsFunc(tunnels, func(t ipsec.TunnelStatus) bool { return t.Offloaded && !withoutGSO[t.Peer] })
+	return slices.ContainsFunc(tunnels, func(t snapshot.Tunnel) bool { return t.Offloaded && !withoutGSO[t.Peer] })
 }
 
 // judgeESPOffload describes the use of the offload. It is optional, so no result is a warning.

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/fastdp/ipsec"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
 )
@@ -36,7 +36,7 @@ func TestESPOffloadIsNeverAWarning(t *testing.T) {
 
 func TestGSOOff(t *testing.T) {
 	judge := func(encrypted bool, states ...string) []Result {
-		r := api.Report{Encryption: new(ipsec.Status)}
+		r := api.Report{Encryption: new(snapshot.Encryption)}
 		for _, state := range states {
 			links := []overlay.LinkStatus{{Overlay: "fastdp2", Offloads: map[string]string{gsoKey: state}}, {Overlay: "sleeve2"}}
 			r.Router.Connections = append(r.Router.Connections, mesh.ConnStatus{Nickname: "db", Encrypted: encrypted, Links: links})
@@ -61,7 +61,7 @@ func TestNoOffloadWithoutGSO(t *testing.T) {
 	links := []overlay.LinkStatus{{Overlay: "fastdp2", Offloads: map[string]string{gsoKey: "off: segments are lost"}}}
 	r.Router.Connections = []mesh.ConnStatus{{Name: 2, Links: links}, {Name: 3}, {Name: 4}}
 
-	tunnels := []ipsec.TunnelStatus{{Peer: 2, Offloaded: true}, {Peer: 3}, {Peer: 4, Offloaded: true}}
+	tunnels := []snapshot.Tunnel{{Peer: 2, Offloaded: true}, {Peer: 3}, {Peer: 4, Offloaded: true}}
 	require.True(t, sendsWithOffload(r, tunnels))
 	require.False(t, sendsWithOffload(r, tunnels[:2]))
 }

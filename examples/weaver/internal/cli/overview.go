@@ -14,8 +14,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/paths"
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/examples/weaver/internal/status"
-	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -64,9 +64,9 @@ func countReachable(peers []paths.Path) string {
 	var reachable, total, away int
 	for _, p := range peers {
 		switch p.State {
-		case node.PeerGone:
+		case snapshot.PeerGone:
 			continue
-		case node.PeerAway:
+		case snapshot.PeerAway:
 			away++
 			continue
 		}

@@ -11,8 +11,8 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
-	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
 )
@@ -20,24 +20,24 @@ import (
 func TestHealthFollowsPresence(t *testing.T) {
 	for _, c := range []struct {
 		name       string
-		peer       node.PeerPresence
+		peer       snapshot.PeerPresence
 		connection string // its state, if there is a connection
 		want       string
 	}{
-		{"a server is down", node.PeerPresence{State: "unreachable", Expected: true}, "", "Degraded: host1, 0 of 1 peer reachable"},
-		{"a daemon is stopped", node.PeerPresence{State: "forwarding", Expected: true}, "", "Degraded: host1, 0 of 1 peer reachable"},
-		{"a relay has not noticed", node.PeerPresence{State: "unreachable", Expected: true}, "relayed", "Degraded: host1, 0 of 1 peer reachable"},
-		{"a server lacks UDP", node.PeerPresence{State: "present", Expected: true}, "tcp", "Degraded: host1, 1 of 1 peer reachable"},
-		{"a revoked host", node.PeerPresence{State: "gone"}, "", "Healthy: host1, no peers"},
-		{"a laptop lacks UDP", node.PeerPresence{State: "present", Leaf: true}, "tcp", "Healthy: host1, 1 of 1 peer reachable"},
-		{"a laptop has lost power", node.PeerPresence{State: "away", Leaf: true}, "unreachable", "Healthy: host1, 1 peer away"},
-		{"a leaf's route is down", node.PeerPresence{State: "away", Leaf: true, Expected: true}, "", "Degraded: host1, 1 peer away"},
+		{"a server is down", snapshot.PeerPresence{State: "unreachable", Expected: true}, "", "Degraded: host1, 0 of 1 peer reachable"},
+		{"a daemon is stopped", snapshot.PeerPresence{State: "forwarding", Expected: true}, "", "Degraded: host1, 0 of 1 peer reachable"},
+		{"a relay has not noticed", snapshot.PeerPresence{State: "unreachable", Expected: true}, "relayed", "Degraded: host1, 0 of 1 peer reachable"},
+		{"a server lacks UDP", snapshot.PeerPresence{State: "present", Expected: true}, "tcp", "Degraded: host1, 1 of 1 peer reachable"},
+		{"a revoked host", snapshot.PeerPresence{State: "gone"}, "", "Healthy: host1, no peers"},
+		{"a laptop lacks UDP", snapshot.PeerPresence{State: "present", Leaf: true}, "tcp", "Healthy: host1, 1 of 1 peer reachable"},
+		{"a laptop has lost power", snapshot.PeerPresence{State: "away", Leaf: true}, "unreachable", "Healthy: host1, 1 peer away"},
+		{"a leaf's route is down", snapshot.PeerPresence{State: "away", Leaf: true, Expected: true}, "", "Degraded: host1, 1 peer away"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			c.peer.Peer = 2
 			c.peer.Nickname = "host2"
 			c.peer.Since = time.Now().Add(-3 * time.Hour)
-			r := api.Report{Router: mesh.Status{Name: 1, Nickname: "host1"}, Presence: []node.PeerPresence{c.peer}}
+			r := api.Report{Router: mesh.Status{Name: 1, Nickname: "host1"}, Presence: []snapshot.PeerPresence{c.peer}}
 			if c.connection != "" {
 				r.Router.Connections = []mesh.ConnStatus{{Name: 2, State: c.connection}}
 			}
@@ -62,7 +62,7 @@ func TestOverview(t *testing.T) {
 		Link: overlay.LinkStatus{Overlay: "fastdp2", Established: true, RTT: 250 * time.Microsecond},
 	}}
 	r.Router.UnicastRoutes = []mesh.UnicastRoute{{Dest: 2, Via: 2}, {Dest: 3, Via: 2}}
-	r.Presence = []node.PeerPresence{
+	r.Presence = []snapshot.PeerPresence{
 		{Peer: 2, Nickname: "host2", State: "present", Expected: true},
 		{Peer: 3, Nickname: "host3\x1b[2J", State: "present", Expected: true},
 	}
@@ -86,7 +86,7 @@ host3\x1b[2J  192.0.2.3  relayed via host2  -        -        -     present
 	r.Problems = problems.OfGaps([]api.ProtectionGap{{Text: "the password is empty"}})
 	require.Contains(t, overview(r, false), "\n  ! the password is empty\n")
 
-	r.Presence = append(r.Presence, node.PeerPresence{Peer: 4, Nickname: "host4", State: "unreachable", Expected: true})
+	r.Presence = append(r.Presence, snapshot.PeerPresence{Peer: 4, Nickname: "host4", State: "unreachable", Expected: true})
 	require.Regexp(t, `^Degraded: host1, 2 of 3 peers reachable(?s:.*)\nhost4 +- +unreachable `, overview(r, false))
 
 	r.Problems = append(r.Problems, problem.RepairFailed.New("", "the bridge is down"))

@@ -19,7 +19,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/internal/base/ratelimit"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -86,7 +86,7 @@ func New(c Config) (*Service, error) {
 	c.History.Record(s.events)
 	s.describer = topology.NewDescriber(s.talks)
 	s.collector = topology.NewCollector(c.Bus, service, func() []mesh.PeerStatus { return c.Overview().Router.Peers })
-	s.collector.Presence = func() []node.PeerPresence { return c.Overview().Presence }
+	s.collector.Presence = func() []snapshot.PeerPresence { return c.Overview().Presence }
 	s.idle = time.AfterFunc(sampleTime, s.talks.Close)
 	rpc.Handle(service.Service, topology.Method, func(context.Context, peer.Name, struct{}) (any, error) { return s.Describe(), nil })
 	rpc.Handle(service.Service, methodAbout, func(context.Context, peer.Name, struct{}) (any, error) {

@@ -11,7 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/fastdp/ipsec"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/internal/kernel/ethtool"
 	"github.com/overweave/overweave/internal/lab"
 )
@@ -121,7 +121,7 @@ func (h *pathHost) awaitOffloadTo(remote *pathHost) {
 	faulty := offloadDropsGSO(h.t)
 
 	var gso string
-	var tunnel ipsec.TunnelStatus
+	var tunnel snapshot.Tunnel
 	defer func() {
 		if h.t.Failed() {
 			h.t.Logf("GSO of host %s: %q; tunnel: %+v; counts: %v", h.nickname, gso, tunnel, h.report().Datapath.Counts)
@@ -138,7 +138,7 @@ func (h *pathHost) awaitOffloadTo(remote *pathHost) {
 	})
 }
 
-func (h *pathHost) tunnelTo(remote *pathHost) (tunnel ipsec.TunnelStatus) {
+func (h *pathHost) tunnelTo(remote *pathHost) (tunnel snapshot.Tunnel) {
 	for _, t := range h.report().Encryption.Tunnels {
 		if t.Remote == remote.public {
 			tunnel = t

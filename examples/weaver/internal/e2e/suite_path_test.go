@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/fastdp/ipsec"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh"
@@ -205,7 +205,7 @@ func (c *pathCluster) awaitNewTunnelKeys(before api.Report) {
 		return
 	}
 	spi := func(r api.Report) uint32 {
-		i := slices.IndexFunc(r.Encryption.Tunnels, func(s ipsec.TunnelStatus) bool { return s.Remote == c.b.public })
+		i := slices.IndexFunc(r.Encryption.Tunnels, func(s snapshot.Tunnel) bool { return s.Remote == c.b.public })
 		require.GreaterOrEqual(c.t, i, 0, "no tunnel to host b")
 		return r.Encryption.Tunnels[i].SPI
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/demo"
 	"github.com/overweave/overweave/examples/weaver/internal/topology"
 	"github.com/overweave/overweave/examples/weaver/internal/ui"
-	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/internal/lab/browser"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/internal/lab/toolbox"
@@ -124,7 +124,7 @@ func TestPage(t *testing.T) {
 // sourceWithPresence adds a list of presences to a source.
 type sourceWithPresence struct {
 	inventedCluster
-	presence []node.PeerPresence
+	presence []snapshot.PeerPresence
 }
 
 func (s sourceWithPresence) Topology(ctx context.Context, f func(topology.Update) error) error {
@@ -146,7 +146,7 @@ func TestPageWithLeafAway(t *testing.T) {
 			{Peer: 1, Nickname: "hub", Links: []topology.Link{{Peer: 2, Reason: "no answer"}}},
 			{Peer: 2, Nickname: "laptop", Silent: "does not respond"},
 		}},
-		[]node.PeerPresence{{Peer: 2, Leaf: true, State: "away"}, {Peer: 3, Nickname: evil, Leaf: true, State: "away"}},
+		[]snapshot.PeerPresence{{Peer: 2, Leaf: true, State: "away"}, {Peer: 3, Nickname: evil, Leaf: true, State: "away"}},
 	}, 1400, 900)
 
 	requireText(t, page, "#summary", "1 host, 2 away, 0 containers")

@@ -16,6 +16,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/fastdp/flowlog"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -145,7 +146,7 @@ func TestEachConnectionCountsOnce(t *testing.T) {
 		require.Len(t, r.Edges(t.Context(), Filter{Denied: true}).Edges, 1)
 
 		count := func(policy, direction string, rule int, connections, packets uint64) api.RuleStats {
-			return api.RuleStats{Policy: policy, Direction: direction, Rule: rule, Connections: connections, Counters: flowlog.Counters{Packets: packets, Bytes: 100 * packets}}
+			return api.RuleStats{Policy: policy, Direction: direction, Rule: rule, Connections: connections, Packets: packets, Bytes: 100 * packets}
 		}
 		existing := []api.RuleStats{count("shop/db", Ingress, 0, 0, 0), count("shop/db", Ingress, 1, 0, 0), count("shop/db", Ingress, 2, 0, 0)}
 		require.Equal(t, []api.RuleStats{existing[1], count("shop/db", Ingress, 2, 3, 3), count("shop/db", Ingress, 0, 1, 2)},
@@ -202,7 +203,7 @@ func TestWarnings(t *testing.T) {
 		if to == 2 {
 			return Response{}, errors.New("no answer")
 		}
-		return Response{Recorder: flowlog.Status{Dropped: 7}}, nil
+		return Response{Recorder: snapshot.Recorder{Dropped: 7}}, nil
 	}
 	require.Equal(t, []string{
 		"host h1 has dropped 7 flow events since its daemon started", "the records of host h2 are missing: no answer", "flow records are off on these hosts: h3",

@@ -6,6 +6,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/fastdp/flowlog"
+	"github.com/overweave/overweave/fastdp/snapshot"
 )
 
 // The kinds of requests.
@@ -40,7 +41,7 @@ type Response struct {
 	// forgotten or that exceed the limit.
 	Omitted uint64 `json:"omitted,omitempty"`
 	// Recorder is set by the caller of [Store.Respond].
-	Recorder flowlog.Status `json:"recorder"`
+	Recorder snapshot.Recorder `json:"recorder"`
 }
 
 // hostRecord is a connection as one host sees it.

@@ -83,7 +83,8 @@ func sumRules(list []api.RuleStats) (sums []api.RuleStats) {
 	for _, r := range list {
 		if last := len(sums) - 1; last >= 0 && keyOf(sums[last]) == keyOf(r) {
 			sums[last].Connections += r.Connections
-			sums[last].Add(r.Counters)
+			sums[last].Packets += r.Packets
+			sums[last].Bytes += r.Bytes
 		} else {
 			sums = append(sums, r)
 		}

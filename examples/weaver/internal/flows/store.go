@@ -84,8 +84,8 @@ func (s *Store) Add(u *flowlog.Update) (export bool) {
 	}
 	for _, r := range c.counts {
 		if r != nil {
-			r.Add(u.SentDelta)
-			r.Add(u.ReceivedDelta)
+			addTraffic(r, u.SentDelta)
+			addTraffic(r, u.ReceivedDelta)
 		}
 	}
 	if !u.Open {
@@ -148,7 +148,7 @@ func (s *Store) Deny(u *flowlog.Update, direction string, rules []flowlog.Rule) 
 	s.account(e, u)
 	for _, rule := range rules {
 		r := s.rule(rule, direction)
-		r.Add(u.SentDelta)
+		addTraffic(r, u.SentDelta)
 		if !repeated {
 			r.Connections++
 		}
@@ -174,4 +174,9 @@ type edgeKey struct {
 	source, sourceNAT    netip.Addr
 	destination, service netip.AddrPort
 	protocol             uint8
+}
+
+func addTraffic(r *api.RuleStats, c flowlog.Counters) {
+	r.Packets += c.Packets
+	r.Bytes += c.Bytes
 }

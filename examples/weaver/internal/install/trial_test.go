@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -47,7 +47,7 @@ func reportWith(states ...neighbour) (r api.Report) {
 		case working:
 			target.State = "connected"
 			r.Router.Connections = append(r.Router.Connections, conn)
-			r.Presence = append(r.Presence, node.PeerPresence{Peer: conn.Name, Nickname: name, State: "present", Expected: true})
+			r.Presence = append(r.Presence, snapshot.PeerPresence{Peer: conn.Name, Nickname: name, State: "present", Expected: true})
 		}
 		r.Router.Targets = append(r.Router.Targets, target)
 	}

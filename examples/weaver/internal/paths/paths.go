@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -30,7 +30,7 @@ const OnlyLeaves = "this host is connected only to leaves, which do not relay"
 
 // A Path describes how frames reach one peer. Its texts come from other hosts, and are not escaped.
 type Path struct {
-	node.PeerPresence
+	snapshot.PeerPresence
 
 	Kind   string
 	Relay  peer.Name // the first relay, if Kind is Relayed or Idle
@@ -111,11 +111,11 @@ func Of(r api.Report) (list []Path) {
 		p.failedOver = failedOver(conns[name])
 
 		switch p.State {
-		case node.PeerPresent, node.PeerDetached:
+		case snapshot.PeerPresent, snapshot.PeerDetached:
 			if p.Costlier() {
 				p.Kind, p.Reason = Relayed, p.comparison()
 			}
-		case node.PeerForwarding:
+		case snapshot.PeerForwarding:
 			p.Kind, p.Reason = Retained, "its daemon does not respond"
 		default:
 			// A route or a session may outlast its peer.

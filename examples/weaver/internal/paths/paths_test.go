@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/vswitch"
@@ -19,7 +19,7 @@ func TestOf(t *testing.T) {
 	for i, nickname := range []string{"self", "b", "c", "d", "e", "f", "g", "h"} {
 		r.Router.Peers = append(r.Router.Peers, mesh.PeerStatus{Name: peer.Name(i + 1), Nickname: nickname})
 		if i > 0 {
-			r.Presence = append(r.Presence, node.PeerPresence{Peer: peer.Name(i + 1), Nickname: nickname, State: "present"})
+			r.Presence = append(r.Presence, snapshot.PeerPresence{Peer: peer.Name(i + 1), Nickname: nickname, State: "present"})
 		}
 	}
 	r.Presence[6].State = "unreachable"
@@ -62,7 +62,7 @@ func TestLeavesOpenPathsOnDemand(t *testing.T) {
 		r.Router.Name = 1
 		r.Router.Peers = []mesh.PeerStatus{{Name: 1}, {Name: 2}, {Name: 3}}
 		r.Router.UnicastRoutes = []mesh.UnicastRoute{{Dest: 3, Via: 2}}
-		r.Presence = []node.PeerPresence{{Peer: 3, State: "present"}}
+		r.Presence = []snapshot.PeerPresence{{Peer: 3, State: "present"}}
 		require.Equal(t, Relayed, ByPeer(r)[3].Kind)
 
 		r.Router.Peers[leaf].Leaf = true
@@ -92,7 +92,7 @@ func TestOnlyLeaves(t *testing.T) {
 	r.Router.Name = 1
 	r.Router.Peers = []mesh.PeerStatus{{Name: 1, Leaf: true}, {Name: 2, Leaf: true}, {Name: 3, Leaf: true}}
 	r.Router.Connections = []mesh.ConnStatus{{Name: 2, State: "established"}}
-	r.Presence = []node.PeerPresence{{Peer: 2, Leaf: true, State: "present"}, {Peer: 3, Leaf: true, State: "away"}}
+	r.Presence = []snapshot.PeerPresence{{Peer: 2, Leaf: true, State: "present"}, {Peer: 3, Leaf: true, State: "away"}}
 
 	list := Of(r)
 	require.Equal(t, Direct, list[0].Kind)

@@ -4,12 +4,12 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/mesh"
 )
 
 // Present reports whether the peer is in the mesh, and has not failed.
-func (p Path) Present() bool { return p.State == node.PeerPresent }
+func (p Path) Present() bool { return p.State == snapshot.PeerPresent }
 
 // Missing reports whether the peer is not present although the cluster expects it.
 func (p Path) Missing() bool { return !p.Present() && p.Expected }

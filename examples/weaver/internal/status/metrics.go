@@ -14,7 +14,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/examples/weaver/internal/paths"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
-	"github.com/overweave/overweave/fastdp"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/internal/kernel/conntrack"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
@@ -270,7 +270,7 @@ func collectPaths(out chan<- prometheus.Metric, r api.Report) {
 	}
 }
 
-func collectDatapath(out chan<- prometheus.Metric, s *fastdp.Status) {
+func collectDatapath(out chan<- prometheus.Metric, s *snapshot.Datapath) {
 	all := 0
 	for kind, n := range s.Flows {
 		gauge(out, descFlows, float64(n), kind)

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/vswitch"
@@ -20,7 +20,7 @@ func TestPathsSayWhoCanRead(t *testing.T) {
 	r.Router.Encryption = true
 	r.Router.Peers = []mesh.PeerStatus{{Name: 2, Nickname: "hub"}, {Name: 3, Nickname: "office"}}
 	r.Router.UnicastRoutes = []mesh.UnicastRoute{{Dest: 3, Via: 2}}
-	r.Presence = []node.PeerPresence{{Peer: 3, Nickname: "office", State: "present"}}
+	r.Presence = []snapshot.PeerPresence{{Peer: 3, Nickname: "office", State: "present"}}
 	require.Contains(t, pathsText(r), "hop by hop  hub may be able to read the traffic; no connection")
 
 	r.Switch.Sessions = []vswitch.SessionStatus{{Peer: 3, Via: 2, Reason: "no answer"}}
@@ -42,7 +42,7 @@ func costlierReport() (r api.Report) {
 		{Name: 2, Nickname: "hub", Address: addr, State: "established", Link: link},
 		{Name: 3, Nickname: "office", Address: addr, State: "established", Link: link, Via: 2, ViaNickname: "hub"},
 	}
-	r.Presence = []node.PeerPresence{
+	r.Presence = []snapshot.PeerPresence{
 		{Peer: 2, Nickname: "hub", State: "present", Expected: true},
 		{Peer: 3, Nickname: "office", State: "present", Leaf: true},
 	}

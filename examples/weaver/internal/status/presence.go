@@ -5,7 +5,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/paths"
-	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/snapshot"
 )
 
 var (
@@ -16,11 +16,11 @@ var (
 )
 
 // peerStates are the states that have a series even while no host is in them.
-var peerStates = []node.PeerState{node.PeerPresent, node.PeerDetached, node.PeerForwarding, node.PeerUnreachable, node.PeerAway, node.PeerGone}
+var peerStates = []snapshot.PeerState{snapshot.PeerPresent, snapshot.PeerDetached, snapshot.PeerForwarding, snapshot.PeerUnreachable, snapshot.PeerAway, snapshot.PeerGone}
 
 // collectPresence writes how present the other hosts are.
 func collectPresence(out chan<- prometheus.Metric, r api.Report) {
-	counts := map[node.PeerState]int{}
+	counts := map[snapshot.PeerState]int{}
 	missing := 0
 	for _, p := range paths.Of(r) {
 		counts[p.State]++

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/vswitch"
 )
@@ -20,7 +20,7 @@ func TestPresenceInMetricsAndTexts(t *testing.T) {
 			{Peer: 4, Retained: vswitch.Path{Kind: "retained", Works: true}},
 			{Peer: 5, Retained: vswitch.Path{Kind: "retained"}},
 		}},
-		Presence: []node.PeerPresence{
+		Presence: []snapshot.PeerPresence{
 			{Peer: 2, Nickname: "neighbour", State: "present", Expected: true},
 			{Peer: 3, Nickname: "distant", State: "present", Expected: true},
 			{Peer: 4, Nickname: "stopped", State: "forwarding", Expected: true, Since: time.Unix(1000, 0)},

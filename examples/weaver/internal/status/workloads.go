@@ -3,7 +3,7 @@ package status
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/snapshot"
 )
 
 var (
@@ -12,7 +12,7 @@ var (
 	descAttachFailures = describe("weaver_attach_failures_total", "Attach requests that failed, including invalid and canceled requests. Endpoints of the Docker network driver are not included.")
 )
 
-func collectWorkloads(out chan<- prometheus.Metric, s *node.WorkloadStatus) {
+func collectWorkloads(out chan<- prometheus.Metric, s *snapshot.Workloads) {
 	for state, n := range map[string]int{
 		"attaching": s.Attaching, "ready": s.Ready, "not_ready": s.NotReady, "unhealthy": s.Unhealthy, "unplugged": s.Unplugged,
 	} {

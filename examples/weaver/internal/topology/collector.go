@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/internal/daemonrpc"
-	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -38,7 +38,7 @@ type Update struct {
 
 	// Presence is nil unless it has changed, and otherwise replaces the previous list. It includes the hosts
 	// that have left the mesh, but still own anything.
-	Presence []node.PeerPresence `json:"presence,omitzero"`
+	Presence []snapshot.PeerPresence `json:"presence,omitzero"`
 }
 
 // AppendJSON appends the JSON encoding of u to b. It is faster than [json.Marshal] because it does
@@ -67,7 +67,7 @@ func (u Update) AppendJSON(b []byte) ([]byte, error) {
 // active.
 type Collector struct {
 	// Presence, if not nil, provides [Update.Presence]. Set it before the first call to Watch.
-	Presence func() []node.PeerPresence
+	Presence func() []snapshot.PeerPresence
 
 	bus    gossip.Bus
 	rpc    *daemonrpc.Service
@@ -79,7 +79,7 @@ type Collector struct {
 	version  uint64             // increased by each change
 	hosts    map[peer.Name]*host
 
-	presence        []node.PeerPresence
+	presence        []snapshot.PeerPresence
 	presenceVersion uint64 // of the last change
 }
 

@@ -20,7 +20,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/daemonrpc"
 	"github.com/overweave/overweave/examples/weaver/internal/topology"
 	"github.com/overweave/overweave/examples/weaver/internal/traffic"
-	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/gossip/gossiptest"
@@ -187,7 +187,7 @@ func TestDescribe(t *testing.T) {
 		Link:  overlay.LinkStatus{Overlay: "sleeve2", Established: true, MTU: 1000, RTT: 1234567},
 		Links: []overlay.LinkStatus{{Overlay: "fastdp2", Reason: "no\nanswer"}, {Overlay: "sleeve2"}},
 	}}}
-	r.Presence = []node.PeerPresence{{Peer: 2, Nickname: "b", State: "present"}}
+	r.Presence = []snapshot.PeerPresence{{Peer: 2, Nickname: "b", State: "present"}}
 	r.Switch.Groups = []vswitch.GroupEntry{
 		{Group: overlay.MAC{1, 0, 0x5e, 1, 2, 3}, Members: []peer.Name{1}}, {Group: overlay.MAC{1, 0, 0x5e, 1, 2, 4}, Members: []peer.Name{2}},
 		{Group: overlay.MAC{0x33, 0x33, 0xff, 1, 2, 3}, Members: []peer.Name{1}},
@@ -218,7 +218,7 @@ func TestDescribeCostlierPath(t *testing.T) {
 			Name: 2, State: "established", Via: 3, Link: overlay.LinkStatus{Overlay: "sleeve2", Established: true, RTT: 30*time.Millisecond + jitter},
 		}}
 		r.Router.Peers = []mesh.PeerStatus{{Name: 3, Nickname: "hub"}}
-		r.Presence = []node.PeerPresence{{Peer: 2, State: "present"}}
+		r.Presence = []snapshot.PeerPresence{{Peer: 2, State: "present"}}
 		r.Switch.Paths = []vswitch.PathStatus{{
 			Peer: 2, Reason: "costlier",
 			Best:      vswitch.Path{Kind: "relay", Via: 3, RTT: 32*time.Millisecond + jitter},

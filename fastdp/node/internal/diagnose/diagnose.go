@@ -6,9 +6,8 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/overweave/overweave/fastdp"
-	"github.com/overweave/overweave/fastdp/ipsec"
 	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
@@ -20,8 +19,8 @@ import (
 type Snapshot struct {
 	Mesh        mesh.Status
 	PortMapping *portmap.Status
-	Datapath    *fastdp.Status
-	Encryption  *ipsec.Status
+	Datapath    *snapshot.Datapath
+	Encryption  *snapshot.Encryption
 	IPAM        *ipam.Status
 	IPAM6       *ipam.BlockStatus
 	Networks    *network.Status

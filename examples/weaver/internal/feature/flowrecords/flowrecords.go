@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/fastdp/flowlog/ipfix"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/internal/base/group"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/rpc"
@@ -132,7 +133,7 @@ func (f *Feature) record(u flowlog.Update) {
 }
 
 // status returns the recorder's status. Denied packets that were not recorded count as dropped events.
-func (f *Feature) status() flowlog.Status {
+func (f *Feature) status() snapshot.Recorder {
 	s := f.recorder.Status()
 	if f.enforcer != nil {
 		s.Dropped += f.enforcer.Status().Unreported
