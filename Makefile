@@ -138,7 +138,7 @@ test-oldest-kernel: export OVERWEAVE_GUEST = linux-5.10
 test-oldest-kernel: ## on Linux 5.10, flush the firewall, and run the quick scenario that TURN selects with Open vSwitch and ESP
 	@echo "To repeat this: make $@ TURN=$(TURN)"
 	@$(FETCH) nft qemu linux-5.10 weaver-$(PREVIOUS)
-	@$(NAMED) -timeout=5m -run='^TestNoPacketGetsInDuringFlush$$' ./internal/host/gate
+	@$(NAMED) -timeout=5m -run='^TestNoPacketGetsInDuringFlush$$' ./fastdp/internal/host/gate
 	@$(NAMED) -tags=soak -timeout=10m -run='^TestStockKernel$$/^ovs-esp$$' $(E2E) -args -scenario=$(TURN)
 
 ##@ The nightly tier
@@ -195,8 +195,8 @@ test-arm: ## run the data path suite on Debian's arm64 kernels in qemu, with 64-
 	@OVERWEAVE_GUEST=linux-6.12-arm64 $(ARM_TESTS) -timeout=75m -run='^TestStockKernel$$/^ovs-esp$$|^Test32BitDaemons$$' $(ARM_PACKAGE)
 
 # The packages that deal with the kernel's structures, with large numbers, or with atomic operations.
-WORD_SIZE := ./fastdp/... ./sleeve/... ./mesh/... ./ipam/... ./dns/... ./odp/... ./crypto/... ./internal/host/... ./internal/link/... \
-             ./internal/engine/... ./internal/format/...
+WORD_SIZE := ./fastdp/... ./sleeve/... ./mesh/... ./ipam/... ./dns/... ./odp/... ./crypto/... ./internal/link/... \
+             ./internal/base/... ./internal/packet/... ./internal/kernel/... ./internal/format/...
 
 test-386: ## run the SDK's quick tests as 32-bit programs
 	@OVERWEAVE_TIER=quick GOGC=400 $(call RUNTESTS_FOR,386) -timeout=20m -cpu=1 -p=4 -parallel=8 $(WORD_SIZE)
@@ -243,7 +243,7 @@ test-package: ## install the Debian package in a sandbox, run it with systemd an
 # The workspace selects the highest version that any module requires, so the other targets never see the SDK's own
 # versions. These are the SDK's packages that call third-party modules.
 MINIMUM := ./crypto/... ./dns/dnsserver ./ipam ./odp ./sleeve/port/... ./sleeve/portmap ./mesh/keyring ./fastdp/shortcut/... \
-           ./internal/format/boltfile ./internal/kernel/device ./internal/host/firewall ./internal/kernel/namespace
+           ./internal/format/boltfile ./internal/kernel/device ./fastdp/internal/host/firewall ./internal/kernel/namespace
 
 # "go list -export" compiles all packages and their tests without linking them.
 test-minimum: ## test the SDK with the lowest versions of dependencies that its go.mod allows
@@ -258,7 +258,7 @@ test-importers: ## use the committed HEAD as other projects do: go get, go insta
 
 # The end-to-end tests start first, because they mostly wait.
 RACE := $(E2E) ./mesh/... ./ipam/... ./dns/... ./crypto/... ./sleeve/... ./odp/... ./fastdp/... ./examples/weaver/... \
-        ./internal/kernel/device ./internal/host/firewall ./internal/kernel/namespace
+        ./internal/kernel/device ./fastdp/internal/host/firewall ./internal/kernel/namespace
 
 # With OVERWEAVE_TIER=all, as in "make soak", it also runs the heavy tier, except for tests that need a guest.
 # Daemons that the weave command starts report races only to their log.

@@ -118,8 +118,8 @@ var bans = []ban{
 	{public + " internal/... !internal/bench/...", "examples/...", "the SDK does not depend on its users"},
 	{public, "internal/lab/...", "the lab downloads and runs programs, and serves only our own tests"},
 
-	{"internal/engine/... internal/link/...", "internal/host/... internal/compose/... " + public + " !mesh/peer !fastdp/allow", "these small tools are below all parts"},
-	{"internal/host/... !internal/host/wiring !internal/host/engine", "internal/compose/... " + public + " !fastdp/allow", "these packages know only the kernel"},
+	{"internal/engine/... internal/link/...", "fastdp/internal/host/... internal/compose/... " + public + " !mesh/peer !fastdp/allow", "these small tools are below all parts"},
+	{"fastdp/internal/host/... !fastdp/internal/host/wiring !fastdp/internal/host", "internal/compose/... " + public + " !fastdp/allow", "these packages know only the kernel"},
 	{"internal/rig/weavetest", "internal/... " + public, "it checks our files as Weave Net would, without our code"},
 
 	{"mesh/internal/... !mesh/internal/simcluster", "mesh", "the router's parts do not know the router"},
@@ -132,11 +132,11 @@ var bans = []ban{
 		ipam/internal/... !ipam/internal/vectortest fastdp/internal/translate fastdp/internal/flowtable fastdp/internal/v1 fastdp/internal/v2
 		fastdp/internal/echo fastdp/internal/retain
 		sleeve/internal/fq sleeve/internal/packet internal/packet/ippacket fastdp/allow/acl`,
-		"std/os std/syscall golang.org/x/sys/... internal/host/...", "protocol logic does no I/O, so that it can be simulated",
+		"std/os std/syscall golang.org/x/sys/... fastdp/internal/host/...", "protocol logic does no I/O, so that it can be simulated",
 	},
 
 	{daemonExcept(assemblers), "examples/weaver/internal/feature/...", "features plug into the core through hooks"},
-	{daemonExcept(kernelUsers), "internal/host/...", "it is not in kernelUsers; use the SDK's public API"},
+	{daemonExcept(kernelUsers), "fastdp/internal/host/...", "it is not in kernelUsers; use the SDK's public API"},
 	{daemonExcept(nodeextUsers), "fastdp/node/nodeext", "it is not in nodeextUsers; use the SDK's public API"},
 }
 
@@ -260,7 +260,7 @@ func TestRulesAreCurrent(t *testing.T) {
 			t.Errorf("%s matches no package", pattern)
 		}
 	}
-	for users, private := range map[string]string{kernelUsers: "internal/host/...", nodeextUsers: "fastdp/node/nodeext"} {
+	for users, private := range map[string]string{kernelUsers: "fastdp/internal/host/...", nodeextUsers: "fastdp/node/nodeext"} {
 		for user := range strings.FieldsSeq(users) {
 			if !slices.ContainsFunc(g["examples/weaver/"+user], func(pkg string) bool { return matches(private, pkg) }) {
 				t.Errorf("%s no longer imports %s; remove it from the list", user, private)

@@ -27,7 +27,7 @@ import (
 	"net/netip"
 	"sync"
 
-	"github.com/overweave/overweave/fastdp/internal/nsrules"
+	"github.com/overweave/overweave/fastdp/internal/host/nsrules"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/bridgenf"
+	"github.com/overweave/overweave/fastdp/internal/host/bridgenf"
 	"github.com/overweave/overweave/internal/kernel/repair"
 )
 

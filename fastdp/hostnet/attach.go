@@ -6,8 +6,8 @@ import (
 	"net"
 	"net/netip"
 
-	"github.com/overweave/overweave/internal/host/engine"
-	"github.com/overweave/overweave/internal/host/wiring"
+	"github.com/overweave/overweave/fastdp/internal/host"
+	"github.com/overweave/overweave/fastdp/internal/host/wiring"
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 )
@@ -104,8 +104,8 @@ type Attachment struct {
 }
 
 // forEngine sorts the fields by the part of the engine that uses them.
-func (a Attachment) forEngine() engine.Attachment {
-	return engine.Attachment{
+func (a Attachment) forEngine() host.Attachment {
+	return host.Attachment{
 		Link: device.Attachment{
 			HostName:         a.Port,
 			NetNS:            a.NetNS,

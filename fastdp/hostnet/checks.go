@@ -4,9 +4,9 @@ import (
 	"net/netip"
 
 	"github.com/overweave/overweave/fastdp/hostnet/traffic"
-	"github.com/overweave/overweave/internal/host/dnshold"
-	"github.com/overweave/overweave/internal/host/firewall"
-	"github.com/overweave/overweave/internal/host/tunnelguard"
+	"github.com/overweave/overweave/fastdp/internal/host/dnshold"
+	"github.com/overweave/overweave/fastdp/internal/host/firewall"
+	"github.com/overweave/overweave/fastdp/internal/host/tunnelguard"
 )
 
 // The functions in this file read the kernel's state in the calling thread's network namespace. They

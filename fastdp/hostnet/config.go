@@ -10,9 +10,9 @@ import (
 
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/handover"
-	"github.com/overweave/overweave/internal/host/engine"
-	"github.com/overweave/overweave/internal/host/gate"
-	"github.com/overweave/overweave/internal/host/wiring"
+	"github.com/overweave/overweave/fastdp/internal/host"
+	"github.com/overweave/overweave/fastdp/internal/host/gate"
+	"github.com/overweave/overweave/fastdp/internal/host/wiring"
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -154,13 +154,13 @@ func (c Config) Validate() error {
 	case c.MTU != 0 && (c.MTU < 68 || c.MTU > 65535): // the limits of IPv4, RFC 791
 		return fmt.Errorf("hostnet: invalid MTU %d: want 68 to 65535", c.MTU)
 	case c.Mode == ModeFastdp && c.SpoofGuard:
-		return fmt.Errorf("spoof guard: %w", engine.ErrBypassed)
+		return fmt.Errorf("spoof guard: %w", host.ErrBypassed)
 	}
 	if err := device.CheckNames(cmp.Or(c.Bridge, DefaultBridge), cmp.Or(c.DockerBridge, defaultDockerBridge)); err != nil {
 		return fmt.Errorf("hostnet: %w", err)
 	}
 	if c.IPv6 {
-		return engine.CheckMTU6(cmp.Or(c.MTU, fastdp.DefaultMTU))
+		return host.CheckMTU6(cmp.Or(c.MTU, fastdp.DefaultMTU))
 	}
 	return nil
 }
@@ -179,19 +179,19 @@ func (c Config) withDefaults() (Config, error) {
 }
 
 // forEngine sorts the fields by the part of the engine that uses them.
-func (c Config) forEngine() (engine.Config, error) {
+func (c Config) forEngine() (host.Config, error) {
 	state, err := c.loadState()
 	if err != nil {
-		return engine.Config{}, err
+		return host.Config{}, err
 	}
 
-	var attached []engine.Attachment
+	var attached []host.Attachment
 	for _, a := range c.Attached {
 		attached = append(attached, a.forEngine())
 	}
 
 	mac := c.Self.Bytes()
-	return engine.Config{
+	return host.Config{
 		Config: gate.Config{
 			Bridge:     c.Bridge,
 			PeerPort:   c.PeerPort,

@@ -12,8 +12,8 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
-	"github.com/overweave/overweave/internal/host/engine"
-	"github.com/overweave/overweave/internal/host/firewall"
+	"github.com/overweave/overweave/fastdp/internal/host"
+	"github.com/overweave/overweave/fastdp/internal/host/firewall"
 	"github.com/overweave/overweave/internal/kernel/nft/nfttest"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
@@ -210,7 +210,7 @@ func TestFlowsFollowTheRoute(t *testing.T) {
 		require.True(t, replies())
 
 		// A gateway forwards for its own containers in any case, so this container must pass for another host's.
-		(*engine.Host)(s.Host).Firewall().SetWorkload("web", firewall.Workload{})
+		(*host.Host)(s.Host).Firewall().SetWorkload("web", firewall.Workload{})
 		s.setRoute(t, func(r *hostnet.Route) { r.Prefix = netip.MustParsePrefix("192.0.2.0/24") })
 		require.Empty(t, s.outbound(t))
 		eventually(t, "the replies stop with the route", func() bool { return !replies() })

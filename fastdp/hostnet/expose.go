@@ -5,8 +5,8 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/overweave/overweave/internal/host/engine"
-	"github.com/overweave/overweave/internal/host/firewall"
+	"github.com/overweave/overweave/fastdp/internal/host"
+	"github.com/overweave/overweave/fastdp/internal/host/firewall"
 )
 
 // Exposure describes the host's own presence on the overlay: its addresses there, and how it routes
@@ -53,7 +53,7 @@ func (h *Host) Expose(e Exposure) error {
 	}
 
 	bridge := h.engine().Bridge().Name
-	return h.engine().Expose(engine.Exposure{
+	return h.engine().Expose(host.Exposure{
 		Addresses: slices.Clone(e.Addresses),
 		Underlay:  slices.Clone(e.Underlay),
 		Workloads: slices.Clone(e.Workloads),

@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
-	"github.com/overweave/overweave/internal/host/engine"
-	"github.com/overweave/overweave/internal/host/guest"
+	"github.com/overweave/overweave/fastdp/internal/host"
+	"github.com/overweave/overweave/fastdp/internal/host/guest"
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/internal/kernel/nft/nfttest"
 	"github.com/overweave/overweave/internal/lab"
@@ -26,7 +26,7 @@ func TestSharedGateway(t *testing.T) {
 	}
 	var gateways *guest.Gateways
 	open := func(h *hostnet.Host) {
-		_, gateways = (*engine.Host)(h).OpenGuests()
+		_, gateways = (*host.Host)(h).OpenGuests()
 		require.NoError(t, h.Expose(hostnet.Exposure{Addresses: prefixes("10.32.0.1/12")}))
 	}
 	h, stop := start(t, hostnet.Config{}, open)
@@ -58,7 +58,7 @@ func TestSharedGateway(t *testing.T) {
 func TestSharedGatewayNeedsARP(t *testing.T) {
 	start(t, hostnet.Config{}, func(h *hostnet.Host) {
 		require.NoError(t, os.WriteFile("/proc/sys/net/ipv4/conf/weave/arp_ignore", []byte("1"), 0))
-		_, gateways := (*engine.Host)(h).OpenGuests()
+		_, gateways := (*host.Host)(h).OpenGuests()
 		require.ErrorIs(t, gateways.Set(nil), errors.ErrUnsupported)
 	})
 }
@@ -69,7 +69,7 @@ func TestAwaitFrame(t *testing.T) {
 	}
 	labtest.RequireTAP(t)
 	var ports *guest.Ports
-	h, _ := start(t, hostnet.Config{SpoofGuard: true}, func(h *hostnet.Host) { ports, _ = (*engine.Host)(h).OpenGuests() })
+	h, _ := start(t, hostnet.Config{SpoofGuard: true}, func(h *hostnet.Host) { ports, _ = (*host.Host)(h).OpenGuests() })
 	addrs := prefixes("10.32.0.2/12")
 	mac, err := h.Attach(t.Context(), hostnet.Attachment{Port: "tap-vm", TAP: true, Addresses: addrs})
 	require.NoError(t, err)

@@ -10,9 +10,9 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/fastdp"
-	"github.com/overweave/overweave/internal/host/engine"
-	"github.com/overweave/overweave/internal/host/firewall"
-	"github.com/overweave/overweave/internal/host/wiring"
+	"github.com/overweave/overweave/fastdp/internal/host"
+	"github.com/overweave/overweave/fastdp/internal/host/firewall"
+	"github.com/overweave/overweave/fastdp/internal/host/wiring"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/vswitch"
 )
@@ -22,9 +22,9 @@ import (
 var ErrInUse = wiring.ErrInUse
 
 // Host is the network wiring of this host for one overlay. It is safe for concurrent use.
-type Host engine.Host
+type Host host.Host
 
-func (h *Host) engine() *engine.Host { return (*engine.Host)(h) }
+func (h *Host) engine() *host.Host { return (*host.Host)(h) }
 
 // Open creates the bridge and the switch's port, or adopts them from a previous run. If it fails, it
 // removes the devices again unless containers are attached to them.
@@ -41,7 +41,7 @@ func Open(c Config) (*Host, error) {
 	if err != nil {
 		return nil, err
 	}
-	h, err := engine.Open(config)
+	h, err := host.Open(config)
 	return (*Host)(h), err
 }
 

@@ -1,6 +1,6 @@
 package hostnet
 
-import "github.com/overweave/overweave/internal/host/firewall"
+import "github.com/overweave/overweave/fastdp/internal/host/firewall"
 
 // An Inspection is what a [Host] has found in the firewall rules of other programs. Use it to decide
 // whether the host is ready for containers. [FirewallStatus.Warnings] also has the uncertain findings.

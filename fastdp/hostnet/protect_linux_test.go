@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
-	"github.com/overweave/overweave/internal/host/engine"
+	"github.com/overweave/overweave/fastdp/internal/host"
 	"github.com/overweave/overweave/internal/kernel/device"
 )
 
@@ -19,7 +19,7 @@ func TestPortIsProtectedBeforeItJoinsBridge(t *testing.T) {
 		link, err := device.Lookup("vethwepl1")
 		require.NoError(t, err)
 		require.Zero(t, link.Master)
-		require.True(t, (*engine.Host)(h).Gate().Filtered(link.Index))
+		require.True(t, (*host.Host)(h).Gate().Filtered(link.Index))
 		return refused
 	}
 

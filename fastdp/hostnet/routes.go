@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/overweave/overweave/internal/host/firewall"
+	"github.com/overweave/overweave/fastdp/internal/host/firewall"
 	"github.com/overweave/overweave/internal/packet/netmac"
 )
 

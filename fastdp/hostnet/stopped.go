@@ -3,7 +3,7 @@ package hostnet
 import (
 	"errors"
 
-	"github.com/overweave/overweave/internal/host/wiring"
+	"github.com/overweave/overweave/fastdp/internal/host/wiring"
 )
 
 // HasWorkloads reports whether a container or a virtual machine of a Host, or a container of Weave Net, is

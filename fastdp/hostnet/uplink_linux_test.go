@@ -9,9 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
-	"github.com/overweave/overweave/internal/host/engine"
-	"github.com/overweave/overweave/internal/host/ruleset"
-	"github.com/overweave/overweave/internal/host/tunnelguard"
+	"github.com/overweave/overweave/fastdp/internal/host"
+	"github.com/overweave/overweave/fastdp/internal/host/ruleset"
+	"github.com/overweave/overweave/fastdp/internal/host/tunnelguard"
 	"github.com/overweave/overweave/internal/kernel/nft"
 	"github.com/overweave/overweave/internal/kernel/nft/nfttest"
 	"github.com/overweave/overweave/internal/lab"
@@ -49,7 +49,7 @@ func TestBridgedUplink(t *testing.T) {
 
 	addOtherBridge(t)
 	h, stop := start(t, hostnet.Config{})
-	keeper := (*engine.Host)(h).Firewall()
+	keeper := (*host.Host)(h).Firewall()
 	require.NoError(t, keeper.Check())
 	keeper.GuardTunnels(tunnelPorts, nil)
 	require.True(t, absent(), "containers and guests are not uplinks")
@@ -76,7 +76,7 @@ func TestBridgedUplink(t *testing.T) {
 	// Close removes all rules, because nothing is attached.
 	stop()
 	h, stop = start(t, hostnet.Config{})
-	keeper = (*engine.Host)(h).Firewall()
+	keeper = (*host.Host)(h).Firewall()
 	keeper.GuardTunnels(tunnelPorts, nil)
 	require.NoError(t, keeper.Check())
 	require.True(t, present(), "the first rules include the table")
@@ -95,7 +95,7 @@ func TestBridgedUplinkWithoutKernelSupport(t *testing.T) {
 	addOtherBridge(t)
 	ip(t, nil, "link set uplink master br0")
 	h, _ := start(t, hostnet.Config{})
-	keeper := (*engine.Host)(h).Firewall()
+	keeper := (*host.Host)(h).Firewall()
 	keeper.GuardTunnels(tunnelPorts, nil)
 	attach(t, h, "plain", "10.32.0.2/12")
 

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 
-	"github.com/overweave/overweave/internal/host/tunnelguard"
+	"github.com/overweave/overweave/fastdp/internal/host/tunnelguard"
 )
 
 // Kernel gives access to a network namespace's security policy database (SPD) and security

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/fastdp/internal/host/wiring"
 	"github.com/overweave/overweave/fastdp/node/internal/adopt"
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
 	"github.com/overweave/overweave/fastdp/node/internal/dataplane"
@@ -23,7 +24,6 @@ import (
 	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/internal/format/boltfile"
-	"github.com/overweave/overweave/internal/host/wiring"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
 )

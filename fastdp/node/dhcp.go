@@ -4,10 +4,10 @@ import (
 	"maps"
 	"strings"
 
+	"github.com/overweave/overweave/fastdp/internal/host/dhcp"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
-	"github.com/overweave/overweave/internal/host/dhcp"
 )
 
 // provideLeases makes the host's DHCP server take its leases from the node's records.

@@ -10,13 +10,13 @@ import (
 
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/fastdp"
+	"github.com/overweave/overweave/fastdp/internal/host"
+	"github.com/overweave/overweave/fastdp/internal/host/wiring"
 	"github.com/overweave/overweave/fastdp/node/internal/dataplane"
 	"github.com/overweave/overweave/fastdp/node/internal/nameservice"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/internal/compose"
-	"github.com/overweave/overweave/internal/host/engine"
-	"github.com/overweave/overweave/internal/host/wiring"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -84,7 +84,7 @@ func (b *builder) planHost() (wiring.Mode, error) {
 
 	// The mode and the MTU may come from the existing bridge.
 	if mode == wiring.ModeDirect && c.SpoofGuard {
-		return "", fmt.Errorf("spoof guard: %w", engine.ErrBypassed)
+		return "", fmt.Errorf("spoof guard: %w", host.ErrBypassed)
 	}
 	c.MTU = mtu
 	return mode, c.Validate()

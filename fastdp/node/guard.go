@@ -6,8 +6,8 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/overweave/overweave/fastdp/internal/host"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
-	"github.com/overweave/overweave/internal/host/engine"
 )
 
 // addressRanges returns the ranges of the address guard. Either may be zero.
@@ -50,8 +50,8 @@ func (b *builder) announceGuard() error {
 	}
 
 	announce := func(context.Context) (repairs []string, err error) {
-		host := n.host.Public()
-		enforced := host == nil || (*engine.Host)(host).Gate().Unguarded() == nil
+		public := n.host.Public()
+		enforced := public == nil || (*host.Host)(public).Gate().Unguarded() == nil
 		return nil, n.announced.SetAddressGuard(hasRange && enforced && !n.unguarded.any(isExempt))
 	}
 	n.host.Maintain("announcement of the address guard", announce)

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 
 	"github.com/overweave/overweave/fastdp/handover"
+	"github.com/overweave/overweave/fastdp/internal/host/quota"
 	"github.com/overweave/overweave/fastdp/node/internal/adopt"
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
 	"github.com/overweave/overweave/fastdp/node/internal/conflicts"
@@ -31,7 +32,6 @@ import (
 	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/base/group"
 	"github.com/overweave/overweave/internal/compose"
-	"github.com/overweave/overweave/internal/host/quota"
 	"github.com/overweave/overweave/mesh"
 )
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/fastdp/internal/host/firewall"
 	"github.com/overweave/overweave/fastdp/node/internal/conflicts"
 	"github.com/overweave/overweave/fastdp/node/internal/diagnose"
 	"github.com/overweave/overweave/fastdp/node/internal/services"
@@ -12,7 +13,6 @@ import (
 	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/host/firewall"
 )
 
 // problems returns the problems of all parts of the node, and the problems that hooks add. blocking and

@@ -5,9 +5,9 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/overweave/overweave/fastdp/internal/host/quota"
 	"github.com/overweave/overweave/fastdp/node/internal/nameservice"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/host/quota"
 	"github.com/overweave/overweave/internal/packet/igmp"
 )
 

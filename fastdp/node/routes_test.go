@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/fastdp/internal/nsrules"
+	"github.com/overweave/overweave/fastdp/internal/host/nsrules"
 	"github.com/overweave/overweave/fastdp/node/internal/services"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/ipam/network"

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp"
-	"github.com/overweave/overweave/internal/host/ruleset"
+	"github.com/overweave/overweave/fastdp/internal/host/ruleset"
 )
 
 // lease is how long the programs work without a check. A frozen process cannot notice new rules.

@@ -14,7 +14,7 @@ import (
 	"github.com/google/nftables/expr"
 	"github.com/stretchr/testify/require"
 
-	hostfirewall "github.com/overweave/overweave/internal/host/firewall"
+	hostfirewall "github.com/overweave/overweave/fastdp/internal/host/firewall"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 

@@ -11,9 +11,9 @@ import (
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/fastdp/internal/host/ruleset"
 	"github.com/overweave/overweave/fastdp/shortcut/internal/program"
 	"github.com/overweave/overweave/fastdp/snapshot"
-	"github.com/overweave/overweave/internal/host/ruleset"
 	"github.com/overweave/overweave/internal/kernel/tchook"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"

@@ -14,8 +14,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/gate/checks"
-	"github.com/overweave/overweave/internal/host/gate/tcchecks"
+	"github.com/overweave/overweave/fastdp/internal/host/gate/checks"
+	"github.com/overweave/overweave/fastdp/internal/host/gate/tcchecks"
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/internal/kernel/nlmsg"
 	"github.com/overweave/overweave/internal/kernel/nlwatch"

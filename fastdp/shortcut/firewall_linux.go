@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/overweave/overweave/internal/host/ruleset"
+	"github.com/overweave/overweave/fastdp/internal/host/ruleset"
 )
 
 // firewall finds out what netfilter would do with tunnel packets. It is valid until the rules change.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/internal/host/ruleset"
+	"github.com/overweave/overweave/fastdp/internal/host/ruleset"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 

@@ -4,8 +4,8 @@ import (
 	"github.com/mdlayher/netlink"
 	"golang.org/x/net/bpf"
 
-	"github.com/overweave/overweave/internal/host/gate/tcchecks"
-	"github.com/overweave/overweave/internal/host/ruleset"
+	"github.com/overweave/overweave/fastdp/internal/host/gate/tcchecks"
+	"github.com/overweave/overweave/fastdp/internal/host/ruleset"
 	"github.com/overweave/overweave/internal/kernel/tchook"
 )
 

@@ -10,9 +10,9 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/vishvananda/netlink"
 
-	"github.com/overweave/overweave/internal/host/gate/checks"
-	"github.com/overweave/overweave/internal/host/gate/nftchecks"
-	"github.com/overweave/overweave/internal/host/gate/tcchecks"
+	"github.com/overweave/overweave/fastdp/internal/host/gate/checks"
+	"github.com/overweave/overweave/fastdp/internal/host/gate/nftchecks"
+	"github.com/overweave/overweave/fastdp/internal/host/gate/tcchecks"
 	"github.com/overweave/overweave/internal/kernel/nft"
 	"github.com/overweave/overweave/internal/kernel/tchook"
 	"github.com/overweave/overweave/internal/lab/labtest"

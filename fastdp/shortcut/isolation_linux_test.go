@@ -20,10 +20,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/fastdp"
+	"github.com/overweave/overweave/fastdp/internal/host/gate/checks"
+	"github.com/overweave/overweave/fastdp/internal/host/gate/nftchecks"
+	"github.com/overweave/overweave/fastdp/internal/host/gate/tcchecks"
 	"github.com/overweave/overweave/fastdp/shortcut/internal/program"
-	"github.com/overweave/overweave/internal/host/gate/checks"
-	"github.com/overweave/overweave/internal/host/gate/nftchecks"
-	"github.com/overweave/overweave/internal/host/gate/tcchecks"
 	"github.com/overweave/overweave/internal/kernel/nft"
 	"github.com/overweave/overweave/internal/kernel/nft/nfttest"
 	"github.com/overweave/overweave/internal/kernel/tchook"

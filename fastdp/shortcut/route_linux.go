@@ -11,9 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/fastdp"
+	"github.com/overweave/overweave/fastdp/internal/host/ruleset"
 	"github.com/overweave/overweave/fastdp/internal/netdev"
 	"github.com/overweave/overweave/fastdp/shortcut/internal/program"
-	"github.com/overweave/overweave/internal/host/ruleset"
 )
 
 // routeLifetime is how long routes are cached. The kernel sends no notification when an ICMP message

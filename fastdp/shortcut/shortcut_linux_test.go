@@ -22,7 +22,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	hostfirewall "github.com/overweave/overweave/internal/host/firewall"
+	hostfirewall "github.com/overweave/overweave/fastdp/internal/host/firewall"
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/internal/kernel/ethtool"
 	"github.com/overweave/overweave/internal/lab/labtest"

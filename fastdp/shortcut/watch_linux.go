@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/gate/nftchecks"
-	"github.com/overweave/overweave/internal/host/ruleset"
+	"github.com/overweave/overweave/fastdp/internal/host/gate/nftchecks"
+	"github.com/overweave/overweave/fastdp/internal/host/ruleset"
 	"github.com/overweave/overweave/internal/kernel/nft"
 	"github.com/overweave/overweave/internal/kernel/nlmsg"
 	"github.com/overweave/overweave/internal/kernel/nlwatch"

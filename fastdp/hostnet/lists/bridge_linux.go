@@ -1,6 +1,6 @@
 package lists
 
-import "github.com/overweave/overweave/internal/host/bridgenf"
+import "github.com/overweave/overweave/fastdp/internal/host/bridgenf"
 
 // BridgeNetfilter makes bridged packets pass through the packet filter in the calling thread's
 // network namespace. Otherwise the rules have no effect between workloads on the same host, and

@@ -7,8 +7,8 @@ import (
 
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/allow/acl"
-	"github.com/overweave/overweave/internal/host/gate"
-	"github.com/overweave/overweave/internal/host/nftacl"
+	"github.com/overweave/overweave/fastdp/internal/host/gate"
+	"github.com/overweave/overweave/fastdp/internal/host/nftacl"
 	"github.com/overweave/overweave/internal/kernel/conntrack"
 	"github.com/overweave/overweave/internal/kernel/nft"
 	"github.com/overweave/overweave/internal/kernel/prereq"

@@ -8,8 +8,8 @@ import (
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/fastdp/hostnet"
-	"github.com/overweave/overweave/internal/host/engine"
-	"github.com/overweave/overweave/internal/host/gate"
+	"github.com/overweave/overweave/fastdp/internal/host"
+	"github.com/overweave/overweave/fastdp/internal/host/gate"
 )
 
 // GateConfig configures a [Gate].
@@ -84,7 +84,7 @@ func NewGate(h *hostnet.Host, c GateConfig) (*Gate, error) {
 	return g, nil
 }
 
-func keeperOf(h *hostnet.Host) *gate.Keeper { return (*engine.Host)(h).Gate() }
+func keeperOf(h *hostnet.Host) *gate.Keeper { return (*host.Host)(h).Gate() }
 
 func byPort(list []acl.Endpoint) map[string]acl.Endpoint {
 	endpoints := map[string]acl.Endpoint{}

@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"github.com/overweave/overweave/fastdp/allow/acl"
-	"github.com/overweave/overweave/internal/host/gate/checks"
-	"github.com/overweave/overweave/internal/host/gate/nftchecks"
+	"github.com/overweave/overweave/fastdp/internal/host/gate/checks"
+	"github.com/overweave/overweave/fastdp/internal/host/gate/nftchecks"
 )
 
 // Guard drops frames that a workload sends with a MAC or IP address other than its own, including ARP

@@ -2,7 +2,7 @@ package lists
 
 import (
 	"github.com/overweave/overweave/fastdp/allow/acl"
-	"github.com/overweave/overweave/internal/host/nftacl"
+	"github.com/overweave/overweave/fastdp/internal/host/nftacl"
 )
 
 // Log receives the denied packets of a [Gate] or a [Filter] from the kernel.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/allow/acl"
-	"github.com/overweave/overweave/internal/host/gate"
+	"github.com/overweave/overweave/fastdp/internal/host/gate"
 )
 
 var subject, peer = netip.MustParseAddr("10.32.0.1"), netip.MustParseAddr("10.32.0.2")

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/fastdp/internal/host/gate"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/internal/base/chans"
-	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/mesh"
 )
 

@@ -12,10 +12,10 @@ import (
 
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/hostnet/hostnettest"
+	"github.com/overweave/overweave/fastdp/internal/host/gate"
+	"github.com/overweave/overweave/fastdp/internal/host/wiring"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/internal/base/chans"
-	"github.com/overweave/overweave/internal/host/gate"
-	"github.com/overweave/overweave/internal/host/wiring"
 	"github.com/overweave/overweave/internal/kernel/device"
 )
 

@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
-	"github.com/overweave/overweave/fastdp/internal/nsrules"
+	"github.com/overweave/overweave/fastdp/internal/host/nsrules"
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 )

@@ -23,8 +23,8 @@ const behaviours = `
 191.1  bridge down and daemon killed                       TestWeaveBridgeDown
 191.2  the same with fast datapath                         TestKernelRepair
 191.3  firewall rules after a crash                        TestFirewallOfKilledDaemon
-135.1  firewall rules after a reload                       internal/host/firewall:TestRulesAreRepaired
-135.2  the same with an exposed host                       internal/host/firewall:TestRulesAreRepaired
+135.1  firewall rules after a reload                       fastdp/internal/host/firewall:TestRulesAreRepaired
+135.2  the same with an exposed host                       fastdp/internal/host/firewall:TestRulesAreRepaired
 330.1  hosts reset one after the other                     TestWeaveReset
 390.1  peer name from the bridge                           TestNameStays
 390.2  peer name from the stored data                      TestNameStays

@@ -9,10 +9,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/overweave/overweave/fastdp/internal/host/dhcp"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
-	"github.com/overweave/overweave/internal/host/dhcp"
 	"github.com/overweave/overweave/internal/packet/netmac"
 	"github.com/overweave/overweave/ipam"
 )

@@ -7,8 +7,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/overweave/overweave/fastdp/internal/host/dhcp"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
-	"github.com/overweave/overweave/internal/host/dhcp"
 )
 
 // allocate adds addresses, gateways and a service to the next record. That may take a long time, so it does not

@@ -4,21 +4,21 @@ import (
 	"net"
 	"slices"
 
+	"github.com/overweave/overweave/fastdp/internal/host"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/host/engine"
 	"github.com/overweave/overweave/internal/kernel/device"
 )
 
 // refusedMAC returns the current MAC address of a container, and the address that the spoof guard demands.
 // The result refused reports whether they differ, in which case the guard drops all of the container's frames.
 func (m *Manager) refusedMAC(att workload.Record) (current, pinned net.HardwareAddr, refused bool) {
-	host := m.cfg.Host.Public()
-	if host == nil || att.TAP { // the host cannot read a guest's address
+	public := m.cfg.Host.Public()
+	if public == nil || att.TAP { // the host cannot read a guest's address
 		return nil, nil, false
 	}
 
-	pinned = (*engine.Host)(host).Gate().PinnedMAC(att.Port)
+	pinned = (*host.Host)(public).Gate().PinnedMAC(att.Port)
 	if pinned == nil {
 		return nil, nil, false
 	}

@@ -6,9 +6,9 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/overweave/overweave/fastdp/internal/host/firewall"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/fastdp/snapshot"
-	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"

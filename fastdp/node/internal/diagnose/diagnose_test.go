@@ -6,8 +6,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/fastdp/hostnet/traffic"
+	"github.com/overweave/overweave/fastdp/internal/host/firewall"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/host/firewall"
 )
 
 func TestFirewallSubject(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"net/netip"
 
 	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/internal/host/guest"
+	"github.com/overweave/overweave/fastdp/internal/host/guest"
 	"github.com/overweave/overweave/internal/kernel/conntrack"
 )
 

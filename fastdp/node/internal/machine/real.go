@@ -11,12 +11,12 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
-	"github.com/overweave/overweave/fastdp/internal/nsrules"
-	"github.com/overweave/overweave/internal/host/dhcp"
-	"github.com/overweave/overweave/internal/host/engine"
-	"github.com/overweave/overweave/internal/host/firewall"
-	"github.com/overweave/overweave/internal/host/gate"
-	"github.com/overweave/overweave/internal/host/wiring"
+	"github.com/overweave/overweave/fastdp/internal/host"
+	"github.com/overweave/overweave/fastdp/internal/host/dhcp"
+	"github.com/overweave/overweave/fastdp/internal/host/firewall"
+	"github.com/overweave/overweave/fastdp/internal/host/gate"
+	"github.com/overweave/overweave/fastdp/internal/host/nsrules"
+	"github.com/overweave/overweave/fastdp/internal/host/wiring"
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 	"github.com/overweave/overweave/internal/kernel/prereq"
@@ -59,13 +59,13 @@ func (linux) OpenHost(c hostnet.Config) (Host, error) {
 	if err != nil {
 		return nil, err
 	}
-	return linuxHost{h, (*engine.Host)(h)}, nil
+	return linuxHost{h, (*host.Host)(h)}, nil
 }
 
 // linuxHost implements Host for the running kernel. Both fields point to the same host.
 type linuxHost struct {
 	*hostnet.Host
-	engine *engine.Host
+	engine *host.Host
 }
 
 func (h linuxHost) OpenAccess(c gate.SourceConfig) Access { return h.engine.Gate().AddSource(c) }

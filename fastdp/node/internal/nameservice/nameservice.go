@@ -16,6 +16,7 @@ import (
 	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/dns/screen"
 	"github.com/overweave/overweave/fastdp/handover"
+	"github.com/overweave/overweave/fastdp/internal/host/dnshold"
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
 	"github.com/overweave/overweave/fastdp/node/internal/hostaddr"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
@@ -25,7 +26,6 @@ import (
 	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/compose"
-	"github.com/overweave/overweave/internal/host/dnshold"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
 )

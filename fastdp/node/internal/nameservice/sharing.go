@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/dns/dnsserver"
+	"github.com/overweave/overweave/fastdp/internal/host/dnshold"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/format/hostresolver"
-	"github.com/overweave/overweave/internal/host/dnshold"
 )
 
 // otherServersPoll is the time between two searches for other name servers, because the kernel announces no new

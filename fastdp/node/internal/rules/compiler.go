@@ -8,8 +8,8 @@ import (
 
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/allow/acl"
+	"github.com/overweave/overweave/fastdp/internal/host/gate"
 	"github.com/overweave/overweave/internal/base/peerclass"
-	"github.com/overweave/overweave/internal/host/gate"
 )
 
 // A restrictedWorkload is an attachment that has at least one list.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/allow/acl"
-	"github.com/overweave/overweave/internal/host/gate"
+	"github.com/overweave/overweave/fastdp/internal/host/gate"
 )
 
 const dnsPort = 53

@@ -16,13 +16,13 @@ import (
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/allow/acl"
+	"github.com/overweave/overweave/fastdp/internal/host/gate"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/internal/base/peerclass"
 	"github.com/overweave/overweave/internal/base/ratelimit"
-	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/mesh/gossip"
 )
 

@@ -9,9 +9,9 @@ import (
 
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/fastdp/allow/acl"
+	"github.com/overweave/overweave/fastdp/internal/host/gate"
 	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/internal/base/peerclass"
-	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/mesh/peer"
 )
 

@@ -11,11 +11,11 @@ import (
 
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/allow/acl"
+	"github.com/overweave/overweave/fastdp/internal/host/gate"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/internal/format/phrase"
-	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/internal/kernel/device"
 )
 

@@ -6,8 +6,8 @@ import (
 
 	"github.com/overweave/overweave/dns/screen"
 	"github.com/overweave/overweave/fastdp/allow"
+	"github.com/overweave/overweave/fastdp/internal/host/gate"
 	"github.com/overweave/overweave/fastdp/node/internal/rules/answers"
-	"github.com/overweave/overweave/internal/host/gate"
 )
 
 // An Answer is a [screen.Record] that a workload may have cached. Hosts exchange it as JSON when the workload moves.

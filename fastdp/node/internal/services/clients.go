@@ -12,7 +12,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/overweave/overweave/fastdp/internal/nsrules"
+	"github.com/overweave/overweave/fastdp/internal/host/nsrules"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/nodeext"

@@ -6,8 +6,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/overweave/overweave/fastdp/internal/host/dhcp"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
-	"github.com/overweave/overweave/internal/host/dhcp"
 	"github.com/overweave/overweave/ipam/network"
 )
 

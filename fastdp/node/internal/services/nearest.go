@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/overweave/overweave/fastdp/internal/nsrules"
+	"github.com/overweave/overweave/fastdp/internal/host/nsrules"
 	"github.com/overweave/overweave/internal/compose/distance"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 )

@@ -12,10 +12,10 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
+	"github.com/overweave/overweave/fastdp/internal/host/wiring"
 	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/internal/base/syncmap"
 	"github.com/overweave/overweave/internal/format/boltfile"
-	"github.com/overweave/overweave/internal/host/wiring"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
