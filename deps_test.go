@@ -1,6 +1,7 @@
 package overweave
 
 import (
+	"go/ast"
 	"go/parser"
 	"go/token"
 	"io/fs"
@@ -18,9 +19,9 @@ import (
 // This file states the architecture as rules about imports. The rules cover the files of all operating
 // systems and build tags, except for tests. A new package usually needs no new rule.
 //
-// A list holds patterns, separated by spaces. "x/..." matches x and everything below it, and "!x"
-// excludes packages that an earlier pattern has matched. Our own packages are relative to the module, and
-// the standard library is below "std".
+// A list holds patterns, separated by spaces. "x/..." matches x and everything below it, "*x" matches the
+// packages whose names end in x, and "!x" excludes packages that an earlier pattern has matched. Our own
+// packages are relative to the module, and the standard library is below "std".
 
 const (
 	module = "github.com/overweave/overweave"
@@ -28,8 +29,14 @@ const (
 	// public matches the SDK's public packages, apart from their internal directories.
 	public = "mesh/... ipam/... dns/... sleeve/... fastdp/... odp/... crypto/..."
 
+	// ground matches the tools that know nothing about overlays.
+	ground = "internal/base/... internal/packet/... internal/kernel/..."
+
 	bus    = "mesh/peer mesh/gossip"  // the contract between replicated state and its carrier
 	frames = "mesh/peer mesh/overlay" // the contract between the mesh and frame carriers
+
+	// switching is the user-space switch, whose decisions the kernel overlay executes too.
+	switching = frames + " mesh/vswitch mesh/presence"
 
 	curves   = "golang.org/x/crypto github.com/gtank/ristretto255 filippo.io/edwards25519"
 	netlink  = "github.com/mdlayher/netlink github.com/mdlayher/genetlink golang.org/x/sys"
@@ -54,7 +61,10 @@ type budget struct {
 // budgets keeps the parts independent and cheap to import. The first match applies.
 var budgets = []budget{
 	// Plain data, for clients on every operating system.
-	{"mesh/peer mesh/metrics fastdp/allow fastdp/node/problem", "", ""},
+	{"mesh/peer mesh/metrics fastdp/allow fastdp/hostnet/traffic fastdp/node/problem", "", ""},
+	{"mesh/presence", "mesh/peer", ""},
+	{"fastdp/allow/acl", "fastdp/allow", ""},
+	{"fastdp/snapshot", frames + " odp", netlink},
 
 	// These parts are useful in any network project, without the rest of the SDK.
 	{"crypto", "", "golang.org/x/crypto"},
@@ -65,13 +75,14 @@ var budgets = []budget{
 	{"mesh/gossip/... mesh/rpc", bus, btree},
 	{"mesh/overlay/overlaytest", frames, "github.com/stretchr/testify"},
 	{"mesh/overlay/...", frames, ""},
+	{"mesh/vswitch", switching, ""},
 	{"mesh/keyring", bus + " mesh/rpc crypto/...", btree + " " + curves + " " + xtext},
-	{"mesh/...", "mesh mesh/overlay crypto/... " + bus, btree + " golang.org/x/sys " + curves},
+	{"mesh/...", "mesh crypto/... " + bus + " " + switching, btree + " golang.org/x/sys " + curves},
 
 	// ipam and dns run over any bus, and know nothing of each other.
-	{"ipam/...", bus + " mesh/rpc ipam", btree + " " + bbolt},
-	{"dns", bus, btree},
-	{"dns/...", "", miekg + " golang.org/x/net golang.org/x/sys " + xtext}, // the server works with any zone
+	{"ipam/...", bus + " mesh/presence mesh/rpc ipam", btree + " " + bbolt},
+	{"dns", bus + " mesh/presence", btree},
+	{"dns/...", "dns/screen", miekg + " golang.org/x/net golang.org/x/sys " + xtext}, // the server works with any zone
 
 	// The compositions. A station is portable and needs no netlink; a node has no TCP/IP stack.
 	{"sleeve/station/...", public + " !fastdp/... !odp/...", strings.Join([]string{btree, bbolt, curves, portmaps, gvisor, xtext, "golang.org/x/net golang.org/x/sys"}, " ")},
@@ -82,9 +93,10 @@ var budgets = []budget{
 	{"sleeve/port/...", frames, "golang.org/x/sys"},
 	{"sleeve/portmap", "", portmaps},
 	{"sleeve/...", frames + " sleeve crypto/...", curves + " golang.org/x/sys"},
-	{"fastdp", frames + " odp", kernel},
-	{"fastdp/balancer fastdp/flowlog/...", "fastdp/flowlog", kernel}, // they work with every overlay
-	{"fastdp/...", frames + " odp sleeve/port fastdp/... !fastdp/node/...", kernel},
+	{"fastdp/handover", "", "golang.org/x/sys"},
+	{"fastdp", switching + " odp fastdp/handover fastdp/snapshot", kernel},
+	{"fastdp/balancer fastdp/flowlog/...", frames + " odp fastdp/flowlog fastdp/snapshot", kernel}, // they work with every overlay
+	{"fastdp/...", switching + " odp sleeve/port fastdp/... !fastdp/node/...", kernel},
 }
 
 // A ban forbids some packages to import other packages directly.
@@ -93,67 +105,68 @@ type ban struct{ packages, imports, why string }
 const (
 	daemon = "examples/weaver/..."
 
-	// kernelUsers are the only packages of the daemon that may reach the kernel without the SDK's public
-	// API. The core is a user of package node, and must never join this list.
-	kernelUsers = `policy/nft
-		internal/check internal/cni internal/container internal/docker internal/docker/plugin internal/docker/wait
-		internal/status internal/trace internal/weave
-		internal/cli internal/clusterstate internal/cninode internal/confine internal/dnsrelay internal/inspect internal/match
-		internal/netmanager internal/policygate internal/probe
-		internal/feature/diagnostics internal/feature/docker internal/feature/hostdns
-		internal/feature/kubernetes internal/feature/podmandns internal/feature/weavenet`
-	// nodeextUsers may use the private parts of a node that only Weave Net and Docker's driver need.
-	nodeextUsers = "internal/confine internal/core internal/feature/docker internal/feature/weavenet internal/problems"
 	// assemblers put the daemon together from its core and its features.
-	assemblers = "internal/launch internal/cli daemon"
+	assemblers = "examples/weaver/internal/launch examples/weaver/internal/cli examples/weaver/daemon"
 )
 
-// daemonExcept returns a list that matches all packages of the daemon but the named packages.
-func daemonExcept(names string) string {
-	return daemon + " !examples/weaver/" + strings.Join(strings.Fields(names), " !examples/weaver/")
-}
+// except turns a list into patterns that exclude its packages.
+func except(list string) string { return " !" + strings.Join(strings.Fields(list), " !") }
 
 var bans = []ban{
 	{"...", "std/C", "everything builds without cgo"},
 	{public + " internal/... !internal/bench/...", "examples/...", "the SDK does not depend on its users"},
 	{public, "internal/lab/...", "the lab downloads and runs programs, and serves only our own tests"},
 
-	{"internal/engine/... internal/link/...", "fastdp/internal/host/... internal/compose/... " + public + " !mesh/peer !fastdp/allow", "these small tools are below all parts"},
-	{"fastdp/internal/host/... !fastdp/internal/host/wiring !fastdp/internal/host", "internal/compose/... " + public + " !fastdp/allow", "these packages know only the kernel"},
+	{ground, public + " internal/..." + except(ground+" mesh/peer crypto internal/lab/..."), "the ground floor knows nothing about overlays"},
+	{ground + " !*test", "internal/lab/...", "only test helpers use the lab"},
+	{"internal/link/...", public + " internal/kernel/... internal/compose/..." + except(frames), "all overlays share these packages"},
+	{"mesh/overlay/... sleeve/... !sleeve/station/...", "mesh/vswitch/...", "an overlay needs only the contract"},
+	{"ipam/... dns/... mesh/gossip/...", "internal/link/...", "replicated state knows nothing about links"},
+	{"fastdp/internal/host/... !fastdp/internal/host !fastdp/internal/host/wiring", public + except("fastdp/internal/host/... fastdp/allow/... fastdp/hostnet/traffic"), "these packages know only the kernel"},
 	{"internal/rig/weavetest", "internal/... " + public, "it checks our files as Weave Net would, without our code"},
 
 	{"mesh/internal/... !mesh/internal/simcluster", "mesh", "the router's parts do not know the router"},
-	{"mesh/overlay/internal/...", "mesh/overlay", "the switch's parts do not know the switch"},
+	{"mesh/vswitch/internal/...", "mesh/vswitch", "the switch's parts do not know the switch"},
 	{"ipam/internal/...", "ipam", "the allocator's parts do not know the allocator"},
 	{"sleeve/internal/v1 fastdp/internal/v1", "sleeve/internal/v2 fastdp/internal/v2", "each link protocol stands alone"},
 	{"sleeve/internal/v2 fastdp/internal/v2 fastdp/internal/driver", "sleeve/internal/v1 fastdp/internal/v1", "Weave Net's protocols stay removable"},
 	{
 		`mesh/internal/topology mesh/internal/identity mesh/internal/detector mesh/internal/plumtree mesh/gossip/internal/replica
-		ipam/internal/... !ipam/internal/vectortest fastdp/internal/translate fastdp/internal/flowtable fastdp/internal/v1 fastdp/internal/v2
+		ipam/internal/... !ipam/internal/vectortest ipam/network/internal/standby
+		fastdp/internal/translate fastdp/internal/flowtable fastdp/internal/v1 fastdp/internal/v2
 		fastdp/internal/echo fastdp/internal/retain
 		sleeve/internal/fq sleeve/internal/packet internal/packet/ippacket fastdp/allow/acl`,
-		"std/os std/syscall golang.org/x/sys/... fastdp/internal/host/...", "protocol logic does no I/O, so that it can be simulated",
+		"std/os std/syscall golang.org/x/sys/... internal/kernel/... fastdp/internal/host/...", "protocol logic does no I/O, so that it can be simulated",
 	},
 
-	{daemonExcept(assemblers), "examples/weaver/internal/feature/...", "features plug into the core through hooks"},
-	{daemonExcept(kernelUsers), "fastdp/internal/host/...", "it is not in kernelUsers; use the SDK's public API"},
-	{daemonExcept(nodeextUsers), "fastdp/node/nodeext", "it is not in nodeextUsers; use the SDK's public API"},
+	{daemon + except(assemblers), "examples/weaver/internal/feature/...", "features plug into the core through hooks"},
+	{daemon, "internal/..." + except(ground+" internal/format/... internal/lab/..."), "a fork can copy only the plain tools; give the SDK a public way"},
 }
 
 // matches reports whether a list of patterns matches a package.
 func matches(list, pkg string) (ok bool) {
 	for pattern := range strings.FieldsSeq(list) {
 		pattern, negated := strings.CutPrefix(pattern, "!")
-		if dir, wild := strings.CutSuffix(pattern, "..."); pattern == pkg || wild && strings.HasPrefix(pkg+"/", dir) {
+		if matchesPattern(pattern, pkg) {
 			ok = !negated
 		}
 	}
 	return ok
 }
 
-func isPublic(pkg string) bool {
-	return matches(public, pkg) && !slices.Contains(strings.Split(pkg, "/"), "internal")
+func matchesPattern(pattern, pkg string) bool {
+	if dir, found := strings.CutSuffix(pattern, "..."); found {
+		return strings.HasPrefix(pkg+"/", dir)
+	}
+	if ending, found := strings.CutPrefix(pattern, "*"); found {
+		return strings.HasSuffix(pkg, ending)
+	}
+	return pattern == pkg
 }
+
+func isInternal(pkg string) bool { return slices.Contains(strings.Split(pkg, "/"), "internal") }
+
+func isPublic(pkg string) bool { return matches(public, pkg) && !isInternal(pkg) }
 
 func hasDomain(pkg string) bool {
 	first, _, _ := strings.Cut(pkg, "/")
@@ -206,35 +219,46 @@ func (g graph) overBudget(b budget, chain []string, visited map[string]bool) (li
 	return list
 }
 
-// readGraph parses the imports of all modules in the workspace.
-func readGraph(t *testing.T) graph {
-	g := graph{}
+// sourceFiles maps each Go file in the workspace to its package. It omits tests.
+func sourceFiles(t *testing.T) map[string]string {
+	packages := map[string]string{}
 	require.NoError(t, filepath.WalkDir(".", func(file string, d fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
 			return err
 		case d.IsDir() && file != "." && (d.Name() == "testdata" || strings.HasPrefix(d.Name(), ".")):
 			return fs.SkipDir
-		case !strings.HasSuffix(file, ".go") || strings.HasSuffix(file, "_test.go"):
-			return nil
+		case strings.HasSuffix(file, ".go") && !strings.HasSuffix(file, "_test.go"):
+			packages[file] = filepath.ToSlash(filepath.Dir(file))
 		}
+		return nil
+	}))
+	return packages
+}
+
+// importPath returns the path of an import in the form that the rules use.
+func importPath(spec *ast.ImportSpec) string {
+	imported, _ := strconv.Unquote(spec.Path.Value) // the parser has checked it
+	if !hasDomain(imported) {
+		return "std/" + imported // the standard library has a directory crypto too
+	}
+	return strings.TrimPrefix(imported, module+"/")
+}
+
+// readGraph parses the imports of all modules in the workspace.
+func readGraph(t *testing.T) graph {
+	g := graph{}
+	for file, pkg := range sourceFiles(t) {
 		f, err := parser.ParseFile(token.NewFileSet(), file, nil, parser.ImportsOnly)
-		if err != nil {
-			return err
-		}
-		pkg := filepath.ToSlash(filepath.Dir(file))
+		require.NoError(t, err)
+
 		imports := g[pkg]
 		for _, spec := range f.Imports {
-			imported, _ := strconv.Unquote(spec.Path.Value) // the parser has checked it
-			if !hasDomain(imported) {
-				imported = "std/" + imported // the standard library has a directory crypto too
-			}
-			imports = append(imports, strings.TrimPrefix(imported, module+"/"))
+			imports = append(imports, importPath(spec))
 		}
 		slices.Sort(imports)
 		g[pkg] = slices.Compact(imports)
-		return nil
-	}))
+	}
 	return g
 }
 
@@ -244,7 +268,7 @@ func TestImports(t *testing.T) {
 	}
 }
 
-// TestRulesAreCurrent fails if a rule names a package that does not exist, or an exception that is unused.
+// TestRulesAreCurrent fails if a rule names a package that does not exist.
 func TestRulesAreCurrent(t *testing.T) {
 	g := readGraph(t)
 	var lists []string
@@ -258,13 +282,6 @@ func TestRulesAreCurrent(t *testing.T) {
 	for pattern := range strings.FieldsSeq(strings.ReplaceAll(strings.Join(lists, " "), "!", "")) {
 		if !slices.ContainsFunc(packages, func(pkg string) bool { return matches(pattern, pkg) }) {
 			t.Errorf("%s matches no package", pattern)
-		}
-	}
-	for users, private := range map[string]string{kernelUsers: "fastdp/internal/host/...", nodeextUsers: "fastdp/node/nodeext"} {
-		for user := range strings.FieldsSeq(users) {
-			if !slices.ContainsFunc(g["examples/weaver/"+user], func(pkg string) bool { return matches(private, pkg) }) {
-				t.Errorf("%s no longer imports %s; remove it from the list", user, private)
-			}
 		}
 	}
 }
@@ -283,13 +300,25 @@ func TestRulesRefuse(t *testing.T) {
 		{"crypto", "std/C", "without cgo"},
 		{"ipam/internal/ring", "std/os", "no I/O"},
 		{"examples/weaver/internal/core", "examples/weaver/internal/feature/docker", "through hooks"},
-		{"examples/weaver/internal/core", "internal/kernel/device", "not in kernelUsers"},
-		{"examples/weaver/internal/cni", "fastdp/node/nodeext", "not in nodeextUsers"},
+		{"internal/kernel/device", "mesh/overlay", "ground floor"},
+		{"internal/packet/ether", "internal/link/paths", "ground floor"},
+		{"internal/base/chans", "internal/lab", "only test helpers"},
+		{"mesh/overlay/tcp", "mesh/vswitch", "only the contract"},
+		{"sleeve/internal/v2", "mesh/vswitch", "only the contract"},
+		{"ipam/network", "internal/link/paths", "nothing about links"},
+		{"examples/weaver/internal/check", "internal/compose", "public way"},
+		{"examples/weaver/internal/cni", "internal/link/paths", "public way"},
 	} {
 		g := maps.Clone(real)
 		g[c.pkg] = append(slices.Clone(g[c.pkg]), c.imported)
 		require.Contains(t, strings.Join(g.violations(), "\n"), c.want)
 	}
+}
+
+// TestClientStaysLight keeps the kernel's packet filters out of the programs that only talk to a daemon.
+func TestClientStaysLight(t *testing.T) {
+	light := budget{ours: public + " !fastdp !fastdp/node !fastdp/hostnet", modules: strings.Join([]string{btree, bbolt, curves, portmaps, miekg, xtext, netlink, "golang.org/x/net"}, " ")}
+	require.Empty(t, readGraph(t).overBudget(light, []string{"examples/weaver/api"}, map[string]bool{}))
 }
 
 // TestSDKRequirements keeps the daemon's dependencies out of the SDK's go.mod. Every requirement there,
