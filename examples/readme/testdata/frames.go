@@ -7,6 +7,7 @@ import (
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
+	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/sleeve"
 )
 

@@ -4,7 +4,7 @@ import (
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/mesh"
-	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 func main() {
