@@ -84,7 +84,7 @@ func exportMemberships(m multicast.Memberships) Memberships {
 // SetMemberships replaces the announcements of the other peers. Announcements of unreachable peers
 // have no effect. This peer's own entry in m is not adopted, but if it is newer than the local
 // announcement, the switch announces again with a higher version. The Forwarder retains the
-// lists of groups.
+// lists of groups, so do not modify them afterwards.
 func (f *Forwarder) SetMemberships(m Memberships) {
 	f.snooper.SetMemberships(m.internal())
 }

@@ -33,8 +33,9 @@ type SwitchConfig struct {
 	// it.
 	Port overlay.Port
 	// Announce sends the local multicast memberships to the other peers, which pass them to
-	// [Forwarder.SetMemberships]. It is called at most five times a second, and must not block. If
-	// it is nil, snooping is off and this peer receives all groups. See [Memberships].
+	// [Forwarder.SetMemberships]. It is called at most five times a second, and must neither block
+	// nor modify the lists of groups. If it is nil, snooping is off and this peer receives all groups.
+	// See [Memberships].
 	Announce func(Memberships)
 	// NoSnooping turns IGMP and MLD snooping off. The switch sends no queries and floods all multicast
 	// frames and ARP requests. If Announce is set, it also asks the other peers for all groups, which

@@ -30,6 +30,10 @@ func RemoveWeaveNetRules(string) (WeaveNetRules, error) {
 	return WeaveNetRules{}, errors.ErrUnsupported
 }
 
+func RemoveWeaveNetPolicy(string, ...netip.Prefix) ([]string, error) {
+	return nil, errors.ErrUnsupported
+}
+
 func Obstacles(traffic.Spec) ([]traffic.Obstacle, error) { return nil, errors.ErrUnsupported }
 
 func Overridden(string, netip.Prefix, bool) ([]string, error) { return nil, errors.ErrUnsupported }
