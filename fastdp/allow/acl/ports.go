@@ -8,8 +8,8 @@ import (
 	"github.com/overweave/overweave/fastdp/allow"
 )
 
-// PortRange is an inclusive range of destination ports for a protocol. With protocol 0 it
-// matches all traffic.
+// PortRange is an inclusive range of destination ports for a protocol. Protocol 0 is for
+// [AllPorts] only.
 type PortRange struct {
 	Protocol    allow.Protocol
 	First, Last uint16

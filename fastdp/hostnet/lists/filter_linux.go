@@ -20,6 +20,7 @@ type Filter struct {
 	layout   *nftacl.Layout
 	netns    int
 	table    *nft.Table
+	checker  checker
 	unlogged nftacl.Unlogged
 }
 
@@ -37,7 +38,7 @@ func (f *Filter) Apply(u acl.Update) error {
 	if u.Empty() {
 		return nil
 	}
-	if err := checkSupported(u); err != nil {
+	if err := f.checker.admit(u); err != nil {
 		return err
 	}
 

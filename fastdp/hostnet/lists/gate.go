@@ -44,6 +44,7 @@ type Gate struct {
 	source *gate.Source
 
 	mu        sync.Mutex // guards the fields below, and the source
+	checker   checker
 	rules     rules
 	loaded    bool                        // Apply has been called
 	endpoints map[string]acl.Endpoint     // by port
@@ -57,10 +58,12 @@ type Gate struct {
 // The error wraps [errors.ErrUnsupported] if the bridge's frames do not pass nftables, because of the
 // Host's mode or the kernel. A [Filter] may still work in that case.
 func NewGate(h *hostnet.Host, c GateConfig) (*Gate, error) {
+	if h == nil || c.Denies == nil {
+		return nil, errors.New("lists: a Host and GateConfig.Denies are required")
+	}
+
 	keeper := keeperOf(h)
 	switch {
-	case c.Denies == nil:
-		return nil, errors.New("lists: GateConfig.Denies is required")
 	case c.NetNS != 0:
 		return nil, errors.New("lists: GateConfig.NetNS must be zero")
 	case keeper.HasSource(gate.Policies):
@@ -97,18 +100,20 @@ func byPort(list []acl.Endpoint) map[string]acl.Endpoint {
 // Apply changes the rules, and restricts the ports of the endpoints that have subjects. The first update
 // must be a reset. The Gate keeps the update's chains, so the caller must not modify them.
 //
-// The error wraps [errors.ErrUnsupported] if the update has a part that only a node's access rules
-// use, and nothing changes. After the kernel has refused an update, the Host keeps trying to write it.
+// If the update is invalid, nothing changes, and the next update must be a reset. The error wraps
+// [errors.ErrUnsupported] if the update has a part that only a node's access rules use. After the kernel has
+// refused an update, the Host keeps trying to write it.
 func (g *Gate) Apply(u acl.Update) error {
 	if u.Empty() {
 		return nil
 	}
-	if err := checkSupported(u); err != nil {
-		return err
-	}
 
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if err := g.checker.admit(u); err != nil {
+		return err
+	}
+
 	g.rules.apply(u)
 	g.loaded = true
 	return g.write(u)

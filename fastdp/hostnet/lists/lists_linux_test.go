@@ -191,7 +191,7 @@ func TestRulesOfPreviousGate(t *testing.T) {
 func TestNewGateRefusesMistakes(t *testing.T) {
 	s := newSite(t)
 	_, err := lists.NewGate(s.Host, lists.GateConfig{})
-	require.ErrorContains(t, err, "Denies is required")
+	require.ErrorContains(t, err, "Denies are required")
 	_, err = lists.NewGate(s.Host, lists.GateConfig{Config: lists.Config{NetNS: 3}, Denies: deniesSSH})
 	require.ErrorContains(t, err, "NetNS must be zero")
 

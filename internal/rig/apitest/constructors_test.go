@@ -22,6 +22,7 @@ import (
 	"github.com/overweave/overweave/fastdp/flowlog"
 	"github.com/overweave/overweave/fastdp/flowlog/ipfix"
 	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/fastdp/hostnet/lists"
 	"github.com/overweave/overweave/fastdp/ipsec"
 	"github.com/overweave/overweave/fastdp/shortcut"
 	"github.com/overweave/overweave/ipam"
@@ -64,6 +65,7 @@ var refused = map[string]struct {
 	"ipam.OpenStore":         {func() error { return failure(ipam.OpenStore("")) }, "ipam: open store"},
 	"ipsec.New":              {func() error { return failure(ipsec.New(ipsec.Config{})) }, "ipsec: Config.Kernel is required"},
 	"keyring.New":            {func() error { return failure(keyring.New(keyring.Config{})) }, "keyring: Config.Bus and Config.Router are required"},
+	"lists.NewGate":          {func() error { return failure(lists.NewGate(nil, lists.GateConfig{})) }, "lists: a Host and GateConfig.Denies are required"},
 	"mesh.New":               {func() error { return failure(mesh.New(mesh.Config{})) }, "mesh: Config.Name is required"},
 	"network.New":            {func() error { return failure(network.New(network.Config{})) }, "network: Config.Bus and Config.IPAM are required"},
 	"vswitch.NewSwitch":      {func() error { return failure(vswitch.NewSwitch(vswitch.SwitchConfig{})) }, "overlay: switch: SwitchConfig.Self is required"},
@@ -90,6 +92,9 @@ var complete = map[string]string{
 	"handover.New":               "it takes none",
 	"handover.Open":              "a nil Store keeps nothing, and the functions are the caller's own constructors",
 	"ipsec.OpenKernel":           "it takes none",
+	"lists.NewFilter":            "it means the default table",
+	"lists.NewGuard":             "it means the default table",
+	"lists.OpenLog":              "it means the default group",
 	"netstack.Open":              "it means a random MAC address, and no IP address yet",
 	"odp.DialKernel":             "it means the kernel that this runs on",
 	"odp.Open":                   "it means the kernel that this runs on",
