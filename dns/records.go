@@ -63,7 +63,7 @@ func newRecords(domain string, self peer.Name) *records {
 		addrs:    map[netip.Addr][]*record{},
 		owners:   map[string][]*record{},
 		left:     map[peer.Name]bool{},
-		presence: presence.AllPresent{},
+		presence: (*presence.Tracker)(nil), // all peers are present
 		stale:    map[peer.Name]bool{},
 		changed:  func(string) {},
 

@@ -19,7 +19,8 @@ import (
 // Suspect or Gone.
 //
 // [Router.Run] runs the tracker from the first call of Presence on. Make that call before Run if you need
-// to know since when a peer has been in its state.
+// to know since when a peer has been in its state. Once the router is stopping, the states mean nothing, and
+// their changes may not be announced.
 func (r *Router) Presence() *presence.Tracker {
 	feed := r.core.presence
 	feed.ask.Do(func() { close(feed.asked) })

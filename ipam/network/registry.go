@@ -155,7 +155,7 @@ func New(c Config) (*Registry, error) {
 	cluster := &cluster{bus: c.Bus, presence: c.Presence, synced: make(chan struct{})}
 	cluster.open, cluster.close = context.WithCancel(context.Background())
 	if c.Presence == nil {
-		cluster.presence = presence.AllPresent{}
+		cluster.presence = (*presence.Tracker)(nil) // all peers are present
 	}
 
 	// A running bus may ask about a write before the Registry has been assembled.

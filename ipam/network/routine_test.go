@@ -89,7 +89,7 @@ func TestLeavesTakeRolesLast(t *testing.T) {
 	records, err := gossip.NewMap(gossip.MapConfig{Bus: bus.Bus, Channel: mapChannel})
 	require.NoError(t, err)
 
-	c := &cluster{records: records, presence: presence.AllPresent{}}
+	c := &cluster{records: records, presence: (*presence.Tracker)(nil)}
 	for name := peer.Name(1); name <= 9; name++ {
 		bus.members = append(bus.members, gossip.Member{Name: name, Leaf: name <= 7})
 		c.set(peerKey+name.String(), peerRecord{Run: runPrefix + "1"})

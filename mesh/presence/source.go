@@ -14,13 +14,3 @@ type Source interface {
 	// read the states, so that you cannot miss a change. The channel may be nil if no state ever changes.
 	Changed() <-chan struct{}
 }
-
-// AllPresent is the [Source] of a program that has no evidence against any peer. It stands in for a nil
-// Source in the configurations of the SDK.
-type AllPresent struct{}
-
-// Of reports that the peer is Present.
-func (AllPresent) Of(peer.Name) Presence { return Presence{State: Present} }
-
-// Changed returns nil, because no state ever changes.
-func (AllPresent) Changed() <-chan struct{} { return nil }

@@ -35,6 +35,8 @@ type Config struct {
 //
 // Readers need only Of, All and Changed. A mesh.Router calls Run and Notify for its Tracker, and an
 // ipam.Allocator calls SetOwners.
+//
+// A nil Tracker is the [Source] without evidence: all peers are Present, and never change.
 type Tracker struct {
 	cfg     Config
 	created time.Time
@@ -69,6 +71,9 @@ func NewTracker(c Config) *Tracker {
 // Of returns the presence of any peer, according to the current evidence. The local peer is always Present,
 // and a peer about which nothing is known is Suspect.
 func (t *Tracker) Of(name peer.Name) Presence {
+	if t == nil {
+		return Presence{State: Present}
+	}
 	if name == t.cfg.Self {
 		return Presence{State: Present, Since: t.created, Leaf: t.cfg.Evidence(name).Leaf}
 	}
@@ -134,6 +139,10 @@ func (t *Tracker) known(members []peer.Name) []peer.Name {
 // Changed returns a channel that is closed when the state of any peer changes. Call it before you read
 // the states, so that you cannot miss a change.
 func (t *Tracker) Changed() <-chan struct{} {
+	if t == nil {
+		return nil
+	}
+
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return t.changed

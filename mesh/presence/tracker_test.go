@@ -199,3 +199,10 @@ func TestWorkDoesNotGrowWithCluster(t *testing.T) {
 		})
 	}
 }
+
+// A nil *Tracker in a field of type Source is not nil, so the parts call it.
+func TestNilTracker(t *testing.T) {
+	var source Source = (*Tracker)(nil)
+	require.Equal(t, Present, source.Of(1).State)
+	require.Nil(t, source.Changed())
+}
