@@ -13,8 +13,8 @@
 //	mac, err := host.Attach(ctx, hostnet.Attachment{Port: port, NetNS: "/run/netns/web", Addresses: addrs})
 //	err = host.Detach(ctx, port)
 //
-// The program in examples/containers is a complete daemon that adds the mesh, address allocation and
-// the kernel datapath. Package hostnettest has a fake for tests that run without root.
+// The program in examples/containers is a complete daemon on package node, which adds the mesh, address
+// allocation and the kernel datapath to a Host. Package hostnettest has a fake for tests that run without root.
 //
 // # Virtual machines
 //
