@@ -10,9 +10,9 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/simkernel"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/fastdp/internal/v2"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/internal/kernel/prereq"
 	"github.com/overweave/overweave/mesh/vswitch"
-	"github.com/overweave/overweave/odp"
 )
 
 // backend makes the kernel execute the decisions of the Forwarder. Package driver implements it with
@@ -20,6 +20,7 @@ import (
 type backend interface {
 	Run(context.Context) error
 	Problem() string
+	Status() snapshot.Datapath
 	Translator() *translate.Translator
 	Keeper() *keeper.Keeper
 	Changed(vswitch.Change)
@@ -59,20 +60,6 @@ func (d *Datapath) newBackend() backend {
 		Handlers: c.Readers, MaxFlows: c.MaxFlows, Retention: retention, Sweep: c.Sweep, Idle: c.Idle, Log: c.Log,
 		ConnUID: v2.ConnUID, Guard: guard, CheckTunnel: checkTunnel, Files: c.Handover,
 	})
-}
-
-// backendStatus returns the status of either back end in the terms of Open vSwitch.
-func (d *Datapath) backendStatus() driver.Status {
-	b, ok := d.driver.(*bridged.Driver)
-	if !ok {
-		return d.driver.(*driver.Driver).Status()
-	}
-	st := b.Status()
-	kernel := odp.DatapathStats{Hit: st.Hits, Missed: st.Misses}
-	for _, n := range st.Flows {
-		kernel.Flows += uint64(n)
-	}
-	return driver.Status{Running: st.Running, Problem: b.Problem(), Flows: st.Flows, Kernel: kernel, Counts: st.Counts}
 }
 
 // ProbeBridge returns nil if the kernel supports [Config.Bridge]. That takes Linux 5.7 or later with

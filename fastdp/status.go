@@ -11,14 +11,12 @@ import (
 
 // Status returns the present state of the datapath.
 func (d *Datapath) Status() snapshot.Datapath {
-	ds := d.backendStatus()
-	st := snapshot.Datapath{
-		Running: ds.Running, Problem: ds.Problem, Name: d.cfg.Name, Bridge: d.cfg.Bridge, MTU: d.cfg.MTU, Links: len(d.links.All()),
-		Flows: ds.Flows, Kernel: ds.Kernel, Masks: ds.Masks, Counts: ds.Counts,
-	}
-	for _, h := range ds.Handlers {
-		st.Readers = append(st.Readers, snapshot.Reader(h))
-	}
+	st := d.driver.Status()
+	st.Name = d.cfg.Name
+	st.Bridge = d.cfg.Bridge
+	st.MTU = d.cfg.MTU
+	st.Links = len(d.links.All())
+
 	for _, p := range slices.SortedFunc(maps.Values(d.translator.Ports.Load().ByNumber), byNumber) {
 		port := snapshot.Port{Number: p.Number, Name: p.Name, Role: p.Role.String(), UDP: p.UDP}
 		if p.Role == translate.RoleTunnel {

@@ -13,11 +13,13 @@ import (
 	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/fastdp/internal/keeper"
 	"github.com/overweave/overweave/fastdp/internal/translate"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/vswitch"
+	"github.com/overweave/overweave/odp"
 )
 
 const (
@@ -408,23 +410,17 @@ func (d *Driver) Problem() string {
 	return ""
 }
 
-// Status describes a Driver. Flows and Counts use the names of the Open vSwitch back end.
-type Status struct {
-	Running      bool
-	Flows        map[string]int
-	Hits, Misses uint64 // frames that the kernel forwarded, and that came from tunnels to user space
-	Counts       map[string]uint64
-}
-
-// Status returns the present state.
-func (d *Driver) Status() Status {
+// Status returns the present state in the terms of the Open vSwitch back end, without the configuration, the
+// ports and the links. A hit is a frame that the kernel forwarded, and a miss came from a tunnel to user space.
+func (d *Driver) Status() snapshot.Datapath {
 	d.mu.RLock()
 	running := d.kernel != nil
 	d.mu.RUnlock()
 	s, c := d.snapshot.Load(), &d.count
-	st := Status{
-		Running: running, Hits: c.hits.Load(), Misses: c.misses.Load(), Counts: map[string]uint64{},
-		Flows: map[string]int{translate.KindToPeer.String(): len(s.Remote), translate.KindDeliver.String(): len(s.Local)},
+	st := snapshot.Datapath{
+		Running: running, Problem: d.Problem(), Counts: map[string]uint64{},
+		Kernel: odp.DatapathStats{Hit: c.hits.Load(), Missed: c.misses.Load(), Flows: uint64(len(s.Remote) + len(s.Local))},
+		Flows:  map[string]int{translate.KindToPeer.String(): len(s.Remote), translate.KindDeliver.String(): len(s.Local)},
 	}
 	for name, n := range map[string]*atomic.Uint64{
 		"misses": &c.misses, "heartbeats": &c.heartbeats, "odd": &c.odd, "loops": &c.loops,

@@ -98,7 +98,7 @@ func TestHandlerStuck(t *testing.T) {
 		r.Settle()
 		require.EqualValues(t, 1, r.Status().Counts["readers_stuck"])
 		require.NotEqual(t, pid, r.UpcallPIDs("a"))
-		require.Len(t, r.Status().Handlers, 2)
+		require.Len(t, r.Status().Readers, 2)
 		require.True(t, r.Miss("a", testbed.All, testbed.Here2))
 		r.Settle()
 		require.Contains(t, r.Flows(), translate.FlowKey{Kind: translate.KindSource, Port: port, MAC: testbed.Here2})

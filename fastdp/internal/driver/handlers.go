@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/internal/quota"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/odp"
 )
@@ -143,20 +144,13 @@ func (h *handlers) replaceStuck(ctx context.Context, now time.Time) error {
 	return nil
 }
 
-// HandlerStatus describes a handler.
-type HandlerStatus struct {
-	Tunnels bool
-	Socket  uint32
-	Stats   odp.ReaderStats
-}
-
-func (h *handlers) status() (out []HandlerStatus) {
+func (h *handlers) status() (out []snapshot.Reader) {
 	for _, one := range h.all() {
 		if one.source == fromIdleFlows {
 			continue // it forwards no frames
 		}
 		socket := one.upcallReader()
-		out = append(out, HandlerStatus{Tunnels: one.source == fromTunnels, Socket: socket.PID(), Stats: socket.Stats()})
+		out = append(out, snapshot.Reader{Tunnels: one.source == fromTunnels, Socket: socket.PID(), Stats: socket.Stats()})
 	}
 	return out
 }

@@ -39,7 +39,7 @@ func TestUpcallSockets(t *testing.T) {
 			}
 		}
 		read := map[bool]uint64{}
-		for _, st := range r.Status().Handlers {
+		for _, st := range r.Status().Readers {
 			read[st.Tunnels] += st.Stats.Received
 		}
 		require.Equal(t, map[bool]uint64{false: 2, true: 1}, read)

@@ -3,19 +3,8 @@ package driver
 import (
 	"github.com/overweave/overweave/fastdp/internal/flowtable"
 	"github.com/overweave/overweave/fastdp/internal/translate"
-	"github.com/overweave/overweave/odp"
+	"github.com/overweave/overweave/fastdp/snapshot"
 )
-
-// Status describes a Driver.
-type Status struct {
-	Running  bool
-	Problem  string // why it does not run
-	Handlers []HandlerStatus
-	Flows    map[string]int    // by kind
-	Kernel   odp.DatapathStats // as of the last sweep
-	Masks    int
-	Counts   map[string]uint64 // of events, without those that are zero
-}
 
 // Problem returns why the datapath does not run; "" if it does.
 func (d *Driver) Problem() string {
@@ -25,11 +14,11 @@ func (d *Driver) Problem() string {
 	return ""
 }
 
-// Status returns the present state.
-func (d *Driver) Status() Status {
-	st := Status{Problem: d.Problem(), Flows: map[string]int{}, Counts: d.count.all()}
+// Status returns the present state, without the configuration, the ports and the links.
+func (d *Driver) Status() snapshot.Datapath {
+	st := snapshot.Datapath{Problem: d.Problem(), Flows: map[string]int{}, Counts: d.count.all()}
 	if s := d.running.Load(); s != nil {
-		st.Running, st.Handlers = true, s.handlers.status()
+		st.Running, st.Readers = true, s.handlers.status()
 	}
 	d.flows.Each(func(k translate.FlowKey, _ *flowtable.Entry) { st.Flows[k.Kind.String()]++ })
 	if dp := d.count.kernel.Load(); dp != nil {
