@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/netip"
 
+	"github.com/overweave/overweave/fastdp/internal/host/guest"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/internal/base/chans"
@@ -56,7 +57,7 @@ type guests struct{ kernel *kernel }
 
 func (b *bridge) OpenGuests() machine.Guests { return guests{b.kernel} }
 
-func (g guests) SetGateways(list []machine.SharedGateway) error {
+func (g guests) SetGateways(list []guest.Gateway) error {
 	g.kernel.mu.Lock()
 	defer g.kernel.mu.Unlock()
 	g.kernel.gateways = nil
@@ -66,15 +67,15 @@ func (g guests) SetGateways(list []machine.SharedGateway) error {
 	return nil
 }
 
-func (g guests) AwaitFrame(ctx context.Context, guest machine.Guest) error {
+func (g guests) AwaitFrame(ctx context.Context, vm guest.Guest) error {
 	select {
-	case <-g.kernel.guestStarted(guest.Port):
+	case <-g.kernel.guestStarted(vm.Port):
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-func (guests) Announce(context.Context, machine.Guest) error             { return nil }
+func (guests) Announce(context.Context, guest.Guest) error               { return nil }
 func (guests) Connections([]netip.Addr) ([]machine.Connection, error)    { return nil, nil }
 func (guests) AdoptConnections([]netip.Addr, []machine.Connection) error { return nil }

@@ -8,7 +8,7 @@ import (
 	"net/netip"
 )
 
-// A Guest is a virtual machine behind a TAP device.
+// A Guest is a workload that may have run on another host before, usually a virtual machine.
 type Guest struct {
 	Port      string
 	MAC       net.HardwareAddr
@@ -17,7 +17,8 @@ type Guest struct {
 	Gateway   netip.Addr   // its shared IPv4 gateway, or zero
 }
 
-// A Gateway is an address that several hosts have at once.
+// A Gateway is an address that several hosts have at once. Each host serves its own workloads there
+// as gateway and resolver.
 type Gateway struct {
 	Addr    netip.Addr
 	Network netip.Prefix // the IPv4 subnet of the named network, or zero for the default network

@@ -16,6 +16,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/internal/host/gate"
+	"github.com/overweave/overweave/fastdp/internal/host/guest"
 	"github.com/overweave/overweave/fastdp/internal/host/wiring"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/rules"
@@ -132,7 +133,7 @@ func (*fakeHost) OpenGuests() machine.Guests { return noGuests{} }
 // noGuests serves attachments that are not kept.
 type noGuests struct{ machine.Guests }
 
-func (noGuests) SetGateways([]machine.SharedGateway) error { return nil }
+func (noGuests) SetGateways([]guest.Gateway) error { return nil }
 
 // noAccess serves attachments without access rules.
 type noAccess struct{ machine.Access }

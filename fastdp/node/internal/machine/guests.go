@@ -2,42 +2,27 @@ package machine
 
 import (
 	"context"
-	"net"
 	"net/netip"
 
 	"github.com/overweave/overweave/fastdp/allow"
+	"github.com/overweave/overweave/fastdp/internal/host/guest"
 )
 
 // Guests does the kernel's part when a workload moves between hosts. It is safe for concurrent use.
 type Guests interface {
 	// SetGateways replaces the shared gateways that this host answers for. It also removes the gateways of a
 	// previous run. A call that changes nothing is cheap. After an error, the host keeps trying.
-	SetGateways([]SharedGateway) error
+	SetGateways([]guest.Gateway) error
 	// AwaitFrame returns nil when a virtual machine has sent a frame. It probes the port, so that a silent guest speaks.
-	AwaitFrame(context.Context, Guest) error
+	AwaitFrame(context.Context, guest.Guest) error
 	// Announce tells the overlay that a workload is on this host, and tells the workload where its gateway is. It may
 	// repeat that for a moment before it returns.
-	Announce(context.Context, Guest) error
+	Announce(context.Context, guest.Guest) error
 	// Connections returns the open connections from and to the addresses, except for translated connections.
 	Connections([]netip.Addr) ([]Connection, error)
 	// AdoptConnections makes conntrack accept further packets of connections that another host has tracked so far.
 	// It does the same for the connections of the addresses that this host still knows from an earlier stay.
 	AdoptConnections([]netip.Addr, []Connection) error
-}
-
-// A SharedGateway is an address at which every host serves its own workloads as gateway and resolver.
-type SharedGateway struct {
-	Addr    netip.Addr
-	Network netip.Prefix // the IPv4 subnet of the named network, or zero for the default network
-}
-
-// A Guest is a workload that may have run on another host before.
-type Guest struct {
-	Port      string
-	MAC       net.HardwareAddr
-	Addresses []netip.Prefix
-	Network   netip.Prefix // as in SharedGateway
-	Gateway   netip.Addr   // its shared IPv4 gateway, or zero
 }
 
 // A Connection is an entry of conntrack. Hosts exchange it as JSON.

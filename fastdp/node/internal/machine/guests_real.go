@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"context"
 	"net/netip"
 
 	"github.com/overweave/overweave/fastdp/allow"
@@ -16,25 +15,11 @@ func (h linuxHost) OpenGuests() Guests {
 
 // linuxGuests implements Guests for the running kernel.
 type linuxGuests struct {
-	ports    *guest.Ports
+	*guest.Ports
 	gateways *guest.Gateways
 }
 
-func (l linuxGuests) SetGateways(shared []SharedGateway) error {
-	var list []guest.Gateway
-	for _, g := range shared {
-		list = append(list, guest.Gateway(g))
-	}
-	return l.gateways.Set(list)
-}
-
-func (l linuxGuests) AwaitFrame(ctx context.Context, g Guest) error {
-	return l.ports.AwaitFrame(ctx, guest.Guest(g))
-}
-
-func (l linuxGuests) Announce(ctx context.Context, g Guest) error {
-	return l.ports.Announce(ctx, guest.Guest(g))
-}
+func (l linuxGuests) SetGateways(list []guest.Gateway) error { return l.gateways.Set(list) }
 
 func (linuxGuests) Connections(addrs []netip.Addr) (list []Connection, err error) {
 	open, err := conntrack.Export(addrs)

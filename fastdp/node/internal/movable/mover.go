@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/overweave/overweave/fastdp/internal/host/guest"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/rules"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
@@ -42,7 +43,7 @@ type MoverConfig struct {
 	Rules     *rules.Manager
 
 	// Guest describes a workload for Guests.
-	Guest func(workload.Record) machine.Guest
+	Guest func(workload.Record) guest.Guest
 	// NewDevice returns the device that a workload with an ID gets by default.
 	NewDevice func(id string) workload.Device
 	// NetworkLost reports whether the cluster no longer has the named network with an ID.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/fastdp/internal/host/guest"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
@@ -35,9 +36,9 @@ type talkingGuests struct {
 	announced bool
 }
 
-func (*talkingGuests) AwaitFrame(context.Context, machine.Guest) error { return nil }
+func (*talkingGuests) AwaitFrame(context.Context, guest.Guest) error { return nil }
 
-func (g *talkingGuests) Announce(context.Context, machine.Guest) error {
+func (g *talkingGuests) Announce(context.Context, guest.Guest) error {
 	g.announced = true
 	return nil
 }
@@ -97,7 +98,7 @@ func withMoveRig(t *testing.T, test func(*testing.T, *moveRig)) {
 			Workloads: r,
 			Calls:     calls,
 			Guests:    r.guests,
-			Guest:     func(workload.Record) machine.Guest { return machine.Guest{} },
+			Guest:     func(workload.Record) guest.Guest { return guest.Guest{} },
 			NewDevice: func(string) workload.Device { return workload.Device{} },
 			Log:       c.Log,
 		})

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/overweave/overweave/fastdp/internal/host/guest"
 	"github.com/overweave/overweave/fastdp/node/internal/gateway6"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
@@ -129,14 +130,14 @@ func (g *Gateways) Apply() error {
 }
 
 // Served returns the shared gateways that this host answers for, sorted by address.
-func (g *Gateways) Served() (list []machine.SharedGateway) {
+func (g *Gateways) Served() (list []guest.Gateway) {
 	for gateway, att := range g.InUse() {
 		if g.CanServe(att, gateway.Addr()) {
-			list = append(list, machine.SharedGateway{Addr: gateway.Addr(), Network: att.NetworkSubnet()})
+			list = append(list, guest.Gateway{Addr: gateway.Addr(), Network: att.NetworkSubnet()})
 		}
 	}
 
-	slices.SortFunc(list, func(a, b machine.SharedGateway) int { return a.Addr.Compare(b.Addr) })
+	slices.SortFunc(list, func(a, b guest.Gateway) int { return a.Addr.Compare(b.Addr) })
 	return list
 }
 
@@ -203,10 +204,10 @@ func (g *Gateways) ownAddresses(att workload.Record) []netip.Prefix {
 }
 
 // Guest describes a workload for [machine.Guests].
-func (g *Gateways) Guest(att workload.Record) machine.Guest {
+func (g *Gateways) Guest(att workload.Record) guest.Guest {
 	mac, _ := net.ParseMAC(att.MAC) // the host has formatted it
 
-	return machine.Guest{
+	return guest.Guest{
 		Port:      att.Port,
 		MAC:       mac,
 		Addresses: att.Addresses,

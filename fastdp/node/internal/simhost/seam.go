@@ -6,6 +6,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/fastdp/internal/host/guest"
 	"github.com/overweave/overweave/fastdp/internal/netdev"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/internal/compose/simulated"
@@ -83,8 +84,8 @@ type nodeGuests struct {
 	process *process
 }
 
-func (g nodeGuests) Announce(_ context.Context, guest machine.Guest) error {
-	if nic := g.process.kernel.bridge.onPort(guest.Port); nic != nil {
+func (g nodeGuests) Announce(_ context.Context, vm guest.Guest) error {
+	if nic := g.process.kernel.bridge.onPort(vm.Port); nic != nil {
 		g.process.output(nic.Announce)
 	}
 	return nil
