@@ -73,7 +73,6 @@ type Node struct {
 	ipv6Off      string         // why IPv6 is not used although it is configured
 	closers      []func() error // called in reverse order
 
-	stop    context.CancelFunc
 	done    chan struct{} // closed when all goroutines have exited
 	failure error         // valid when done is closed
 	close   func() error
@@ -134,7 +133,7 @@ func (n *Node) start() {
 	n.resume()
 	engines := n.startEngines(enginesCtx)
 	ctx, stop := context.WithCancel(engines.Context())
-	n.stop, n.close = stop, sync.OnceValue(func() error {
+	n.close = sync.OnceValue(func() error {
 		if n.retired.Load() && n.checkOpen() == nil {
 			n.leaveMesh()
 		}

@@ -3,7 +3,6 @@ package network
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"maps"
 	"net/netip"
 	"slices"
@@ -25,7 +24,6 @@ type catalog struct {
 	ipam6    *ipam.BlockAllocator // may be nil
 	inUse    func(Network) string // Config.InUse
 	onChange func()               // Config.OnNetworks
-	log      *slog.Logger
 
 	table atomic.Pointer[networkTable] // replaced only while mu is held
 

@@ -126,8 +126,6 @@ type Registry struct {
 	gateways   *gateways
 	failover   *failover
 
-	log *slog.Logger
-
 	run     lifecycle.Run
 	stopper lifecycle.Stopper
 	closing sync.Once
@@ -199,7 +197,7 @@ func assemble(c Config, cluster *cluster, stored state) *Registry {
 		changed: make(chan struct{}, 1), outdated: make(chan struct{}, 1), maintenanceDue: make(chan struct{}, 1),
 	}
 	catalog := &catalog{
-		cluster: cluster, store: store, stale: stale, ipam: c.IPAM, ipam6: c.IPAM6, inUse: c.InUse, onChange: c.OnNetworks, log: log,
+		cluster: cluster, store: store, stale: stale, ipam: c.IPAM, ipam6: c.IPAM6, inUse: c.InUse, onChange: c.OnNetworks,
 		holds: map[string]hold{}, changed: make(chan struct{}),
 	}
 	replicator := &replicator{cluster: cluster, store: store, catalog: catalog, changed: newKeySet(), expected: newKeySet()}
@@ -254,7 +252,7 @@ func assemble(c Config, cluster *cluster, stored state) *Registry {
 	return &Registry{
 		cluster: cluster, stale: stale, store: store, own: own, roster: roster, catalog: catalog, replicator: replicator,
 		history: history, creator: creator, services: services, evictor: evictor, allocator: allocator,
-		gateways: gateways, failover: failover, log: log,
+		gateways: gateways, failover: failover,
 	}
 }
 

@@ -2,10 +2,7 @@ package port
 
 import "github.com/overweave/overweave/sleeve/internal/packet"
 
-const (
-	protoTCP = 6
-	protoUDP = 17
-)
+const protoUDP = 17
 
 // flowHash returns a number that is the same for all frames of a flow, in both directions. It ignores
 // the ports of UDP, whose flows mix whole packets with fragments, which have no ports.

@@ -334,9 +334,6 @@ const DefaultPluginSocket = docker.DefaultPluginSocket
 // RelayCommand is the command of this program that runs the relay of the Docker plugin.
 const RelayCommand = docker.RelayCommand
 
-// HasStore reports whether an allocator has run with these files.
-func (c Config) HasStore() bool { return c.split().HasStore() }
-
 // split distributes the configuration over the core and the features.
 func (c Config) split() launch.Config {
 	return launch.Config{

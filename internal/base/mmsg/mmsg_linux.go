@@ -19,12 +19,6 @@ func Receive(fd uintptr, headers []Header) (int, syscall.Errno) {
 	return call(false, unix.SYS_RECVMMSG, fd, headers)
 }
 
-// Send calls sendmmsg with MSG_DONTWAIT and returns the number of messages that were sent. An error is about the first message.
-// It is EAGAIN if there is no room in the socket's buffer.
-func Send(fd uintptr, headers []Header) (int, syscall.Errno) {
-	return call(false, unix.SYS_SENDMMSG, fd, headers)
-}
-
 // ReceiveRaw is like [Receive], but does not tell Go's scheduler about the system call. In an idle process,
 // an ordinary system call wakes the runtime's monitor thread, which costs more CPU time than a short
 // datagram does. That thread also preempts goroutines, so a busy loop must yield or make ordinary calls.
@@ -32,7 +26,8 @@ func ReceiveRaw(fd uintptr, headers []Header) (int, syscall.Errno) {
 	return call(true, unix.SYS_RECVMMSG, fd, headers)
 }
 
-// SendRaw is the counterpart of [ReceiveRaw] for [Send].
+// SendRaw calls sendmmsg with MSG_DONTWAIT and returns the number of messages that were sent. An error is about the first
+// message. It is EAGAIN if there is no room in the socket's buffer. Like [ReceiveRaw], it bypasses Go's scheduler.
 func SendRaw(fd uintptr, headers []Header) (int, syscall.Errno) {
 	return call(true, unix.SYS_SENDMMSG, fd, headers)
 }

@@ -31,7 +31,7 @@ func TestSendAndReceive(t *testing.T) {
 	n, errno := Receive(uintptr(fds[1]), in)
 	require.Zero(t, n)
 	require.Equal(t, unix.EAGAIN, errno)
-	n, errno = Send(uintptr(fds[0]), out)
+	n, errno = SendRaw(uintptr(fds[0]), out)
 	require.Zero(t, errno)
 	require.Equal(t, len(out), n)
 	n, errno = Receive(uintptr(fds[1]), in)

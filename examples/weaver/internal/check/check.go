@@ -43,9 +43,6 @@ type Config struct {
 	// Protection describes the encryption that the daemon would have. If it is nil, protection is
 	// checked only while a daemon runs.
 	Protection *Protection
-	// DockerBridge is the name of Docker's bridge. It is not used, because the running daemon
-	// tests its own setting.
-	DockerBridge string
 
 	// Timeout limits the time for all checks. Zero means ten seconds, which is also the minimum.
 	// Checks that it cuts short are [Result.Inconclusive].

@@ -140,7 +140,7 @@ func checkConfig(d launch.Config, timeout time.Duration) check.Config {
 	allow := d.AllowOverlap || d.HasStore() // a host that has used the range starts in spite of a new route
 	c := check.Config{
 		Client: api.NewClient(cmp.Or(d.HTTPAddr, api.DefaultSocket)), Host: d.Host, Port: d.Port, Bridge: d.Bridge,
-		Range: d.Range, Range6: d.Range6, AllowOverlap: allow, DBPrefix: d.DBPrefix, ResolvConf: d.ResolvConf, Peers: d.Peers, DockerBridge: d.Docker.Bridge,
+		Range: d.Range, Range6: d.Range6, AllowOverlap: allow, DBPrefix: d.DBPrefix, ResolvConf: d.ResolvConf, Peers: d.Peers,
 		Protection: &check.Protection{Password: len(d.Password) > 0, Gaps: d.Gaps}, Timeout: timeout,
 
 		Mode:            string(d.Mode),

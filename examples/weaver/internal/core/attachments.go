@@ -93,12 +93,6 @@ func (a Attachments) Get(id string) (api.Attachment, bool) {
 	return a.Describe(w), known
 }
 
-// Running reports whether the interface of an attachment exists.
-func (a Attachments) Running(att api.Attachment) bool {
-	w, known := a.workload(att.ID)
-	return known && !w.Unplugged
-}
-
 // Attach attaches a container. If the request came with an open namespace, ctx carries that file.
 func (a Attachments) Attach(ctx context.Context, r api.AttachRequest) (api.Attachment, error) {
 	if r.Wait > 0 {

@@ -54,7 +54,6 @@ type AttachmentTable interface {
 	List() []api.Attachment
 	Get(id string) (api.Attachment, bool)
 	Describe(node.Workload) api.Attachment
-	Running(api.Attachment) bool
 	Attach(context.Context, api.AttachRequest) (api.Attachment, error)
 	Detach(context.Context, api.DetachRequest) error
 }

@@ -331,7 +331,7 @@ func (h *Host) Reach(ctx context.Context, to netip.Addr) error {
 // reply. It fails if no reply arrives.
 func (h *Host) Ping(ctx context.Context, to netip.Addr, count int) (trips []time.Duration, err error) {
 	var p *ping.Pinger
-	if err := h.Container.Do(func() (err error) { p, err = ping.NewFor(to); return err }); err != nil {
+	if err := h.Container.Do(func() (err error) { p, err = ping.New(to); return err }); err != nil {
 		return nil, err
 	}
 	defer p.Close()

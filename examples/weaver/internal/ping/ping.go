@@ -39,11 +39,8 @@ type Pinger struct {
 	v6   bool
 }
 
-// New returns an IPv4 pinger for the network namespace of the calling thread.
-func New() (*Pinger, error) { return NewFor(netip.IPv4Unspecified()) }
-
-// NewFor is like [New], but returns a pinger for the IP family of addr.
-func NewFor(addr netip.Addr) (*Pinger, error) {
+// New returns a pinger for the IP family of addr, in the network namespace of the calling thread.
+func New(addr netip.Addr) (*Pinger, error) {
 	network, name := "ip4:icmp", "ICMP"
 	if addr.Is6() {
 		network, name = "ip6:ipv6-icmp", "ICMPv6"

@@ -54,7 +54,7 @@ func (a *Agent) probe(ctx context.Context, r watchRequest) (o outcome, err error
 }
 
 func (o *outcome) ping(ctx context.Context, size int) error {
-	p, err := ping.NewFor(o.Flow.To)
+	p, err := ping.New(o.Flow.To)
 	if err != nil {
 		return err
 	}

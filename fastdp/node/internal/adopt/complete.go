@@ -14,7 +14,6 @@ import (
 type Config struct {
 	Machine  *machine.Machine
 	Host     machine.Host
-	Bridge   string
 	Networks *network.Registry // nil if there are no IPv4 addresses
 
 	// LostRules lists the IDs whose ports were found with access rules that their records lack.

@@ -14,7 +14,6 @@ func (m *Manager) load() error {
 	records, unjoined, err := adopt.Complete(adopt.Config{
 		Machine:   m.machine,
 		Host:      m.cfg.Host,
-		Bridge:    m.cfg.Bridge,
 		Networks:  m.cfg.Networks,
 		LostRules: m.cfg.Rules.Lost(),
 		Agreed:    func(id string) string { return m.Directory.Get(id).Encode() },
