@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/fastdp/node/backup"
 	"github.com/overweave/overweave/fastdp/node/internal/hostaddr"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
@@ -97,7 +98,7 @@ func (r *run) candidates(h holding) (list []netip.Addr) {
 	for _, start := range []netip.Addr{h.Addr.Addr(), h.Addr.Masked().Addr()} {
 		for addr := start.Next(); h.Addr.Contains(addr.Next()) && len(list) < maxCandidates; addr = addr.Next() {
 			if subnet := r.networkAround(addr); subnet.IsValid() && h.Owner == overlayip.HostID {
-				addr = lastAddress(subnet)
+				addr = acl.SpanOf(subnet).Last
 				continue
 			}
 
@@ -109,15 +110,6 @@ func (r *run) candidates(h holding) (list []netip.Addr) {
 		}
 	}
 	return list
-}
-
-func lastAddress(subnet netip.Prefix) netip.Addr {
-	bytes := subnet.Addr().AsSlice()
-	for bit := subnet.Bits(); bit < 8*len(bytes); bit++ {
-		bytes[bit/8] |= 0x80 >> (bit % 8)
-	}
-	last, _ := netip.AddrFromSlice(bytes) // the length has not changed
-	return last
 }
 
 // canYield reports whether this host has chosen an address for itself, and no running workload
