@@ -33,7 +33,7 @@ type selected struct {
 }
 
 // isolating returns the policies that isolate a pod in a direction.
-func (s *State) isolating(dir acl.Direction, pod *Pod) (list []selected) {
+func (s *State) isolating(dir Direction, pod *Pod) (list []selected) {
 	for _, p := range s.policies[pod.Namespace] {
 		if isolates, applies := p.selects(dir, pod); isolates {
 			list = append(list, selected{p, applies})
@@ -44,7 +44,7 @@ func (s *State) isolating(dir acl.Direction, pod *Pod) (list []selected) {
 
 // namespaceChain returns the chain for the policies that isolate a pod, or nil if there are none.
 // Pods share the chain if the same revisions of policies apply to them.
-func (c *Compiler) namespaceChain(dir acl.Direction, pod *Pod) *chain {
+func (c *Compiler) namespaceChain(dir Direction, pod *Pod) *chain {
 	list := c.state.isolating(dir, pod)
 	if len(list) == 0 {
 		return nil
@@ -65,9 +65,9 @@ func (c *Compiler) namespaceChain(dir acl.Direction, pod *Pod) *chain {
 
 // appendPorts appends the numbers that a pod gives to the named ports of an ingress rule. The
 // compiled rule contains these numbers, so only pods that agree on them can share it.
-func (r *Rule) appendPorts(key []byte, dir acl.Direction, pod *Pod) []byte {
+func (r *Rule) appendPorts(key []byte, dir Direction, pod *Pod) []byte {
 	for _, port := range r.Ports {
-		if dir == acl.Ingress && port.Name != "" {
+		if dir == Ingress && port.Name != "" {
 			key = binary.BigEndian.AppendUint16(key, pod.port(port.Name, port.Protocol))
 		}
 	}
@@ -75,9 +75,9 @@ func (r *Rule) appendPorts(key []byte, dir acl.Direction, pod *Pod) []byte {
 }
 
 // compile compiles the rules of a namespace for the other end of a pod's connections.
-func compile(t *attributes, dir acl.Direction, namespace string, rules []Rule, pod *Pod) *chain {
+func compile(t *attributes, dir Direction, namespace string, rules []Rule, pod *Pod) *chain {
 	c := &chain{ports: map[uint32][]acl.PortRange{}, named: map[uint32][]*attribute{}}
-	c.Direction = dir
+	c.Direction = acl.Direction(dir)
 	var grants []acl.Grant
 	for _, r := range rules {
 		fixed, names := resolve(dir, r.Ports, pod)
@@ -105,14 +105,14 @@ func compile(t *attributes, dir acl.Direction, namespace string, rules []Rule, p
 }
 
 // resolve returns the ports of a rule as ranges, except those that have a name at the other end.
-func resolve(dir acl.Direction, ports []Port, pod *Pod) (fixed []acl.PortRange, names []Port) {
+func resolve(dir Direction, ports []Port, pod *Pod) (fixed []acl.PortRange, names []Port) {
 	if len(ports) == 0 {
 		return []acl.PortRange{acl.AllPorts}, nil
 	}
 	for _, p := range ports {
 		switch {
-		case p.Protocol == 0:
-		case p.Name != "" && dir == acl.Egress:
+		case p.Protocol == AnyProtocol:
+		case p.Name != "" && dir == Egress:
 			names = append(names, p)
 		case p.Name != "":
 			if n := pod.port(p.Name, p.Protocol); n != 0 {

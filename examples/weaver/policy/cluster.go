@@ -7,7 +7,6 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/allow/acl"
 )
 
@@ -119,7 +118,7 @@ func (s *State) NodeAt(addr netip.Addr) (found Node, ok bool) {
 }
 
 // HostPod returns the pod in a node's own network that declares a port.
-func (s *State) HostPod(n Node, protocol allow.Protocol, port uint16) (Pod, bool) {
+func (s *State) HostPod(n Node, protocol Protocol, port uint16) (Pod, bool) {
 	declares := func(p NamedPort) bool { return p.Protocol == protocol && p.Port == port }
 	for _, p := range s.objects {
 		if p.HostNetwork && n.runs(p) && slices.ContainsFunc(p.Ports, declares) {
@@ -181,7 +180,7 @@ func widen(ports []Port) []Port {
 // forPeer reports whether the rule's peers include an address, and returns the rule as it applies to
 // that address. pod is the owner of the address, or nil. If missing labels leave the answer open, the
 // rule fails closed as in activeRules.
-func (r activeRule) forPeer(s *State, dir acl.Direction, addr netip.Addr, pod *Pod) (_ activeRule, ok bool) {
+func (r activeRule) forPeer(s *State, dir Direction, addr netip.Addr, pod *Pod) (_ activeRule, ok bool) {
 	peers := r.withNodes(s, func(a netip.Addr) bool { return a == addr }).Peers
 	ok = len(peers) == 0 || slices.ContainsFunc(peers, func(p Peer) bool { return p.matches(s, "", addr, pod) })
 	if pod == nil || !pod.Unknown || r.action == ActionAccept {
@@ -192,7 +191,7 @@ func (r activeRule) forPeer(s *State, dir acl.Direction, addr netip.Addr, pod *P
 	if !ok && slices.ContainsFunc(peers, mayMatch) {
 		r.action, ok = ActionDeny, true
 	}
-	if dir == acl.Egress {
+	if dir == Egress {
 		r = r.withoutNames()
 	}
 	return r, ok
@@ -212,7 +211,7 @@ func describeRule(policy NamespacedName, index int, name string) string {
 //
 // If missing labels leave it open whether a policy selects the pod, the policy fails closed: its
 // Accept rules are left out, and its Pass rules deny.
-func (s *State) activeRules(tier Tier, dir acl.Direction, pod *Pod) (list []activeRule) {
+func (s *State) activeRules(tier Tier, dir Direction, pod *Pod) (list []activeRule) {
 	labels := s.namespaceLabels(pod.Namespace)
 	_, namespaceKnown := s.namespaces[pod.Namespace]
 	for i := range s.cluster {
@@ -233,7 +232,7 @@ func (s *State) activeRules(tier Tier, dir acl.Direction, pod *Pod) (list []acti
 			} else if r.Action == ActionAccept {
 				continue
 			}
-			if pod.Unknown && dir == acl.Ingress {
+			if pod.Unknown && dir == Ingress {
 				r = r.withoutNames()
 			}
 			list = append(list, r)

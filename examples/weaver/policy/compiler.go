@@ -248,12 +248,12 @@ func (c *Compiler) chainFor(s acl.Subject, pod *Pod) *chain {
 	if own == nil || mirror == nil {
 		return cmp.Or(own, mirror)
 	}
-	return c.link(s.Direction, own, mirror, true)
+	return c.link(Direction(s.Direction), own, mirror, true)
 }
 
 // ownChain returns the chain for the policies that select a pod, or nil if there are none.
 func (c *Compiler) ownChain(s acl.Subject, pod *Pod) *chain {
-	dir := s.Direction
+	dir := Direction(s.Direction)
 	tier := func(t Tier, next *chain) *chain {
 		rules := c.state.activeRules(t, dir, pod)
 		if s.ToNode {

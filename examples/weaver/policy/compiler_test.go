@@ -13,7 +13,6 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/policytest"
-	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
@@ -36,7 +35,7 @@ func TestCompiledVectors(t *testing.T) {
 			require.NoError(t, rules.Apply(compiler.Update()), c.Name)
 			for port := range vectors.Ports {
 				for _, pair := range w.Pairs(step, port) {
-					denied := rules.Denies(acl.Egress, pair.Connection) || rules.Denies(acl.Ingress, pair.Connection)
+					denied := rules.Denies(policy.Egress, pair.Connection) || rules.Denies(policy.Ingress, pair.Connection)
 					require.Equal(t, pair.Allowed, !denied, "%s: %s to %s, %s", c.Name, pair.From, pair.To, vectors.Ports[port])
 				}
 			}
@@ -76,11 +75,11 @@ func TestCompilerFollowsDecide(t *testing.T) {
 						continue
 					}
 					// The host enforces all rules of its own pods, and the cluster rules of their peers.
-					denied, local := false, [2]bool{acl.Ingress: compiler.State().Local(c.Destination), acl.Egress: compiler.State().Local(c.Source)}
+					denied, local := false, [2]bool{policy.Ingress: compiler.State().Local(c.Destination), policy.Egress: compiler.State().Local(c.Source)}
 					for dir, j := range d.Ends {
 						denied = denied || j.Verdict == policy.Deny && (local[dir] || j.Tier != "" && local[1-dir])
 					}
-					require.Equal(t, denied, rules.Denies(acl.Egress, c) || rules.Denies(acl.Ingress, c), "%s: %s", c, d)
+					require.Equal(t, denied, rules.Denies(policy.Egress, c) || rules.Denies(policy.Ingress, c), "%s: %s", c, d)
 					decided[denied]++
 				}
 			}
@@ -101,8 +100,8 @@ func TestFormerSelectors(t *testing.T) {
 	for i := range 1100 {
 		from := policy.Selector{{Key: "app", Operator: policy.In, Values: []string{"web", fmt.Sprint(i)}}}
 		c.SetPolicy(policy.Policy{
-			NamespacedName: web, Isolate: [2]bool{acl.Ingress: true},
-			Rules: [2][]policy.Rule{acl.Ingress: {{Peers: []policy.Peer{{Pods: &from}}}}},
+			NamespacedName: web, Isolate: [2]bool{policy.Ingress: true},
+			Rules: [2][]policy.Rule{policy.Ingress: {{Peers: []policy.Peer{{Pods: &from}}}}},
 		})
 		if c.Update().Reset {
 			anew++
@@ -140,14 +139,14 @@ func TestSuccessorElsewhere(t *testing.T) {
 	old, successor, web := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.0.2"), netip.MustParseAddr("10.0.0.3")
 	selector := policy.Equal(map[string]string{"app": "db"})
 	s.SetPolicy(policy.Policy{
-		NamespacedName: policy.NamespacedName{Namespace: "x", Name: "from-db"}, Isolate: [2]bool{acl.Ingress: true},
-		Rules: [2][]policy.Rule{acl.Ingress: {{Peers: []policy.Peer{{Pods: &selector}}}}},
+		NamespacedName: policy.NamespacedName{Namespace: "x", Name: "from-db"}, Isolate: [2]bool{policy.Ingress: true},
+		Rules: [2][]policy.Rule{policy.Ingress: {{Peers: []policy.Peer{{Pods: &selector}}}}},
 	})
 	s.SetPod(policy.Pod{NamespacedName: policy.NamespacedName{Namespace: "x", Name: "web"}, Addrs: []netip.Addr{web}})
 	s.Attach(policy.Endpoint{ID: "e", Pod: db, PodUID: "1", Addrs: []netip.Addr{old}})
 	s.SetPod(policy.Pod{NamespacedName: db, UID: "2", Labels: map[string]string{"app": "db"}, Addrs: []netip.Addr{successor}})
-	require.Equal(t, policy.Allow, policy.Decide(s, allow.Connection{Source: successor, Destination: web}).Verdict)
-	require.Equal(t, policy.Deny, policy.Decide(s, allow.Connection{Source: old, Destination: web}).Verdict)
+	require.Equal(t, policy.Allow, policy.Decide(s, policy.Connection{Source: successor, Destination: web}).Verdict)
+	require.Equal(t, policy.Deny, policy.Decide(s, policy.Connection{Source: old, Destination: web}).Verdict)
 	s.Detach("e")
 	_, found := s.PodAt(old)
 	require.False(t, found)
@@ -181,7 +180,7 @@ func (r random) name() policy.NamespacedName {
 	return policy.NamespacedName{Namespace: r.namespace(), Name: pick(r, "p1", "p2", "p3")}
 }
 
-func (r random) protocol() allow.Protocol { return pick(r, allow.TCP, allow.UDP) }
+func (r random) protocol() policy.Protocol { return pick(r, policy.TCP, policy.UDP) }
 
 func (r random) change(c *policy.Compiler) {
 	switch r.IntN(15) {
@@ -318,8 +317,8 @@ func (r random) port() policy.Port {
 		policy.Port{Protocol: r.protocol(), First: first, Last: first}, policy.Port{Protocol: r.protocol(), First: first, Last: 82})
 }
 
-func (r random) connection() allow.Connection {
-	return allow.Connection{Source: r.addr(), Destination: pick(r, r.addr(), r.addr(), r.addr(), thisNode), Protocol: r.protocol(), Port: uint16(79 + r.IntN(5))}
+func (r random) connection() policy.Connection {
+	return policy.Connection{Source: r.addr(), Destination: pick(r, r.addr(), r.addr(), r.addr(), thisNode), Protocol: r.protocol(), Port: uint16(79 + r.IntN(5))}
 }
 
 // TestStoredSelector: the state of the cluster is stored as JSON. An empty selector matches everything, and none nothing.

@@ -5,9 +5,6 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-
-	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/fastdp/allow/acl"
 )
 
 // Verdict is the result of a decision.
@@ -56,7 +53,7 @@ type Judgement struct {
 
 // Decide returns the verdict for a new connection. Replies are part of the connection and need no
 // separate decision.
-func Decide(s *State, c allow.Connection) (d Decision) {
+func Decide(s *State, c Connection) (d Decision) {
 	if c.Source == c.Destination {
 		return Decision{Self: true}
 	}
@@ -65,22 +62,22 @@ func Decide(s *State, c allow.Connection) (d Decision) {
 		return Decision{Node: true}
 	}
 	toNode := s.runsOn(source, c.Destination)
-	d.Ends[acl.Egress] = judge(s, acl.Egress, source, c, destination, toNode)
-	if toNode && d.Ends[acl.Egress].Verdict == NoOpinion {
+	d.Ends[Egress] = judge(s, Egress, source, c, destination, toNode)
+	if toNode && d.Ends[Egress].Verdict == NoOpinion {
 		return Decision{Node: true}
 	}
-	d.Ends[acl.Ingress] = judge(s, acl.Ingress, destination, c, destination, false)
+	d.Ends[Ingress] = judge(s, Ingress, destination, c, destination, false)
 	if !toNode {
-		d.judgePending(s, acl.Egress, c)
-		d.judgePending(s, acl.Ingress, c)
+		d.judgePending(s, Egress, c)
+		d.judgePending(s, Ingress, c)
 	}
-	d.Verdict = max(d.Ends[acl.Egress].Verdict, d.Ends[acl.Ingress].Verdict)
+	d.Verdict = max(d.Ends[Egress].Verdict, d.Ends[Ingress].Verdict)
 	return d
 }
 
 // judge decides for one end of the connection, tier by tier. toNode reports that the subject
 // connects to its own node, which the policies of its namespace always allow.
-func judge(s *State, dir acl.Direction, subject *Pod, c allow.Connection, destination *Pod, toNode bool) (j Judgement) {
+func judge(s *State, dir Direction, subject *Pod, c Connection, destination *Pod, toNode bool) (j Judgement) {
 	if subject == nil {
 		return j
 	}
@@ -97,8 +94,8 @@ func judge(s *State, dir acl.Direction, subject *Pod, c allow.Connection, destin
 }
 
 // byTier applies the first rule of a tier that matches the connection.
-func (j *Judgement) byTier(s *State, tier Tier, dir acl.Direction, subject *Pod, c allow.Connection, destination *Pod) {
-	_, other := ends(c, dir)
+func (j *Judgement) byTier(s *State, tier Tier, dir Direction, subject *Pod, c Connection, destination *Pod) {
+	_, other := c.ends(dir)
 	peer := s.podAt(other)
 	for _, r := range s.activeRules(tier, dir, subject) {
 		r, ok := r.forPeer(s, dir, other, peer)
@@ -118,7 +115,7 @@ func (j *Judgement) byTier(s *State, tier Tier, dir acl.Direction, subject *Pod,
 }
 
 // byNamespace allows the connection if one of the policies that isolate the pod has a rule for it.
-func (j *Judgement) byNamespace(s *State, isolating []selected, dir acl.Direction, c allow.Connection, destination *Pod) {
+func (j *Judgement) byNamespace(s *State, isolating []selected, dir Direction, c Connection, destination *Pod) {
 	j.Verdict = Deny
 	for _, p := range isolating {
 		j.Isolating = append(j.Isolating, p.NamespacedName)
@@ -133,7 +130,7 @@ func (j *Judgement) byNamespace(s *State, isolating []selected, dir acl.Directio
 
 // selects reports whether the policy isolates a pod in a direction, and whether its rules apply to it. If the labels of the pod
 // are unknown, it may be isolated without benefit of the rules.
-func (p *Policy) selects(dir acl.Direction, subject *Pod) (isolates, applies bool) {
+func (p *Policy) selects(dir Direction, subject *Pod) (isolates, applies bool) {
 	if !p.Isolate[dir] {
 		return false, false
 	}
@@ -142,15 +139,15 @@ func (p *Policy) selects(dir acl.Direction, subject *Pod) (isolates, applies boo
 }
 
 // matchesPorts reports whether the ports of a rule match a connection. An empty list matches.
-func matchesPorts(ports []Port, c allow.Connection, destination *Pod) bool {
+func matchesPorts(ports []Port, c Connection, destination *Pod) bool {
 	return len(ports) == 0 || slices.ContainsFunc(ports, func(p Port) bool { return p.matches(c, destination) })
 }
 
-func (r *Rule) matches(s *State, dir acl.Direction, namespace string, c allow.Connection, destination *Pod) bool {
+func (r *Rule) matches(s *State, dir Direction, namespace string, c Connection, destination *Pod) bool {
 	if !matchesPorts(r.Ports, c, destination) {
 		return false
 	}
-	_, other := ends(c, dir)
+	_, other := c.ends(dir)
 	pod := s.podAt(other)
 	return len(r.Peers) == 0 || slices.ContainsFunc(r.Peers, func(p Peer) bool { return p.matches(s, namespace, other, pod) })
 }
@@ -178,15 +175,15 @@ func (d Decision) String() string {
 	switch {
 	case d.Verdict == Deny:
 		var parts []string
-		for _, dir := range []acl.Direction{acl.Egress, acl.Ingress} {
+		for _, dir := range []Direction{Egress, Ingress} {
 			if d.Ends[dir].Verdict == Deny {
 				parts = append(parts, d.Ends[dir].Describe(dir))
 			}
 		}
 		return "denied: " + strings.Join(parts, "; ")
-	case d.Verdict == Allow, len(d.Ends[acl.Egress].passed)+len(d.Ends[acl.Ingress].passed) > 0 && !d.Node:
+	case d.Verdict == Allow, len(d.Ends[Egress].passed)+len(d.Ends[Ingress].passed) > 0 && !d.Node:
 		var parts []string
-		for _, dir := range []acl.Direction{acl.Egress, acl.Ingress} {
+		for _, dir := range []Direction{Egress, Ingress} {
 			parts = append(parts, d.Ends[dir].Describe(dir))
 		}
 		return "allowed: " + strings.Join(parts, "; ")
@@ -201,14 +198,14 @@ func (d Decision) String() string {
 }
 
 // Describe returns the judgement and its reason as text. dir is the direction that was judged.
-func (j Judgement) Describe(dir acl.Direction) string {
+func (j Judgement) Describe(dir Direction) string {
 	if len(j.passed) == 0 {
 		return j.reason(dir)
 	}
 	return j.reason(dir) + ", after Pass by " + strings.Join(j.passed, " and by ")
 }
 
-func (j Judgement) reason(dir acl.Direction) string {
+func (j Judgement) reason(dir Direction) string {
 	switch {
 	case j.Verdict == Allow:
 		return fmt.Sprintf("%s of %s by %s", dir, j.Pod, describeRule(j.Policy, j.Rule, j.RuleName))

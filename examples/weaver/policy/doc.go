@@ -1,7 +1,7 @@
 // Package policy decides which connections the NetworkPolicy and ClusterNetworkPolicy objects of a
 // Kubernetes cluster allow, and compiles the policies into packet filter rules for one host.
 //
-// [Decide] defines the semantics. It is a pure function of a [State] and a connection, and it
+// [Decide] defines the semantics. It is a pure function of a [State] and a [Connection], and it
 // also names the deciding rule:
 //
 //	c, err := state.ParseConnection("shop/web", "shop/db:5432")

@@ -5,7 +5,6 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/allow/acl"
 )
 
@@ -31,28 +30,28 @@ const (
 	settled                      // the labels of the pod are known, and it is not about to give up its addresses
 )
 
-var isolatedFor = [...]podCondition{acl.Ingress: isolatedIngress, acl.Egress: isolatedEgress}
+var isolatedFor = [...]podCondition{Ingress: isolatedIngress, Egress: isolatedEgress}
 
 func (c podCondition) matches(s *State, pod *Pod) bool {
 	switch c {
 	case isolatedIngress:
-		return len(s.isolating(acl.Ingress, pod)) > 0
+		return len(s.isolating(Ingress, pod)) > 0
 	case isolatedEgress:
-		return len(s.isolating(acl.Egress, pod)) > 0
+		return len(s.isolating(Egress, pod)) > 0
 	case settled:
 		return !pod.Terminating && !pod.Unknown
 	}
 	return true
 }
 
-func opposite(d acl.Direction) acl.Direction { return acl.Egress - d }
+func (d Direction) opposite() Direction { return Egress - d }
 
 // internalPolicy owns the rules that the compiler adds. Real policies have a revision above 0.
 var internalPolicy = &ClusterPolicy{}
 
 // naming returns the rules of a tier and direction whose peers include an address of a pod, in the
 // order of evaluation.
-func (s *State) naming(tier Tier, dir acl.Direction, addr netip.Addr, pod *Pod) (list []activeRule) {
+func (s *State) naming(tier Tier, dir Direction, addr netip.Addr, pod *Pod) (list []activeRule) {
 	for i := range s.cluster {
 		p := &s.cluster[i]
 		for j := 0; p.Tier == tier && j < len(p.Rules[dir]); j++ {
@@ -91,7 +90,7 @@ func mirrorAll(rules []activeRule, keepAll bool) (list []activeRule) {
 // mirrorChain returns a chain that denies what the cluster rules of other pods deny to a subject, or
 // nil if no Deny rule names the subject as its peer.
 func (c *Compiler) mirrorChain(s acl.Subject, pod *Pod) *chain {
-	dir := opposite(s.Direction)
+	dir := Direction(s.Direction).opposite()
 	admin, baseline := c.state.naming(Admin, dir, s.Addr, pod), c.state.naming(Baseline, dir, s.Addr, pod)
 	last := mirrorAll(baseline, false)
 	if len(last) > 0 { // the Baseline tier does not apply to isolated pods
@@ -116,7 +115,7 @@ func (s *State) pendingSubnets(addr netip.Addr, pod *Pod) []netip.Prefix {
 
 // pendingRules returns the Deny rules that may apply between a pod and another pod that is not known
 // yet: the pod's own rules that select pods, and the mirrored rules.
-func (s *State) pendingRules(dir acl.Direction, addr netip.Addr, pod *Pod) (list []activeRule) {
+func (s *State) pendingRules(dir Direction, addr netip.Addr, pod *Pod) (list []activeRule) {
 	selectsPods := func(p Peer) bool { return p.Namespaces != nil }
 	for _, tier := range []Tier{Admin, Baseline} {
 		for _, r := range s.activeRules(tier, dir, pod) {
@@ -124,7 +123,7 @@ func (s *State) pendingRules(dir acl.Direction, addr netip.Addr, pod *Pod) (list
 				list = append(list, r)
 			}
 		}
-		for _, r := range s.naming(tier, opposite(dir), addr, pod) {
+		for _, r := range s.naming(tier, dir.opposite(), addr, pod) {
 			if r.denies() {
 				list = append(list, r.mirror())
 			}
@@ -136,7 +135,7 @@ func (s *State) pendingRules(dir acl.Direction, addr netip.Addr, pod *Pod) (list
 // pendingChain returns a chain that denies the ports of pendingRules for addresses that may belong to
 // new pods, and otherwise continues with next. It returns next if the pod has nothing to wait for.
 func (c *Compiler) pendingChain(s acl.Subject, pod *Pod, next *chain) *chain {
-	dir, subnets := s.Direction, c.state.pendingSubnets(s.Addr, pod)
+	dir, subnets := Direction(s.Direction), c.state.pendingSubnets(s.Addr, pod)
 	if len(subnets) == 0 {
 		return next
 	}
@@ -170,8 +169,8 @@ func (c *Compiler) pendingChain(s acl.Subject, pod *Pod, next *chain) *chain {
 
 // judgePending denies a connection if the pod that is judged in a direction is pending, and its peer
 // may be a new pod that a Deny rule is about. The rule may belong to either end.
-func (d *Decision) judgePending(s *State, dir acl.Direction, c allow.Connection) {
-	addr, other := ends(c, dir)
+func (d *Decision) judgePending(s *State, dir Direction, c Connection) {
+	addr, other := c.ends(dir)
 	pod, peer := s.podAt(addr), s.podAt(other)
 	if pod == nil || peer != nil && settled.matches(s, peer) {
 		return
@@ -185,7 +184,7 @@ func (d *Decision) judgePending(s *State, dir acl.Direction, c allow.Connection)
 	for _, r := range s.pendingRules(dir, addr, pod) {
 		j := &d.Ends[dir]
 		if r.mirrored {
-			j = &d.Ends[opposite(dir)]
+			j = &d.Ends[dir.opposite()]
 		}
 		if matchesPorts(widen(r.Ports), c, nil) && (j.Verdict != Deny || j.Tier == "") {
 			*j = Judgement{Verdict: Deny, Pod: j.Pod, Tier: r.policy.Tier, Policy: r.policy.ID(), Rule: r.index, RuleName: r.Name, pending: pod.String()}

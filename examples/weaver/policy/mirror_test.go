@@ -9,25 +9,23 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/policytest"
-	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/fastdp/allow/acl"
 )
 
 var (
 	clientPod = policy.Pod{NamespacedName: policytest.Name("blog/web"), Labels: map[string]string{"app": "web"}, Addrs: addrs("10.0.0.1")}
 	serverPod = policy.Pod{
 		NamespacedName: policytest.Name("shop/db"), Labels: map[string]string{"app": "db"}, Addrs: addrs("10.0.0.2"),
-		Ports: []policy.NamedPort{{Name: "sql", Protocol: allow.TCP, Port: 5432}},
+		Ports: []policy.NamedPort{{Name: "sql", Protocol: policy.TCP, Port: 5432}},
 	}
-	toServer = allow.Connection{Source: clientPod.Addrs[0], Destination: serverPod.Addrs[0], Protocol: allow.TCP, Port: 5432}
+	toServer = policy.Connection{Source: clientPod.Addrs[0], Destination: serverPod.Addrs[0], Protocol: policy.TCP, Port: 5432}
 )
 
 func addrs(text string) []netip.Addr { return []netip.Addr{netip.MustParseAddr(text)} }
 
 // denyServer returns a policy that denies toServer in one direction.
-func denyServer(tier policy.Tier, dir acl.Direction, port policy.Port) []policy.ClusterPolicy {
+func denyServer(tier policy.Tier, dir policy.Direction, port policy.Port) []policy.ClusterPolicy {
 	subject, peer := policy.Equal(serverPod.Labels), policy.Equal(clientPod.Labels)
-	if dir == acl.Egress {
+	if dir == policy.Egress {
 		subject, peer = peer, subject
 	}
 	p := policy.ClusterPolicy{Name: "deny", Tier: tier, Pods: subject}
@@ -69,18 +67,18 @@ func TestNewPods(t *testing.T) {
 		{leaving(a), leaving(b), scheduled(a), scheduled(b), gone(b), b, gone(a), a},
 	} {
 		for _, policies := range [][]policy.ClusterPolicy{
-			denyServer(policy.Admin, acl.Ingress, policy.Port{Protocol: allow.TCP, First: 5432, Last: 5432}),
-			denyServer(policy.Admin, acl.Egress, policy.Port{Protocol: allow.TCP, Name: "sql"}),
-			denyServer(policy.Baseline, acl.Ingress, policy.Port{Protocol: allow.TCP, Name: "sql"}),
-			denyServer(policy.Baseline, acl.Egress, policy.Port{Protocol: allow.TCP}),
+			denyServer(policy.Admin, policy.Ingress, policy.Port{Protocol: policy.TCP, First: 5432, Last: 5432}),
+			denyServer(policy.Admin, policy.Egress, policy.Port{Protocol: policy.TCP, Name: "sql"}),
+			denyServer(policy.Baseline, policy.Ingress, policy.Port{Protocol: policy.TCP, Name: "sql"}),
+			denyServer(policy.Baseline, policy.Egress, policy.Port{Protocol: policy.TCP}),
 		} {
 			for i := 2; i <= len(updates); i++ {
 				both, _ := hostRules(t, policies, updates[:i], a, b)
-				require.True(t, both.Denies(acl.Egress, toServer) || both.Denies(acl.Ingress, toServer), "one host at update %d", i)
+				require.True(t, both.Denies(policy.Egress, toServer) || both.Denies(policy.Ingress, toServer), "one host at update %d", i)
 				for j := 2; j <= len(updates); j++ {
 					source, _ := hostRules(t, policies, updates[:i], a)
 					destination, _ := hostRules(t, policies, updates[:j], b)
-					require.True(t, source.Denies(acl.Egress, toServer) || destination.Denies(acl.Ingress, toServer),
+					require.True(t, source.Denies(policy.Egress, toServer) || destination.Denies(policy.Ingress, toServer),
 						"hosts at updates %d and %d of %v with %v", i, j, updates, policies)
 				}
 			}
@@ -90,24 +88,24 @@ func TestNewPods(t *testing.T) {
 
 // TestPendingPod checks that a pod waits for as little as possible until its address is reported.
 func TestPendingPod(t *testing.T) {
-	policies := denyServer(policy.Admin, acl.Ingress, policy.Port{Protocol: allow.TCP, First: 5432, Last: 5432})
+	policies := denyServer(policy.Admin, policy.Ingress, policy.Port{Protocol: policy.TCP, First: 5432, Last: 5432})
 	pending, cache := clientPod, policy.Pod{NamespacedName: policytest.Name("shop/cache"), Addrs: addrs("10.0.0.3")}
 	pending.Addrs = nil
-	to := func(addr string, port uint16) allow.Connection {
-		return allow.Connection{Source: toServer.Source, Destination: netip.MustParseAddr(addr), Protocol: allow.TCP, Port: port}
+	to := func(addr string, port uint16) policy.Connection {
+		return policy.Connection{Source: toServer.Source, Destination: netip.MustParseAddr(addr), Protocol: policy.TCP, Port: port}
 	}
 	station := to("10.0.0.9", 5432)
 	rules, s := hostRules(t, policies, []policy.Pod{cache, pending}, clientPod)
-	require.True(t, rules.Denies(acl.Egress, station))
+	require.True(t, rules.Denies(policy.Egress, station))
 	require.Equal(t, "denied: the API server has not reported the address of blog/web yet, "+
 		"and its peer may be a new pod to which rule 1 of policy Admin/deny applies (ingress)", fmt.Sprint(policy.Decide(s, station)))
-	for what, c := range map[string]allow.Connection{
+	for what, c := range map[string]policy.Connection{
 		"a known pod": to("10.0.0.3", 5432), "a node": to("10.0.0.10", 5432), "the Internet": to("192.0.2.1", 5432), "another port": to("10.0.0.9", 80),
 	} {
-		require.False(t, rules.Denies(acl.Egress, c), what)
+		require.False(t, rules.Denies(policy.Egress, c), what)
 	}
 	rules, _ = hostRules(t, policies, []policy.Pod{pending, clientPod}, clientPod)
-	require.False(t, rules.Denies(acl.Egress, station), "the address was reported")
+	require.False(t, rules.Denies(policy.Egress, station), "the address was reported")
 
 	c := policy.NewCompiler()
 	c.SetClusterPolicies(policies)

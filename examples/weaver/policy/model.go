@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"fmt"
 	"net/netip"
 	"time"
 
@@ -14,13 +15,30 @@ type NamespacedName struct{ Namespace, Name string }
 // String returns "namespace/name".
 func (n NamespacedName) String() string { return n.Namespace + "/" + n.Name }
 
-// ProtocolName returns the name that Kubernetes uses for a protocol, or the number. Unlike
-// [allow.Protocol.String], it has no name for ICMP, which policies cannot name.
-func ProtocolName(p allow.Protocol) string {
-	if p == allow.ICMP {
-		return "protocol 1"
+// Protocol is an IP protocol number. As a condition, [AnyProtocol] matches all of them.
+type Protocol uint8
+
+// Protocols that policies can name.
+const (
+	AnyProtocol Protocol = 0
+	TCP         Protocol = 6
+	UDP         Protocol = 17
+	SCTP        Protocol = 132
+)
+
+// String returns the name that Kubernetes uses, or the number.
+func (p Protocol) String() string {
+	switch p {
+	case AnyProtocol:
+		return "any protocol"
+	case TCP:
+		return "TCP"
+	case UDP:
+		return "UDP"
+	case SCTP:
+		return "SCTP"
 	}
-	return p.String()
+	return fmt.Sprintf("protocol %d", uint8(p))
 }
 
 // Pod is a Kubernetes pod. Policies ignore pods that use the host network and pods that have
@@ -52,12 +70,12 @@ type Pod struct {
 // NamedPort is a named container port.
 type NamedPort struct {
 	Name     string
-	Protocol allow.Protocol
+	Protocol Protocol
 	Port     uint16
 }
 
 // port returns the number that the pod gives a name, 0 if it has no such port.
-func (p *Pod) port(name string, protocol allow.Protocol) uint16 {
+func (p *Pod) port(name string, protocol Protocol) uint16 {
 	if p != nil {
 		for _, n := range p.Ports {
 			if n.Name == name && n.Protocol == protocol {
@@ -67,6 +85,18 @@ func (p *Pod) port(name string, protocol allow.Protocol) uint16 {
 	}
 	return 0
 }
+
+// Direction is the direction of a connection as seen by a pod.
+type Direction uint8
+
+// Directions.
+const (
+	Ingress = Direction(acl.Ingress) // to the pod
+	Egress  = Direction(acl.Egress)  // from the pod
+)
+
+// String returns "ingress" or "egress".
+func (d Direction) String() string { return acl.Direction(d).String() }
 
 // Policy selects pods in its own namespace, isolates them in one or both directions, and lists the
 // connections that remain allowed.
@@ -103,17 +133,17 @@ type Peer struct {
 
 // Port matches the port of the destination. The zero value matches nothing.
 type Port struct {
-	// Protocol must match. Zero matches nothing.
-	Protocol allow.Protocol
+	// Protocol must match. AnyProtocol matches nothing.
+	Protocol Protocol
 	// Name is the name of a port of the destination pod. If it is set, First and Last are ignored.
 	Name string
 	// First and Last are the range of ports. If both are 0, all ports of the protocol match.
 	First, Last uint16
 }
 
-func (p Port) matches(c allow.Connection, destination *Pod) bool {
+func (p Port) matches(c Connection, destination *Pod) bool {
 	switch {
-	case p.Protocol == 0 || p.Protocol != c.Protocol:
+	case p.Protocol == AnyProtocol || p.Protocol != c.Protocol:
 		return false
 	case p.Name != "":
 		n := destination.port(p.Name, p.Protocol)
@@ -133,13 +163,35 @@ func (p Port) fixed() acl.PortRange {
 
 // between returns a range of ports of p's protocol.
 func (p Port) between(first, last uint16) acl.PortRange {
-	return acl.PortRange{Protocol: p.Protocol, First: first, Last: last}
+	return acl.PortRange{Protocol: allow.Protocol(p.Protocol), First: first, Last: last}
+}
+
+// Connection describes a connection by its first packet, after service addresses have been
+// translated.
+type Connection struct {
+	Source, Destination netip.Addr
+	Protocol            Protocol
+	Port                uint16 // destination port; 0 for protocols without ports
+}
+
+// ConnectionOf converts a connection that the packet filter has reported.
+func ConnectionOf(c allow.Connection) Connection {
+	return Connection{Source: c.Source, Destination: c.Destination, Protocol: Protocol(c.Protocol), Port: c.Port}
 }
 
 // ends returns the address that is judged in a direction, and the address of its peer.
-func ends(c allow.Connection, dir acl.Direction) (subject, peer netip.Addr) {
-	if dir == acl.Egress {
+func (c Connection) ends(dir Direction) (subject, peer netip.Addr) {
+	if dir == Egress {
 		return c.Source, c.Destination
 	}
 	return c.Destination, c.Source
+}
+
+// String returns for instance "10.32.0.1 to 10.32.0.2, TCP port 80".
+func (c Connection) String() string {
+	s := fmt.Sprintf("%s to %s, %s", c.Source, c.Destination, c.Protocol)
+	if c.Port != 0 {
+		s += fmt.Sprintf(" port %d", c.Port)
+	}
+	return s
 }

@@ -6,14 +6,12 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-
-	"github.com/overweave/overweave/fastdp/allow"
 )
 
 // ParseConnection parses the two ends of a connection. Each end is "NAMESPACE/POD" or an IP
 // address, and the destination is followed by ":PORT". The port is a number or the name of one of
 // the pod's ports, optionally followed by "/udp" or "/sctp".
-func (s *State) ParseConnection(from, to string) (c allow.Connection, err error) {
+func (s *State) ParseConnection(from, to string) (c Connection, err error) {
 	sources, _, err := s.parseEnd(from)
 	if err != nil {
 		return c, err
@@ -55,17 +53,17 @@ func isAddr(text string) bool {
 }
 
 // cutProtocol splits "x/web:80/udp". The protocol is TCP if there is none.
-func cutProtocol(text string) (rest string, protocol allow.Protocol, err error) {
+func cutProtocol(text string) (rest string, protocol Protocol, err error) {
 	colon, slash := strings.LastIndexByte(text, ':'), strings.LastIndexByte(text, '/')
 	if colon < 0 || slash < colon {
-		return text, allow.TCP, nil
+		return text, TCP, nil
 	}
-	for _, p := range []allow.Protocol{allow.TCP, allow.UDP, allow.SCTP} {
+	for _, p := range []Protocol{TCP, UDP, SCTP} {
 		if strings.EqualFold(text[slash+1:], p.String()) {
 			return text[:slash], p, nil
 		}
 	}
-	return text, allow.TCP, fmt.Errorf("unknown protocol %q (valid: tcp, udp, sctp)", text[slash+1:])
+	return text, TCP, fmt.Errorf("unknown protocol %q (valid: tcp, udp, sctp)", text[slash+1:])
 }
 
 // parseEnd returns the addresses of an end, and the pod that has them, or nil.

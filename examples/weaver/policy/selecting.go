@@ -1,14 +1,10 @@
 package policy
 
-import (
-	"slices"
-
-	"github.com/overweave/overweave/fastdp/allow/acl"
-)
+import "slices"
 
 // Selecting returns the policies that select a pod in one direction, in the order of their evaluation: the Admin
 // tier, the policies of the pod's namespace, and the Baseline tier. A cluster policy is named by its [ClusterPolicy.ID].
-func (s *State) Selecting(name NamespacedName, dir acl.Direction) (list []NamespacedName) {
+func (s *State) Selecting(name NamespacedName, dir Direction) (list []NamespacedName) {
 	pod := s.pod(name)
 	if pod == nil {
 		return nil

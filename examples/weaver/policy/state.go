@@ -306,7 +306,7 @@ func (s *State) pod(name NamespacedName) *Pod {
 // Selected reports whether a policy isolates the pod that has an address, or applies rules to it.
 func (s *State) Selected(addr netip.Addr) bool {
 	pod := s.podAt(addr)
-	return pod != nil && slices.ContainsFunc([]acl.Direction{acl.Ingress, acl.Egress}, func(dir acl.Direction) bool {
+	return pod != nil && slices.ContainsFunc([]Direction{Ingress, Egress}, func(dir Direction) bool {
 		return len(s.isolating(dir, pod)) > 0 || len(s.activeRules(Admin, dir, pod)) > 0 || len(s.activeRules(Baseline, dir, pod)) > 0
 	})
 }
@@ -315,9 +315,9 @@ func (s *State) Selected(addr netip.Addr) bool {
 // subject of an ingress Deny rule.
 func (s *State) RestrictsIngress(addr netip.Addr) bool {
 	pod := s.podAt(addr)
-	return pod != nil && (len(s.isolating(acl.Ingress, pod)) > 0 ||
-		slices.ContainsFunc(s.activeRules(Admin, acl.Ingress, pod), activeRule.denies) ||
-		slices.ContainsFunc(s.activeRules(Baseline, acl.Ingress, pod), activeRule.denies))
+	return pod != nil && (len(s.isolating(Ingress, pod)) > 0 ||
+		slices.ContainsFunc(s.activeRules(Admin, Ingress, pod), activeRule.denies) ||
+		slices.ContainsFunc(s.activeRules(Baseline, Ingress, pod), activeRule.denies))
 }
 
 // Local reports whether an address belongs to an endpoint of this host, and policies apply to that endpoint.

@@ -88,7 +88,7 @@ func (c *Compiler) tierChain(s acl.Subject, rules []activeRule, pod *Pod, next *
 	if len(rules) == 0 {
 		return next
 	}
-	dir := s.Direction
+	dir := Direction(s.Direction)
 	steps := c.intern(string(c.appendKey(fmt.Appendf(nil, "steps %t", s.Addr.Is6()), dir, rules, pod)), func() *chain {
 		ch := &chain{Chain: acl.Chain{Direction: s.Direction, IPv6: s.Addr.Is6()}}
 		for _, g := range groupRules(rules) {
@@ -101,18 +101,18 @@ func (c *Compiler) tierChain(s acl.Subject, rules []activeRule, pod *Pod, next *
 }
 
 // link returns a chain that calls first, and continues with next; see [acl.Chain.Both].
-func (c *Compiler) link(dir acl.Direction, first, next *chain, both bool) *chain {
+func (c *Compiler) link(dir Direction, first, next *chain, both bool) *chain {
 	return c.intern(fmt.Sprint("link ", first.ID, next.number(), both), func() *chain {
-		return &chain{Chain: acl.Chain{Direction: dir, Tier: first.ID, Next: next.number(), Both: both}, uses: []*chain{first, next}}
+		return &chain{Chain: acl.Chain{Direction: acl.Direction(dir), Tier: first.ID, Next: next.number(), Both: both}, uses: []*chain{first, next}}
 	})
 }
 
 // sharedChain returns the chain that holds the blocks and entries of a group.
-func (c *Compiler) sharedChain(dir acl.Direction, g group, pod *Pod) *chain {
+func (c *Compiler) sharedChain(dir Direction, g group, pod *Pod) *chain {
 	return c.intern(string(c.appendKey([]byte("shared"), dir, g, pod)), func() *chain { return c.compileGroup(dir, g, pod) })
 }
 
-func (c *Compiler) compileGroup(dir acl.Direction, g group, pod *Pod) *chain {
+func (c *Compiler) compileGroup(dir Direction, g group, pod *Pod) *chain {
 	rules := make([]Rule, len(g))
 	for i, r := range g {
 		rules[i] = r.withNodes(c.state, func(netip.Addr) bool { return true })
@@ -132,7 +132,7 @@ func (c *Compiler) compileGroup(dir acl.Direction, g group, pod *Pod) *chain {
 }
 
 // appendKey appends a text that is equal for pods that can share the compiled form of the rules.
-func (c *Compiler) appendKey(key []byte, dir acl.Direction, rules []activeRule, pod *Pod) []byte {
+func (c *Compiler) appendKey(key []byte, dir Direction, rules []activeRule, pod *Pod) []byte {
 	key = append(key, ' ', byte(dir))
 	for _, r := range rules {
 		key = binary.AppendUvarint(key, r.policy.revision)

@@ -23,6 +23,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/yaml"
 	"k8s.io/client-go/rest"
 
+	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/examples/weaver/policy/kube"
 	"github.com/overweave/overweave/fastdp/allow"
@@ -272,7 +273,7 @@ func TestPolicies(t *testing.T) {
 	go func() { done <- a.Policies(ctx, e) }()
 	require.Eventually(t, func() bool { return e.Status().Synced }, time.Minute, 10*time.Millisecond)
 	denied := func() bool {
-		c := allow.Connection{Source: netip.MustParseAddr("192.0.2.1"), Destination: netip.MustParseAddr("10.32.0.5"), Protocol: allow.TCP, Port: 80}
+		c := policy.Connection{Source: netip.MustParseAddr("192.0.2.1"), Destination: netip.MustParseAddr("10.32.0.5"), Protocol: policy.TCP, Port: 80}
 		return strings.HasPrefix(e.Decide(c).String(), "denied")
 	}
 	require.True(t, denied())

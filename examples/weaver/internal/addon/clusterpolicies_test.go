@@ -18,7 +18,6 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
-	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/internal/base/backoff"
 )
 
@@ -86,7 +85,7 @@ func TestPolicyCRD(t *testing.T) {
 			change()
 			s.mu.Unlock()
 			time.Sleep(2 * crdInterval)
-			c := allow.Connection{Source: netip.MustParseAddr("10.32.0.5"), Destination: netip.MustParseAddr("192.0.2.1"), Protocol: allow.TCP, Port: 80}
+			c := policy.Connection{Source: netip.MustParseAddr("10.32.0.5"), Destination: netip.MustParseAddr("192.0.2.1"), Protocol: policy.TCP, Port: 80}
 			require.Equal(t, egress, e.Decide(c).Verdict)
 			require.True(t, e.Status().Synced)
 			if fault == "" {

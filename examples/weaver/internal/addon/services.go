@@ -12,7 +12,6 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/kube"
-	"github.com/overweave/overweave/fastdp/allow"
 )
 
 // CheckRange returns an error if the pod address range overlaps the addresses of Services. Clusters
@@ -58,7 +57,7 @@ func (a *Addon) serviceOverlap(ctx context.Context, pods netip.Prefix) error {
 
 // Backends returns the name of the Service with the cluster IP c.Destination, and the connections
 // that c can be translated to. The name is empty if no Service has that address.
-func (a *Addon) Backends(ctx context.Context, c allow.Connection) (service string, backends []allow.Connection, err error) {
+func (a *Addon) Backends(ctx context.Context, c policy.Connection) (service string, backends []policy.Connection, err error) {
 	var services core.ServiceList
 	if err := a.api.core.Get().Resource("services").Do(ctx).Into(&services); err != nil {
 		return "", nil, fmt.Errorf("list Services: %w", err)

@@ -138,7 +138,7 @@ func newPolicyWatch() *cobra.Command {
 			}
 			text := fmt.Sprintf("%s (%s)", enforce.Summary(d), d.Direction)
 			if state != nil {
-				text = enforce.Denied{Denial: d, Decision: policy.Decide(state, d.Connection)}.String()
+				text = enforce.Denied{Denial: d, Decision: policy.Decide(state, policy.ConnectionOf(d.Connection))}.String()
 			}
 			if *asJSON {
 				err = json.NewEncoder(cmd.OutOrStdout()).Encode(listedDenial{

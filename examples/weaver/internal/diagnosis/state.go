@@ -106,7 +106,7 @@ func denial(state *policy.State, d enforce.Denied) events.Event {
 		return addr.String()
 	}
 	explanation := strings.TrimPrefix(d.String(), enforce.Summary(d.Denial))
-	text := fmt.Sprintf("%s connection from %s to %s was denied:%s", policy.ProtocolName(d.Protocol), name(d.Source, 0), name(d.Destination, d.Port), explanation)
+	text := fmt.Sprintf("%s connection from %s to %s was denied:%s", policy.Protocol(d.Protocol), name(d.Source, 0), name(d.Destination, d.Port), explanation)
 	return events.Event{Kind: events.KindDrop, Bad: true, Addr: d.Destination.String(), Reason: "network policy", Text: text}
 }
 

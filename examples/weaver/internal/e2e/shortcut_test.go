@@ -156,7 +156,7 @@ func TestShortcutObeysPolicies(t *testing.T) {
 		}
 		return err == nil
 	}
-	isolate := func(m *member, direction acl.Direction) (apply, remove func() error) {
+	isolate := func(m *member, direction policy.Direction) (apply, remove func() error) {
 		c, name := policy.NewCompiler(), policy.NamespacedName{Namespace: "shop", Name: "db"}
 		p := policy.Policy{NamespacedName: name}
 		p.Isolate[direction] = true
@@ -176,9 +176,9 @@ func TestShortcutObeysPolicies(t *testing.T) {
 		require.NoError(t, m.Do(remove))
 		waitFor(t, reaches)
 	}
-	apply, remove := isolate(a, acl.Egress)
+	apply, remove := isolate(a, policy.Egress)
 	enforce(a, apply, remove)
-	apply, remove = isolate(b, acl.Ingress)
+	apply, remove = isolate(b, policy.Ingress)
 	enforce(b, apply, remove)
 
 	guard := lists.NewGuard(lists.Config{Table: "test"})

@@ -10,7 +10,6 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/kube"
-	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/flowlog"
 )
 
@@ -29,7 +28,7 @@ func TestSuggest(t *testing.T) {
 		"node":     pod("10.0.0.7", "", "", nil),
 		"client":   pod("192.0.2.1", "", "", nil),
 	}
-	edge := func(from, to string, protocol allow.Protocol, port uint16, change func(*Edge)) Edge {
+	edge := func(from, to string, protocol policy.Protocol, port uint16, change func(*Edge)) Edge {
 		end := func(p policy.Pod) flowlog.Endpoint {
 			return flowlog.Endpoint{Addr: p.Addrs[0], Identity: flowlog.Identity{Name: p.Name, Namespace: p.Namespace}}
 		}
@@ -43,15 +42,15 @@ func TestSuggest(t *testing.T) {
 		return e
 	}
 	edges := []Edge{
-		edge("web", "db", allow.TCP, 1, nil),
-		edge("web", "dns", allow.UDP, 2, func(e *Edge) { e.Replied = false }),
-		edge("db", "client", allow.TCP, 2, func(e *Edge) {
+		edge("web", "db", policy.TCP, 1, nil),
+		edge("web", "dns", policy.UDP, 2, func(e *Edge) { e.Replied = false }),
+		edge("db", "client", policy.TCP, 2, func(e *Edge) {
 			e.Destination.Identity = flowlog.Identity{Name: "agent", Namespace: "shop", HostNetwork: true}
 		}),
-		edge("client", "web", allow.TCP, 1, func(e *Edge) { e.SourceNAT = ends["node"].Addrs[0] }),
-		edge("node", "db", allow.TCP, 2, func(e *Edge) { e.FromNode = true }),
-		edge("idle", "db", allow.TCP, 1, func(e *Edge) { e.Replied = false }),
-		edge("idle", "db", allow.UDP, 1, func(e *Edge) { e.Replied, e.Denied = false, 1 }),
+		edge("client", "web", policy.TCP, 1, func(e *Edge) { e.SourceNAT = ends["node"].Addrs[0] }),
+		edge("node", "db", policy.TCP, 2, func(e *Edge) { e.FromNode = true }),
+		edge("idle", "db", policy.TCP, 1, func(e *Edge) { e.Replied = false }),
+		edge("idle", "db", policy.UDP, 1, func(e *Edge) { e.Replied, e.Denied = false, 1 }),
 		edge("web", "db", 1, 0, nil),
 	}
 	text, warnings, err := Suggest("shop", edges)
@@ -72,9 +71,9 @@ func TestSuggest(t *testing.T) {
 	var allowed []string
 	for from, source := range ends {
 		for to, destination := range ends {
-			for _, protocol := range []allow.Protocol{allow.TCP, allow.UDP} {
+			for _, protocol := range []policy.Protocol{policy.TCP, policy.UDP} {
 				for _, port := range []uint16{1, 2} {
-					c := allow.Connection{Source: source.Addrs[0], Destination: destination.Addrs[0], Protocol: protocol, Port: port}
+					c := policy.Connection{Source: source.Addrs[0], Destination: destination.Addrs[0], Protocol: protocol, Port: port}
 					if from != to && (source.Namespace == "shop" || destination.Namespace == "shop") && policy.Decide(state, c).Verdict != policy.Deny {
 						allowed = append(allowed, from+">"+to+" "+portText(uint8(protocol), port))
 					}
@@ -88,6 +87,6 @@ func TestSuggest(t *testing.T) {
 
 	text, _, _ = Suggest("empty", edges)
 	require.Empty(t, text)
-	_, warnings, _ = Suggest("shop", []Edge{edge("web", "db", allow.TCP, 1, func(e *Edge) { e.SourceLabels = nil })})
+	_, warnings, _ = Suggest("shop", []Edge{edge("web", "db", policy.TCP, 1, func(e *Edge) { e.SourceLabels = nil })})
 	require.Equal(t, []string{"no labels are known for pod shop/web, so its rules apply to all pods in namespace shop"}, warnings)
 }

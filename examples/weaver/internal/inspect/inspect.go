@@ -12,7 +12,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/match"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
-	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/ipam/network"
@@ -151,13 +150,13 @@ func policiesOf(pod api.Pod, enforcer *enforce.Enforcer) (p *Policies) {
 		return nil
 	}
 	enforcer.View(func(s *policy.State) {
-		names := func(dir acl.Direction) (list []string) {
+		names := func(dir policy.Direction) (list []string) {
 			for _, name := range s.Selecting(policy.NamespacedName{Namespace: pod.Namespace, Name: pod.Name}, dir) {
 				list = append(list, name.String())
 			}
 			return list
 		}
-		p = &Policies{Ingress: names(acl.Ingress), Egress: names(acl.Egress)}
+		p = &Policies{Ingress: names(policy.Ingress), Egress: names(policy.Egress)}
 	})
 	return p
 }

@@ -11,8 +11,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/paths"
 	"github.com/overweave/overweave/examples/weaver/policy"
-	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -36,13 +34,13 @@ func (e *explanation) add(p Point, devices ...string) {
 func (a *Agent) explain(r watchRequest) *explanation {
 	e, report := &explanation{switched: -1}, a.Report()
 	self := a.Bus.Self().Name
-	connection := allow.Connection{Source: r.From.Addr, Destination: r.To.Addr, Protocol: allow.Protocol(r.Number), Port: r.Port}
+	connection := policy.Connection{Source: r.From.Addr, Destination: r.To.Addr, Protocol: policy.Protocol(r.Number), Port: r.Port}
 	if r.From.Peer == self {
 		if att, found := a.attachment(report, r.From.Addr); found {
 			e.add(Point{Kind: Container, Name: att.Port, Text: r.From.Name + " sends it", Hint: "its interface is down, or it has no route to " + r.To.Addr.String()}, att.Port)
 			a.explainList(e, r, att, false)
 		}
-		a.explainPolicy(e, connection, acl.Egress)
+		a.explainPolicy(e, connection, policy.Egress)
 	}
 	between := bridgePorts(report)
 	if r.From.Peer != r.To.Peer {
@@ -58,7 +56,7 @@ func (a *Agent) explain(r watchRequest) *explanation {
 		if a.explainPeerPorts(e, report, r) || a.explainOffers(e, r) {
 			return e
 		}
-		a.explainPolicy(e, connection, acl.Ingress)
+		a.explainPolicy(e, connection, policy.Ingress)
 		if att, found := a.attachment(report, r.To.Addr); found {
 			a.explainList(e, r, att, true)
 			p := Point{Kind: Container, Name: att.Port, Text: r.To.Name + " receives it", Hint: firewallHint(report)}
@@ -74,13 +72,13 @@ func (a *Agent) explain(r watchRequest) *explanation {
 }
 
 // explainPolicy adds a point if network policies apply.
-func (a *Agent) explainPolicy(e *explanation, c allow.Connection, d acl.Direction) {
+func (a *Agent) explainPolicy(e *explanation, c policy.Connection, d policy.Direction) {
 	if a.Policies == nil {
 		return
 	}
 	ends := a.Policies.Decide(c).Ends
-	if j := ends[acl.Ingress]; ends[d].Verdict != policy.Deny && j.Verdict == policy.Deny && j.Tier != "" {
-		d = acl.Ingress // the source's host also enforces the destination's cluster rules
+	if j := ends[policy.Ingress]; ends[d].Verdict != policy.Deny && j.Verdict == policy.Deny && j.Tier != "" {
+		d = policy.Ingress // the source's host also enforces the destination's cluster rules
 	}
 	judgement := ends[d]
 	p := Point{Kind: Policy, Name: d.String(), Text: judgement.Describe(d)}

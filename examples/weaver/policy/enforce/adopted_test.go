@@ -12,7 +12,6 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
-	"github.com/overweave/overweave/fastdp/allow"
 )
 
 // TestAdoptedPodIsIsolatedBeforeActive starts with outdated objects, which must neither name the container
@@ -51,7 +50,7 @@ func TestAdoptedPodIsIsolatedBeforeActive(t *testing.T) {
 		require.Equal(t, podA, name)
 
 		// The kubelet reports the address of the second pod after the takeover.
-		toB := allow.Connection{Source: addrA, Destination: addrB, Protocol: allow.TCP, Port: 80}
+		toB := policy.Connection{Source: addrA, Destination: addrB, Protocol: policy.TCP, Port: 80}
 		require.False(t, f.denies(toB))
 		e.SetPod(policy.Pod{NamespacedName: policy.NamespacedName{Namespace: "x", Name: "b"}, Addrs: []netip.Addr{addrB}})
 		time.Sleep(100 * time.Millisecond)

@@ -14,7 +14,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/podlab"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/policytest"
-	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/fastdp/hostnet/lists"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
@@ -27,7 +26,7 @@ func withDenyRules(b *testing.B, f func(*testing.B, *podlab.Node, *policy.Compil
 		return policy.Equal(map[string]string{"kubernetes.io/metadata.name": benchCluster.Namespace(n)})
 	}
 	deny := policy.ClusterPolicy{Name: "deny", Tier: policy.Admin, Namespaces: named(1)}
-	deny.Rules[acl.Ingress] = []policy.ClusterRule{{Action: policy.ActionDeny, Rule: policy.Rule{Peers: []policy.Peer{{Namespaces: new(named(0))}}}}}
+	deny.Rules[policy.Ingress] = []policy.ClusterRule{{Action: policy.ActionDeny, Rule: policy.Rule{Peers: []policy.Peer{{Namespaces: new(named(0))}}}}}
 	for _, list := range [][]policy.ClusterPolicy{nil, {deny}, benchCluster.ClusterPolicies(100)} {
 		b.Run(fmt.Sprint("cluster-policies=", len(list)), func(b *testing.B) {
 			node, err := podlab.New(labtest.New(b), "node")

@@ -17,7 +17,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/examples/weaver/policy/policytest"
-	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/fastdp/hostnet/lists"
 	"github.com/overweave/overweave/internal/kernel/nft/nfttest"
 	"github.com/overweave/overweave/internal/lab"
@@ -41,7 +40,7 @@ func TestKernelDropsBroadcast(t *testing.T) {
 	settings := lists.Config{NetNS: int(ns.Fd())}
 	e, stop := start(t, enforce.Config{Filter: lists.NewFilter(settings), Guard: lists.NewGuard(settings)})
 	friends := denyAll
-	friends.Rules[acl.Ingress] = []policy.Rule{{Peers: []policy.Peer{{Pods: &policy.Selector{}}}}}
+	friends.Rules[policy.Ingress] = []policy.Rule{{Peers: []policy.Peer{{Pods: &policy.Selector{}}}}}
 	e.Sync(policy.Objects{Policies: []policy.Policy{friends}}, nil)
 
 	var pods []*podlab.Pod
@@ -103,7 +102,7 @@ func TestKernelDropsBroadcast(t *testing.T) {
 	requireProtected(a, false)
 
 	deny := policy.ClusterPolicy{Name: "deny", Tier: policy.Admin, Namespaces: policy.Equal(map[string]string{"kubernetes.io/metadata.name": "x"})}
-	deny.Rules[acl.Ingress] = []policy.ClusterRule{{Action: policy.ActionDeny, Rule: policy.Rule{Peers: []policy.Peer{{Namespaces: &policy.Selector{}}}}}}
+	deny.Rules[policy.Ingress] = []policy.ClusterRule{{Action: policy.ActionDeny, Rule: policy.Rule{Peers: []policy.Peer{{Namespaces: &policy.Selector{}}}}}}
 	e.SetClusterPolicies([]policy.ClusterPolicy{deny}, nil)
 	settle()
 	requireProtected(a, true)

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/examples/weaver/policy"
-	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/internal/base/chans"
 )
 
@@ -207,7 +206,7 @@ func (e *Enforcer) detach(id string) {
 }
 
 // Decide returns the verdict that the current policies give for a connection.
-func (e *Enforcer) Decide(c allow.Connection) policy.Decision {
+func (e *Enforcer) Decide(c policy.Connection) policy.Decision {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return policy.Decide(e.compiler.State(), c)

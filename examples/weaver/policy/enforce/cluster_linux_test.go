@@ -16,7 +16,6 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/policytest"
-	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/kernel/nft/nfttest"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
@@ -134,7 +133,7 @@ func TestDenyAll(t *testing.T) {
 	require.NoError(t, err)
 	defer server.Close()
 
-	s.SetClusterPolicies([]policy.ClusterPolicy{{Name: "deny", Tier: policy.Admin, Rules: [2][]policy.ClusterRule{acl.Egress: {{Action: policy.ActionDeny}}}}})
+	s.SetClusterPolicies([]policy.ClusterPolicy{{Name: "deny", Tier: policy.Admin, Rules: [2][]policy.ClusterRule{policy.Egress: {{Action: policy.ActionDeny}}}}})
 	n.enforce(t, compiler, s, false)
 	in, err := n.pods[to].ListenPacket("ip4:253", to.String())
 	require.NoError(t, err)

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/policy"
-	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/base/ratelimit"
@@ -28,7 +27,7 @@ func Summary(d acl.Denial) string {
 	if d.Port != 0 {
 		from, to = netip.AddrPortFrom(d.Source, d.SourcePort).String(), netip.AddrPortFrom(d.Destination, d.Port).String()
 	}
-	return fmt.Sprintf("%s connection from %s to %s blocked by Weave NPC.", policy.ProtocolName(d.Protocol), from, to)
+	return fmt.Sprintf("%s connection from %s to %s blocked by Weave NPC.", policy.Protocol(d.Protocol), from, to)
 }
 
 // String returns the summary and the reason. The policies may have changed since the packet was denied.
@@ -91,9 +90,9 @@ func newDenials() denials {
 	}
 }
 
-func (d *denials) count(c allow.Connection) {
+func (d *denials) count(c policy.Connection) {
 	b := Blocked{Protocol: "other", Port: strconv.Itoa(int(c.Port))}
-	if c.Protocol == allow.TCP || c.Protocol == allow.UDP || c.Protocol == allow.SCTP {
+	if c.Protocol == policy.TCP || c.Protocol == policy.UDP || c.Protocol == policy.SCTP {
 		b.Protocol = strings.ToLower(c.Protocol.String())
 	}
 	if _, known := d.counts[b]; !known && len(d.counts) >= maxPorts {
@@ -135,7 +134,7 @@ func (e *Enforcer) denied(denial acl.Denial, overflows uint64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.denials.missed += overflows
-	c := denial.Connection
+	c := policy.ConnectionOf(denial.Connection)
 	d := Denied{Denial: denial, Time: time.Now(), Decision: policy.Decide(e.compiler.State(), c)}
 	d.Direction = d.decidingEnd()
 	e.denials.count(c)

@@ -59,18 +59,18 @@ func (f *filter) set(change func()) {
 	change()
 }
 
-func (f *filter) denies(c allow.Connection) bool {
+func (f *filter) denies(c policy.Connection) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.rules.Denies(acl.Ingress, c)
+	return f.rules.Denies(policy.Ingress, c)
 }
 
 var (
 	addrA, addrB = netip.MustParseAddr("10.32.0.1"), netip.MustParseAddr("10.32.0.2")
-	toA          = allow.Connection{Source: addrB, Destination: addrA, Protocol: allow.TCP, Port: 80}
+	toA          = policy.Connection{Source: addrB, Destination: addrA, Protocol: policy.TCP, Port: 80}
 	packetToA    = allow.Connection{Source: addrB, Destination: addrA, Protocol: allow.TCP, Port: 80}
 	podA         = policy.NamespacedName{Namespace: "x", Name: "a"}
-	denyAll      = policy.Policy{NamespacedName: policy.NamespacedName{Namespace: "x", Name: "deny"}, Isolate: [2]bool{acl.Ingress: true}}
+	denyAll      = policy.Policy{NamespacedName: policy.NamespacedName{Namespace: "x", Name: "deny"}, Isolate: [2]bool{policy.Ingress: true}}
 	endpointA    = policy.Endpoint{ID: "1", Pod: podA, Addrs: []netip.Addr{addrA}}
 )
 
@@ -224,7 +224,7 @@ func TestBypassIsReported(t *testing.T) {
 		e.Detach("1")
 		e.Detach("2")
 		deny := policy.ClusterPolicy{Name: "deny", Tier: policy.Baseline, Namespaces: policy.Equal(map[string]string{"team": "a"})}
-		deny.Rules[acl.Egress] = []policy.ClusterRule{{Action: policy.ActionDeny}}
+		deny.Rules[policy.Egress] = []policy.ClusterRule{{Action: policy.ActionDeny}}
 		e.Sync(policy.Objects{Namespaces: map[string]map[string]string{"x": {"team": "a"}, "y": nil}, ClusterPolicies: []policy.ClusterPolicy{deny}}, nil)
 		require.Error(t, e.Attach(t.Context(), endpointA), "a cluster policy selects the pod")
 		require.NoError(t, e.Attach(t.Context(), next), "the pod is only a peer")
@@ -350,7 +350,7 @@ func TestPodsStartWithoutGuard(t *testing.T) {
 		// No policy selects the pod now, but it could evade the Deny rule of another namespace.
 		e.DeletePolicy(denyAll.NamespacedName)
 		shop := policy.ClusterPolicy{Name: "shop", Tier: policy.Admin, Namespaces: policy.Equal(map[string]string{"team": "shop"})}
-		shop.Rules[acl.Ingress] = []policy.ClusterRule{{Action: policy.ActionDeny, Rule: policy.Rule{Peers: []policy.Peer{{Namespaces: &policy.Selector{}}}}}}
+		shop.Rules[policy.Ingress] = []policy.ClusterRule{{Action: policy.ActionDeny, Rule: policy.Rule{Peers: []policy.Peer{{Namespaces: &policy.Selector{}}}}}}
 		e.SetNamespace(podA.Namespace, nil)
 		e.SetClusterPolicies([]policy.ClusterPolicy{shop}, nil)
 		time.Sleep(time.Second)
@@ -434,15 +434,15 @@ func TestBroadcastFollowsIngressRules(t *testing.T) {
 				defer g.mu.Unlock()
 				return g.dropped["a"]
 			}
-			baseline := func(dir acl.Direction, action policy.Action) policy.Objects {
+			baseline := func(dir policy.Direction, action policy.Action) policy.Objects {
 				p := policy.ClusterPolicy{Name: "p", Tier: policy.Baseline}
 				p.Rules[dir] = []policy.ClusterRule{{Action: action, Rule: policy.Rule{Peers: []policy.Peer{{Namespaces: &policy.Selector{}}}}}}
 				return policy.Objects{ClusterPolicies: []policy.ClusterPolicy{p}}
 			}
 			require.True(t, drops(policy.Objects{Policies: []policy.Policy{denyAll}}))
-			require.False(t, drops(baseline(acl.Ingress, policy.ActionAccept)))
-			require.True(t, drops(baseline(acl.Ingress, policy.ActionDeny)))
-			require.False(t, drops(baseline(acl.Egress, policy.ActionDeny)))
+			require.False(t, drops(baseline(policy.Ingress, policy.ActionAccept)))
+			require.True(t, drops(baseline(policy.Ingress, policy.ActionDeny)))
+			require.False(t, drops(baseline(policy.Egress, policy.ActionDeny)))
 		})
 	}
 }

@@ -16,7 +16,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/podlab"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/policytest"
-	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/hostnet/lists"
 	"github.com/overweave/overweave/internal/kernel/nft/nfttest"
 	"github.com/overweave/overweave/internal/lab/labtest"
@@ -79,7 +78,7 @@ type podNetwork struct {
 
 // arrival is a connection or packet that a pod has received.
 type arrival struct {
-	allow.Connection
+	policy.Connection
 	cookie uint32 // tells packets of the present check from earlier ones; 0 for TCP
 }
 
@@ -115,7 +114,7 @@ func newPodNetwork(t *testing.T, vectors *policytest.Vectors, own ...netip.Addr)
 	for addr, pod := range n.pods {
 		for _, port := range vectors.Ports {
 			protocol, number := policytest.Port(port)
-			n.serve(t, pod, allow.Connection{Destination: addr, Protocol: protocol, Port: number})
+			n.serve(t, pod, policy.Connection{Destination: addr, Protocol: protocol, Port: number})
 		}
 	}
 	ns, err := os.Open(node.Path())
@@ -125,10 +124,10 @@ func newPodNetwork(t *testing.T, vectors *policytest.Vectors, own ...netip.Addr)
 	return n
 }
 
-func (n *podNetwork) serve(t *testing.T, pod *podlab.Pod, c allow.Connection) {
+func (n *podNetwork) serve(t *testing.T, pod *podlab.Pod, c policy.Connection) {
 	address := netip.AddrPortFrom(c.Destination, c.Port).String()
 	switch c.Protocol {
-	case allow.TCP:
+	case policy.TCP:
 		l, err := pod.Listen("tcp", address)
 		require.NoError(t, err)
 		t.Cleanup(func() { _ = l.Close() })
@@ -143,11 +142,11 @@ func (n *podNetwork) serve(t *testing.T, pod *podlab.Pod, c allow.Connection) {
 				n.arrived <- arrival{c, 0}
 			}
 		}()
-	case allow.UDP:
+	case policy.UDP:
 		conn, err := pod.ListenPacket("udp", address)
 		require.NoError(t, err)
 		n.receive(t, conn, c, func(b []byte) (uint16, uint32) { return c.Port, binary.BigEndian.Uint32(b) })
-	case allow.SCTP:
+	case policy.SCTP:
 		if c.Port == 80 { // one raw socket receives for all ports
 			conn, err := pod.ListenPacket(rawSCTP(c.Destination), c.Destination.String())
 			require.NoError(t, err)
@@ -158,7 +157,7 @@ func (n *podNetwork) serve(t *testing.T, pod *podlab.Pod, c allow.Connection) {
 	}
 }
 
-func (n *podNetwork) receive(t *testing.T, conn net.PacketConn, c allow.Connection, parse func([]byte) (uint16, uint32)) {
+func (n *podNetwork) receive(t *testing.T, conn net.PacketConn, c policy.Connection, parse func([]byte) (uint16, uint32)) {
 	t.Cleanup(func() { _ = conn.Close() })
 	go func() {
 		buf := make([]byte, 100)
@@ -194,7 +193,7 @@ func (n *podNetwork) check(t *testing.T, name string, pairs []policytest.Pair) {
 	ctx, cancel := context.WithTimeout(t.Context(), arriveTime)
 	defer cancel()
 	cookie := uint32(time.Now().UnixNano()) | 1
-	expected, missing, complete := map[allow.Connection]bool{}, map[allow.Connection]bool{}, false
+	expected, missing, complete := map[policy.Connection]bool{}, map[policy.Connection]bool{}, false
 	for _, p := range pairs {
 		if expected[p.Connection] = p.Allowed; p.Allowed {
 			missing[p.Connection] = true
@@ -230,9 +229,9 @@ func (n *podNetwork) check(t *testing.T, name string, pairs []policytest.Pair) {
 	}
 }
 
-func (n *podNetwork) send(ctx context.Context, c allow.Connection, cookie uint32) {
+func (n *podNetwork) send(ctx context.Context, c policy.Connection, cookie uint32) {
 	pod := n.pods[c.Source]
-	if c.Protocol == allow.TCP {
+	if c.Protocol == policy.TCP {
 		conn, err := pod.DialContext(ctx, "tcp", netip.AddrPortFrom(c.Destination, c.Port).String())
 		if err == nil {
 			_ = conn.Close()
@@ -240,7 +239,7 @@ func (n *podNetwork) send(ctx context.Context, c allow.Connection, cookie uint32
 		return
 	}
 	message, network, address := binary.BigEndian.AppendUint32(nil, cookie), "udp", netip.AddrPortFrom(c.Destination, c.Port).String()
-	if c.Protocol == allow.SCTP {
+	if c.Protocol == policy.SCTP {
 		message, network, address = sctpInit(c.Port, cookie), rawSCTP(c.Destination), c.Destination.String()
 	}
 	conn, err := pod.DialContext(ctx, network, address)

@@ -14,8 +14,6 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/kube"
-	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
@@ -45,7 +43,7 @@ const worldPods = 6
 
 var (
 	ownNode        = [2]netip.Addr{netip.MustParseAddr("10.32.255.254"), netip.MustParseAddr("fd00::ffff")}
-	worldProtocols = map[string]allow.Protocol{"TCP": allow.TCP, "UDP": allow.UDP, "SCTP": allow.SCTP}
+	worldProtocols = map[string]policy.Protocol{"TCP": policy.TCP, "UDP": policy.UDP, "SCTP": policy.SCTP}
 )
 
 func oneOf[T any](w *world, list ...T) T { return list[w.IntN(len(list))] }
@@ -164,8 +162,8 @@ type attempt struct {
 	port     int
 }
 
-func (a attempt) connection() allow.Connection {
-	return allow.Connection{Source: a.from.addrs[a.family], Destination: a.to.addrs[a.family], Protocol: worldProtocols[a.protocol], Port: uint16(a.port)}
+func (a attempt) connection() policy.Connection {
+	return policy.Connection{Source: a.from.addrs[a.family], Destination: a.to.addrs[a.family], Protocol: worldProtocols[a.protocol], Port: uint16(a.port)}
 }
 
 // attempts returns all connections of a family.
@@ -275,7 +273,7 @@ func TestDecideFollowsReference(t *testing.T) {
 			if w.allows(a) != (d.Verdict != policy.Deny) {
 				t.Fatalf("seed %d: %s: %s", seed, a.connection(), d)
 			}
-			decided[string(d.Ends[acl.Egress].Tier)+d.Ends[acl.Egress].Verdict.String()]++
+			decided[string(d.Ends[policy.Egress].Tier)+d.Ends[policy.Egress].Verdict.String()]++
 		}
 	}
 	require.Len(t, decided, 7, "each tier allows and denies, and some connections match nothing: %v", decided)

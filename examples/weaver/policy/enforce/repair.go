@@ -119,7 +119,7 @@ func (e *Enforcer) deniedHere(c allow.Connection) bool {
 	local := e.isolated[acl.Subject{Addr: c.Source, Direction: acl.Egress}] ||
 		e.isolated[acl.Subject{Addr: c.Source, Direction: acl.Egress, ToNode: true}] ||
 		e.isolated[acl.Subject{Addr: c.Destination, Direction: acl.Ingress}]
-	return local && policy.Decide(e.compiler.State(), c).Verdict == policy.Deny
+	return local && policy.Decide(e.compiler.State(), policy.ConnectionOf(c)).Verdict == policy.Deny
 }
 
 // disconnect ends the connections for which denied returns true. The rules judge only the first

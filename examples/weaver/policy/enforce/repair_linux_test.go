@@ -154,7 +154,7 @@ func TestKernelEndedConnectionsStayEnded(t *testing.T) {
 	defer ns.Close()
 	require.NoError(t, node.Do(lists.BridgeNetfilter))
 	friends := denyAll
-	friends.Rules[acl.Ingress] = []policy.Rule{{Peers: []policy.Peer{{Pods: &policy.Selector{}}}}}
+	friends.Rules[policy.Ingress] = []policy.Rule{{Peers: []policy.Peer{{Pods: &policy.Selector{}}}}}
 	run := func(owner string) (*enforce.Enforcer, func()) {
 		e, stop := start(t, enforce.Config{Filter: lists.NewFilter(lists.Config{NetNS: int(ns.Fd())})})
 		e.Sync(policy.Objects{Policies: []policy.Policy{friends}, Pods: []policy.Pod{{NamespacedName: policytest.Name(owner), Addrs: b.Addrs}}}, nil)

@@ -13,7 +13,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/overweave/overweave/examples/weaver/policy"
-	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/internal/format/textfile"
 )
 
@@ -70,14 +69,14 @@ func (c *Cluster) ServiceAt(addr netip.Addr) *core.Service {
 
 // Backends returns one connection for each pod that the Service selects, whether the pod is ready
 // or not.
-func (c *Cluster) Backends(s *core.Service, to allow.Connection) (list []allow.Connection, err error) {
+func (c *Cluster) Backends(s *core.Service, to policy.Connection) (list []policy.Connection, err error) {
 	name := policy.NamespacedName{Namespace: s.Namespace, Name: s.Name}
 	i := slices.IndexFunc(s.Spec.Ports, func(p core.ServicePort) bool {
 		protocol, _ := protocolOf(&p.Protocol)
 		return protocol == to.Protocol && p.Port == int32(to.Port)
 	})
 	if i < 0 {
-		return nil, fmt.Errorf("service %s has no %s port %d", name, policy.ProtocolName(to.Protocol), to.Port)
+		return nil, fmt.Errorf("service %s has no %s port %d", name, to.Protocol, to.Port)
 	}
 	target, selector := s.Spec.Ports[i].TargetPort, labels.SelectorFromValidatedSet(s.Spec.Selector)
 	for _, pod := range c.State.Objects().Pods {
@@ -102,13 +101,13 @@ func (c *Cluster) Backends(s *core.Service, to allow.Connection) (list []allow.C
 	if len(list) == 0 {
 		return nil, fmt.Errorf("service %s selects no pod on the pod network; use the address of one of its endpoints", name)
 	}
-	slices.SortFunc(list, func(a, b allow.Connection) int { return a.Destination.Compare(b.Destination) })
+	slices.SortFunc(list, func(a, b policy.Connection) int { return a.Destination.Compare(b.Destination) })
 	return list, nil
 }
 
 // Explain describes the decision for a connection as the nodes see it, that is, after a Service
 // address has been translated to each backend and a node's address to its overlay address.
-func (c *Cluster) Explain(conn allow.Connection) (string, error) {
+func (c *Cluster) Explain(conn policy.Connection) (string, error) {
 	s := c.ServiceAt(conn.Destination)
 	if s == nil {
 		text := c.explain(conn)
@@ -125,7 +124,7 @@ func (c *Cluster) Explain(conn allow.Connection) (string, error) {
 	return text, err
 }
 
-func (c *Cluster) explain(conn allow.Connection) string {
+func (c *Cluster) explain(conn policy.Connection) string {
 	var b strings.Builder
 	source, sourceOverlay := c.nodeAt(conn.Source)
 	to, isPod := c.State.PodAt(conn.Destination)

@@ -10,8 +10,6 @@ import (
 	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/overweave/overweave/examples/weaver/policy"
-	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/fastdp/allow/acl"
 )
 
 // The types below mirror ClusterNetworkPolicy in sigs.k8s.io/network-policy-api v0.3.1, whose API
@@ -102,7 +100,7 @@ func (o *clusterPolicy) convert() (p policy.ClusterPolicy, problems []string) {
 	}
 	onlyDeny := len(problems) > 0
 	for i, rules := range o.rules() {
-		dir := acl.Direction(i)
+		dir := policy.Direction(i)
 		for j, raw := range rules {
 			r, err := convertRule(raw, dir)
 			switch {
@@ -125,7 +123,7 @@ func (o *clusterPolicy) convert() (p policy.ClusterPolicy, problems []string) {
 }
 
 func (o *clusterPolicy) rules() [2][]json.RawMessage {
-	return [2][]json.RawMessage{acl.Ingress: o.Spec.Ingress, acl.Egress: o.Spec.Egress}
+	return [2][]json.RawMessage{policy.Ingress: o.Spec.Ingress, policy.Egress: o.Spec.Egress}
 }
 
 func (o *clusterPolicy) subject() (policy.Peer, error) {
@@ -142,12 +140,12 @@ func (o *clusterPolicy) subject() (policy.Peer, error) {
 func nothingTolerated(string) bool { return false }
 
 // convertRule returns the name and the action of a rule even if it fails.
-func convertRule(raw []byte, dir acl.Direction) (r policy.ClusterRule, err error) {
+func convertRule(raw []byte, dir policy.Direction) (r policy.ClusterRule, err error) {
 	var o clusterRule
 	err = unmarshalStrict(raw, &o, nothingTolerated)
 	r.Name, r.Action = o.Name, o.Action
 	field, peers, opposite := "to", o.To, len(o.From)
-	if dir == acl.Ingress {
+	if dir == policy.Ingress {
 		field, peers, opposite = "from", nil, len(o.To)
 		for _, from := range o.From {
 			peers = append(peers, clusterPeer{clusterPods: from})
@@ -229,7 +227,7 @@ func (o clusterProtocol) convert() (list []policy.Port, err error) {
 	if count(o.TCP != nil, o.UDP != nil, o.SCTP != nil, o.NamedPort != "") != 1 {
 		return nil, errOneField
 	}
-	protocols := []allow.Protocol{allow.TCP, allow.UDP, allow.SCTP}
+	protocols := []policy.Protocol{policy.TCP, policy.UDP, policy.SCTP}
 	for i, ports := range []*clusterPorts{o.TCP, o.UDP, o.SCTP} {
 		if o.NamedPort != "" { // the pod's port determines the protocol
 			list = append(list, policy.Port{Protocol: protocols[i], Name: o.NamedPort})

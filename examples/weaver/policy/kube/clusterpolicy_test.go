@@ -11,7 +11,6 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/kube"
-	"github.com/overweave/overweave/fastdp/allow"
 )
 
 const tiers = `
@@ -110,7 +109,7 @@ func TestClusterPolicyFailsClosed(t *testing.T) {
 		s.SetPod(policy.Pod{NamespacedName: policy.NamespacedName{Namespace: "x", Name: "a"}, Addrs: []netip.Addr{a}})
 		s.SetPod(policy.Pod{NamespacedName: policy.NamespacedName{Namespace: "x", Name: "b"}, Addrs: []netip.Addr{b}})
 		s.SetClusterPolicies([]policy.ClusterPolicy{p})
-		return policy.Decide(s, allow.Connection{Source: a, Destination: b, Protocol: allow.TCP, Port: 80}).Verdict
+		return policy.Decide(s, policy.Connection{Source: a, Destination: b, Protocol: policy.TCP, Port: 80}).Verdict
 	}
 	for action, want := range map[string]policy.Verdict{"Accept": policy.NoOpinion, "Deny": policy.Deny, "Pass": policy.Deny} {
 		for rule, cause := range unenforceable {
@@ -149,7 +148,7 @@ func TestUnknownPodAndClusterPolicies(t *testing.T) {
 			require.NoError(t, err)
 			addr := netip.MustParseAddr("10.32.0.1")
 			s.Attach(policy.Endpoint{ID: "e", Pod: policy.NamespacedName{Namespace: "x", Name: "new"}, Addrs: []netip.Addr{addr}})
-			require.Equal(t, want, policy.Decide(s, allow.Connection{Source: addr, Destination: addr.Next(), Protocol: allow.UDP, Port: 53}).Verdict)
+			require.Equal(t, want, policy.Decide(s, policy.Connection{Source: addr, Destination: addr.Next(), Protocol: policy.UDP, Port: 53}).Verdict)
 		}
 	}
 }

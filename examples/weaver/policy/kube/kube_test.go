@@ -11,8 +11,6 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/kube"
-	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/fastdp/allow/acl"
 )
 
 // convert converts the spec of a policy in YAML.
@@ -52,7 +50,7 @@ func TestNotUnderstood(t *testing.T) {
 		s.SetPolicy(p)
 		to, from := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.0.2")
 		s.SetPod(policy.Pod{NamespacedName: policy.NamespacedName{Namespace: "x", Name: "a"}, Addrs: []netip.Addr{to}})
-		d := policy.Decide(s, allow.Connection{Source: from, Destination: to, Protocol: allow.TCP, Port: 80})
+		d := policy.Decide(s, policy.Connection{Source: from, Destination: to, Protocol: policy.TCP, Port: 80})
 		require.Equal(t, policy.Deny, d.Verdict, spec)
 	}
 }
@@ -61,15 +59,15 @@ func TestNotUnderstood(t *testing.T) {
 func TestOldObjects(t *testing.T) {
 	p, problems := convert(t, "{ingress: [{ports: [{port: 80}], from: [{ipBlock: {cidr: 010.001.2.3/16, except: ['::ffff:10.1.9.9/120']}}]}]}")
 	require.Empty(t, problems)
-	require.Equal(t, [2]bool{acl.Ingress: true}, p.Isolate)
+	require.Equal(t, [2]bool{policy.Ingress: true}, p.Isolate)
 	require.Equal(t, []policy.Rule{{
 		Peers: []policy.Peer{{Block: netip.MustParsePrefix("10.1.0.0/16"), Except: []netip.Prefix{netip.MustParsePrefix("10.1.9.0/24")}}},
-		Ports: []policy.Port{{Protocol: allow.TCP, First: 80, Last: 80}},
-	}}, p.Rules[acl.Ingress])
+		Ports: []policy.Port{{Protocol: policy.TCP, First: 80, Last: 80}},
+	}}, p.Rules[policy.Ingress])
 	p, _ = convert(t, "{egress: [{}]}")
 	require.Equal(t, [2]bool{true, true}, p.Isolate)
 	p, _ = convert(t, "{policyTypes: [Egress], ingress: [{}]}")
-	require.Equal(t, [2]bool{acl.Egress: true}, p.Isolate)
+	require.Equal(t, [2]bool{policy.Egress: true}, p.Isolate)
 }
 
 const cluster = `apiVersion: v1
@@ -174,7 +172,7 @@ spec: {podSelector: {matchLabels: {app: web}}, ingress: [{ports: [{port: 80}]}]}
 	require.NoError(t, err)
 	web := netip.MustParseAddr("10.32.0.1")
 	s.Attach(policy.Endpoint{ID: "1", Pod: policy.NamespacedName{Namespace: "shop", Name: "web-n1"}, PodUID: "of-pod", Addrs: []netip.Addr{web}})
-	d := policy.Decide(s, allow.Connection{Source: netip.MustParseAddr("192.0.2.1"), Destination: web, Protocol: allow.TCP, Port: 80})
+	d := policy.Decide(s, policy.Connection{Source: netip.MustParseAddr("192.0.2.1"), Destination: web, Protocol: policy.TCP, Port: 80})
 	require.Equal(t, policy.Allow, d.Verdict, d)
 }
 

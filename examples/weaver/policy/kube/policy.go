@@ -15,8 +15,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/overweave/overweave/examples/weaver/policy"
-	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/fastdp/allow/acl"
 )
 
 // Policy converts a network policy. Each problem names a field that is not enforced as written.
@@ -25,10 +23,10 @@ func Policy(o *networking.NetworkPolicy) (p policy.Policy, problems []string) {
 	p.NamespacedName = policy.NamespacedName{Namespace: o.Namespace, Name: o.Name}
 	p.Isolate = c.isolates(&o.Spec)
 	for i, r := range o.Spec.Ingress {
-		p.Rules[acl.Ingress] = append(p.Rules[acl.Ingress], c.rule(fmt.Sprintf("ingress[%d]", i), "from", r.From, r.Ports))
+		p.Rules[policy.Ingress] = append(p.Rules[policy.Ingress], c.rule(fmt.Sprintf("ingress[%d]", i), "from", r.From, r.Ports))
 	}
 	for i, r := range o.Spec.Egress {
-		p.Rules[acl.Egress] = append(p.Rules[acl.Egress], c.rule(fmt.Sprintf("egress[%d]", i), "to", r.To, r.Ports))
+		p.Rules[policy.Egress] = append(p.Rules[policy.Egress], c.rule(fmt.Sprintf("egress[%d]", i), "to", r.To, r.Ports))
 	}
 	var ok bool
 	if p.Pods, ok = c.selector("podSelector", &o.Spec.PodSelector); !ok {
@@ -51,16 +49,16 @@ func (c *converter) isolates(s *networking.NetworkPolicySpec) (dirs [2]bool) {
 	for _, t := range s.PolicyTypes {
 		switch {
 		case strings.EqualFold(string(t), string(networking.PolicyTypeIngress)):
-			dirs[acl.Ingress] = true
+			dirs[policy.Ingress] = true
 		case strings.EqualFold(string(t), string(networking.PolicyTypeEgress)):
-			dirs[acl.Egress] = true
+			dirs[policy.Egress] = true
 		default:
 			c.problem("policyTypes: %q is neither Ingress nor Egress, so both directions are isolated", t)
 			dirs = [2]bool{true, true}
 		}
 	}
 	if len(s.PolicyTypes) == 0 {
-		dirs = [2]bool{acl.Ingress: true, acl.Egress: len(s.Egress) > 0}
+		dirs = [2]bool{policy.Ingress: true, policy.Egress: len(s.Egress) > 0}
 	}
 	return dirs
 }
@@ -160,14 +158,14 @@ func (c *converter) port(field string, o *networking.NetworkPolicyPort) (p polic
 }
 
 // protocolOf converts a protocol, which is TCP if it is missing.
-func protocolOf(name *core.Protocol) (allow.Protocol, bool) {
+func protocolOf(name *core.Protocol) (policy.Protocol, bool) {
 	if name == nil || *name == "" {
-		return allow.TCP, true
+		return policy.TCP, true
 	}
-	all := []allow.Protocol{allow.TCP, allow.UDP, allow.SCTP}
-	i := slices.IndexFunc(all, func(p allow.Protocol) bool { return strings.EqualFold(p.String(), string(*name)) })
+	all := []policy.Protocol{policy.TCP, policy.UDP, policy.SCTP}
+	i := slices.IndexFunc(all, func(p policy.Protocol) bool { return strings.EqualFold(p.String(), string(*name)) })
 	if i < 0 {
-		return 0, false
+		return policy.AnyProtocol, false
 	}
 	return all[i], true
 }

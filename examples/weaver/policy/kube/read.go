@@ -15,7 +15,6 @@ import (
 	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/overweave/overweave/examples/weaver/policy"
-	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/format/textfile"
 )
 
@@ -101,7 +100,7 @@ func parseWith(text []byte, skipped func(kind string, raw []byte) error) (*polic
 // Otherwise nodes have no effect on policies, and mistakes in them are ignored.
 func (p *parser) checkNodes() error {
 	for _, c := range p.cluster {
-		if !slices.ContainsFunc(c.Rules[acl.Egress], func(r policy.ClusterRule) bool { return len(r.Nodes) > 0 }) {
+		if !slices.ContainsFunc(c.Rules[policy.Egress], func(r policy.ClusterRule) bool { return len(r.Nodes) > 0 }) {
 			continue
 		}
 		if p.nodes == 0 && p.nodeErr == nil {

@@ -18,7 +18,6 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/examples/weaver/policy"
-	"github.com/overweave/overweave/fastdp/allow/acl"
 )
 
 // maxPriority is the highest priority that the CRD of ClusterNetworkPolicy admits.
@@ -156,10 +155,10 @@ func checkClusterPolicy(p *clusterPolicy) error {
 		for i, raw := range rules {
 			var generic any
 			if err := cmp.Or(unmarshalStrict(raw, new(clusterRule), nothingTolerated), json.Unmarshal(raw, &generic)); err != nil {
-				return fmt.Errorf("spec.%s[%d]: %w", acl.Direction(dir), i, err)
+				return fmt.Errorf("spec.%s[%d]: %w", policy.Direction(dir), i, err)
 			}
 			if path, found := findNull(generic); found {
-				return fmt.Errorf("spec.%s[%d]%s has no value", acl.Direction(dir), i, path)
+				return fmt.Errorf("spec.%s[%d]%s has no value", policy.Direction(dir), i, path)
 			}
 		}
 	}

@@ -16,7 +16,6 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/kube"
-	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
@@ -190,7 +189,7 @@ func TestWatchKeepsPoliciesOfDamagedFile(t *testing.T) {
 
 		got, err = write(manifest[:strings.Index(manifest, "    from:")] + "---\n")
 		require.NoError(t, err)
-		require.Empty(t, got[0].Rules[acl.Ingress][0].Peers)
+		require.Empty(t, got[0].Rules[policy.Ingress][0].Peers)
 		got, err = write(pods)
 		require.NoError(t, err)
 		require.Empty(t, got)

@@ -5,8 +5,6 @@ import (
 	"net/netip"
 
 	"github.com/overweave/overweave/examples/weaver/policy"
-	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/fastdp/allow/acl"
 )
 
 // Large generates a cluster whose namespaces run applications of five pods each. Each namespace has
@@ -40,28 +38,28 @@ func (l Large) Pod(n, i int) policy.Pod {
 		NamespacedName: policy.NamespacedName{Namespace: l.Namespace(n), Name: fmt.Sprintf("pod%d", i)},
 		Labels:         map[string]string{"app": fmt.Sprintf("app%d", i/5), "tier": fmt.Sprint(i % 3)},
 		Addrs:          []netip.Addr{netip.AddrFrom4([4]byte{10, 32, byte(number >> 8), byte(number)})},
-		Ports:          []policy.NamedPort{{Name: "http", Protocol: allow.TCP, Port: uint16(8000 + i%3)}},
+		Ports:          []policy.NamedPort{{Name: "http", Protocol: policy.TCP, Port: uint16(8000 + i%3)}},
 	}
 }
 
 func (l Large) policies(namespace string, n int) (list []policy.Policy) {
 	app := func(i int) policy.Selector { return policy.Equal(map[string]string{"app": fmt.Sprintf("app%d", i)}) }
 	everything, team := policy.Selector{}, policy.Equal(map[string]string{"team": fmt.Sprint(n % 7)})
-	add := func(pods policy.Selector, dir acl.Direction, rules ...policy.Rule) {
+	add := func(pods policy.Selector, dir policy.Direction, rules ...policy.Rule) {
 		p := policy.Policy{NamespacedName: policy.NamespacedName{Namespace: namespace, Name: fmt.Sprintf("policy%d", len(list))}, Pods: pods}
 		p.Isolate[dir], p.Rules[dir] = true, rules
 		list = append(list, p)
 	}
-	port := func(n uint16) []policy.Port { return []policy.Port{{Protocol: allow.TCP, First: n, Last: n}} }
-	add(nil, acl.Ingress)
-	add(nil, acl.Ingress, policy.Rule{Peers: []policy.Peer{{Pods: &everything}}})
-	add(nil, acl.Egress, policy.Rule{Peers: []policy.Peer{{Namespaces: &everything}}},
-		policy.Rule{Ports: []policy.Port{{Protocol: allow.UDP, First: 53, Last: 53}}})
-	add(nil, acl.Ingress, policy.Rule{Peers: []policy.Peer{{Namespaces: &team}}, Ports: port(9090)})
+	port := func(n uint16) []policy.Port { return []policy.Port{{Protocol: policy.TCP, First: n, Last: n}} }
+	add(nil, policy.Ingress)
+	add(nil, policy.Ingress, policy.Rule{Peers: []policy.Peer{{Pods: &everything}}})
+	add(nil, policy.Egress, policy.Rule{Peers: []policy.Peer{{Namespaces: &everything}}},
+		policy.Rule{Ports: []policy.Port{{Protocol: policy.UDP, First: 53, Last: 53}}})
+	add(nil, policy.Ingress, policy.Rule{Peers: []policy.Peer{{Namespaces: &team}}, Ports: port(9090)})
 	for i := range 6 {
 		from := app(i + 1)
-		add(app(i), acl.Ingress,
-			policy.Rule{Peers: []policy.Peer{{Namespaces: &everything, Pods: &from}}, Ports: []policy.Port{{Protocol: allow.TCP, Name: "http"}}},
+		add(app(i), policy.Ingress,
+			policy.Rule{Peers: []policy.Peer{{Namespaces: &everything, Pods: &from}}, Ports: []policy.Port{{Protocol: policy.TCP, Name: "http"}}},
 			policy.Rule{Peers: []policy.Peer{{Block: netip.PrefixFrom(netip.AddrFrom4([4]byte{192, 168, byte(n), 0}), 24)}}, Ports: port(443)})
 	}
 	return list
@@ -103,12 +101,12 @@ func (l Large) ClusterPolicies(n int) (list []policy.ClusterPolicy) {
 			first := uint16(10000 + 10*i) // each range overlaps the range of the next policy
 			return policy.ClusterRule{
 				Action: []policy.Action{policy.ActionAccept, policy.ActionDeny, policy.ActionPass}[(i+k)%3],
-				Rule:   policy.Rule{Peers: []policy.Peer{peer}, Ports: []policy.Port{{Protocol: allow.TCP, First: first, Last: first + 15}}},
+				Rule:   policy.Rule{Peers: []policy.Peer{peer}, Ports: []policy.Port{{Protocol: policy.TCP, First: first, Last: first + 15}}},
 			}
 		}
 		network := netip.PrefixFrom(netip.AddrFrom4([4]byte{172, 16, byte(i), 0}), 24)
-		p.Rules[acl.Ingress] = []policy.ClusterRule{rule(0, policy.Peer{Namespaces: &policy.Selector{}, Pods: app}), rule(1, policy.Peer{Namespaces: team})}
-		p.Rules[acl.Egress] = []policy.ClusterRule{rule(0, policy.Peer{Namespaces: namespace}), rule(1, policy.Peer{Block: network})}
+		p.Rules[policy.Ingress] = []policy.ClusterRule{rule(0, policy.Peer{Namespaces: &policy.Selector{}, Pods: app}), rule(1, policy.Peer{Namespaces: team})}
+		p.Rules[policy.Egress] = []policy.ClusterRule{rule(0, policy.Peer{Namespaces: namespace}), rule(1, policy.Peer{Block: network})}
 		list = append(list, p)
 	}
 	return list

@@ -19,7 +19,6 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/kube"
-	"github.com/overweave/overweave/fastdp/allow"
 )
 
 //go:embed testdata/netpol.json
@@ -132,13 +131,13 @@ func Name(text string) policy.NamespacedName {
 }
 
 // Port parses a port such as "TCP/80".
-func Port(text string) (allow.Protocol, uint16) {
+func Port(text string) (policy.Protocol, uint16) {
 	protocol, number, _ := strings.Cut(text, "/")
 	n, err := strconv.ParseUint(number, 10, 16)
 	if err != nil {
 		panic(err) // the vectors are part of this package
 	}
-	return map[string]allow.Protocol{"TCP": allow.TCP, "UDP": allow.UDP, "SCTP": allow.SCTP}[protocol], uint16(n)
+	return map[string]policy.Protocol{"TCP": policy.TCP, "UDP": policy.UDP, "SCTP": policy.SCTP}[protocol], uint16(n)
 }
 
 // Do applies the changes of a step.
@@ -194,7 +193,7 @@ func (w *World) setPolicy(t testing.TB, i int) {
 // Pair is an expected result.
 type Pair struct {
 	From, To string
-	allow.Connection
+	policy.Connection
 	Allowed bool
 }
 
@@ -213,7 +212,7 @@ func (w *World) Pairs(s Step, port int) (list []Pair) {
 				continue
 			}
 			from, to := w.pods[names[i]], w.pods[names[j]]
-			list = append(list, Pair{From: from.Name, To: to.Name, Allowed: cell == '.', Connection: allow.Connection{
+			list = append(list, Pair{From: from.Name, To: to.Name, Allowed: cell == '.', Connection: policy.Connection{
 				Source: w.Addr(from), Destination: w.Addr(to), Protocol: protocol, Port: number,
 			}})
 		}

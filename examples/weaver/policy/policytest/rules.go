@@ -123,20 +123,20 @@ func overlap(a, b acl.PortRange) bool {
 }
 
 // Denies reports whether the rules deny a connection in a direction.
-func (r *Rules) Denies(dir acl.Direction, c allow.Connection) bool {
+func (r *Rules) Denies(dir policy.Direction, c policy.Connection) bool {
 	subject, other := c.Destination, c.Source
-	if dir == acl.Egress {
+	if dir == policy.Egress {
 		subject, other = other, subject
 	}
-	return subject != other && r.denies(r.subjects[acl.Subject{Addr: subject, Direction: dir}], other, c)
+	return subject != other && r.denies(r.subjects[acl.Subject{Addr: subject, Direction: acl.Direction(dir)}], other, c)
 }
 
 // DeniesToNode reports whether the rules deny a connection from a pod to the host itself.
-func (r *Rules) DeniesToNode(c allow.Connection) bool {
+func (r *Rules) DeniesToNode(c policy.Connection) bool {
 	return r.denies(r.subjects[acl.Subject{Addr: c.Source, Direction: acl.Egress, ToNode: true}], c.Destination, c)
 }
 
-func (r *Rules) denies(id uint32, other netip.Addr, c allow.Connection) bool {
+func (r *Rules) denies(id uint32, other netip.Addr, c policy.Connection) bool {
 	chain := r.chains[id]
 	if chain.Tier == 0 {
 		return id != 0 && !r.matches(id, other, c)
@@ -155,8 +155,8 @@ func (r *Rules) denies(id uint32, other netip.Addr, c allow.Connection) bool {
 }
 
 // matches reports whether a chain has a block or an entry for the other end of a connection.
-func (r *Rules) matches(id uint32, other netip.Addr, c allow.Connection) bool {
-	port := acl.PortRange{Protocol: c.Protocol, First: c.Port, Last: c.Port}
+func (r *Rules) matches(id uint32, other netip.Addr, c policy.Connection) bool {
+	port := acl.PortRange{Protocol: allow.Protocol(c.Protocol), First: c.Port, Last: c.Port}
 	for _, b := range r.chains[id].Blocks {
 		if !other.Less(b.First) && !b.Last.Less(other) && overlap(b.Ports, port) {
 			return true

@@ -10,7 +10,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/fastdp/flowlog"
 )
 
@@ -37,18 +36,18 @@ func (f *Feature) describe(r *flowlog.Record) flows.Description {
 		describePod(s, r.Source.Addr, &d.Source)
 		node := describePod(s, r.Destination.Addr, &d.Destination)
 		d.FromNode = d.FromNode || slices.Contains(node, r.Source.Addr)
-		c := allow.Connection{Source: r.Source.Addr, Destination: r.Destination.Addr, Protocol: allow.Protocol(r.Protocol), Port: r.Destination.Port}
+		c := policy.Connection{Source: r.Source.Addr, Destination: r.Destination.Addr, Protocol: policy.Protocol(r.Protocol), Port: r.Destination.Port}
 		describeNode(s, c.Source, c.Protocol, 0, &d.Source)
 		describeNode(s, c.Destination, c.Protocol, c.Port, &d.Destination)
 		ends := policy.Decide(s, c).Ends
-		if d.FromNode || destination.IsHost && source.peer == destination.peer && ends[acl.Egress].Tier == "" {
+		if d.FromNode || destination.IsHost && source.peer == destination.peer && ends[policy.Egress].Tier == "" {
 			return // this traffic is not forwarded, so the policies of namespaces do not apply
 		}
 		if translatedHere && !d.Destination.Local { // the destination's host sees the translated source
 			c.Source = r.SourceNAT.Addr()
-			ends[acl.Ingress] = policy.Decide(s, c).Ends[acl.Ingress]
+			ends[policy.Ingress] = policy.Decide(s, c).Ends[policy.Ingress]
 		}
-		d.Source.Rule, d.Destination.Rule = allowingRule(ends[acl.Egress]), allowingRule(ends[acl.Ingress])
+		d.Source.Rule, d.Destination.Rule = allowingRule(ends[policy.Egress]), allowingRule(ends[policy.Ingress])
 	})
 	return d
 }
@@ -70,7 +69,7 @@ func describePod(s *policy.State, addr netip.Addr, end *flows.End) (node []netip
 
 // describeNode names the Kubernetes node that has an address, and the pod in the node's own network
 // that declares the port.
-func describeNode(s *policy.State, addr netip.Addr, protocol allow.Protocol, port uint16, end *flows.End) {
+func describeNode(s *policy.State, addr netip.Addr, protocol policy.Protocol, port uint16, end *flows.End) {
 	if end.Namespace != "" {
 		return
 	}
@@ -163,7 +162,7 @@ func (f *Feature) existingRules() []api.RuleStats {
 		for _, p := range s.Policies() {
 			for dir, isolates := range p.Isolate {
 				for rule := 0; isolates && rule <= len(p.Rules[dir]); rule++ {
-					list = append(list, api.RuleStats{Policy: p.String(), Direction: acl.Direction(dir).String(), Rule: rule})
+					list = append(list, api.RuleStats{Policy: p.String(), Direction: policy.Direction(dir).String(), Rule: rule})
 				}
 			}
 		}
@@ -172,7 +171,7 @@ func (f *Feature) existingRules() []api.RuleStats {
 				for i, r := range rules {
 					if r.Action != policy.ActionPass { // its connections count for the rule that decides
 						list = append(list, api.RuleStats{
-							Policy: p.ID().String(), Direction: acl.Direction(dir).String(), Rule: i + 1, Name: r.Name, Action: string(r.Action),
+							Policy: p.ID().String(), Direction: policy.Direction(dir).String(), Rule: i + 1, Name: r.Name, Action: string(r.Action),
 						})
 					}
 				}

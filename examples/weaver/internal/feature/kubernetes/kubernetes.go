@@ -15,7 +15,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/examples/weaver/policy/kube"
-	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/base/group"
 	"github.com/overweave/overweave/internal/format/input"
@@ -42,7 +41,7 @@ type Config struct {
 	// IsNode reports whether an address belongs to a node of the cluster. It may be nil.
 	IsNode func(netip.Addr) bool
 	// Backends resolves the address of a Service; see addon.Addon.Backends. It may be nil.
-	Backends func(context.Context, allow.Connection) (service string, backends []allow.Connection, err error)
+	Backends func(context.Context, policy.Connection) (service string, backends []policy.Connection, err error)
 	// PolicyMetricsAddr is an additional address, host:port, for the metrics of network policies.
 	PolicyMetricsAddr string
 	// File is the file that Cluster follows, if the policies come from a file.

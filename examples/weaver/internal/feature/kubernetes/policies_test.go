@@ -89,7 +89,7 @@ func TestPoliciesOfAdoptedPods(t *testing.T) {
 	// The uncovered pod holds up the takeover only while a policy selects it, and Weave Net's rules exist.
 	withRules := hostnet.Inspection{Done: true, WeaveNetPolicy: true}
 	require.NoError(t, f.requireCovered(withRules))
-	deny := policy.Policy{NamespacedName: policy.NamespacedName{Namespace: "shop", Name: "deny"}, Isolate: [2]bool{acl.Ingress: true}}
+	deny := policy.Policy{NamespacedName: policy.NamespacedName{Namespace: "shop", Name: "deny"}, Isolate: [2]bool{policy.Ingress: true}}
 	policies.SetPolicy(deny)
 	require.NoError(t, f.requireCovered(hostnet.Inspection{Done: true}))
 	require.Error(t, f.takeover.check(f.requireCovered(withRules)))
@@ -132,7 +132,7 @@ func TestPoliciesOfDetachedAddress(t *testing.T) {
 	policies, err := enforce.New(enforce.Config{Filter: filter})
 	require.NoError(t, err)
 	policies.Sync(policy.Objects{Policies: []policy.Policy{{
-		NamespacedName: policy.NamespacedName{Namespace: "shop", Name: "deny"}, Isolate: [2]bool{acl.Ingress: true},
+		NamespacedName: policy.NamespacedName{Namespace: "shop", Name: "deny"}, Isolate: [2]bool{policy.Ingress: true},
 	}}}, nil)
 	host := daemontest.NewHost(t)
 	f := start(t, host, "", policies)

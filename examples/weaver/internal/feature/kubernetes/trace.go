@@ -6,7 +6,7 @@ import (
 	"net/netip"
 
 	"github.com/overweave/overweave/examples/weaver/internal/trace"
-	"github.com/overweave/overweave/fastdp/allow"
+	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/internal/format/input"
 )
 
@@ -20,7 +20,7 @@ func (f *Feature) TraceServices(next Tracer) Tracer {
 		if f.cfg.Backends == nil || err != nil || f.core.Config().Range.Contains(addr) || f.core.Pools().Range6().Contains(addr) {
 			return next(ctx, r)
 		}
-		service, backends, err := f.cfg.Backends(ctx, allow.Connection{Destination: addr, Protocol: allow.Protocol(r.Number), Port: r.Port})
+		service, backends, err := f.cfg.Backends(ctx, policy.Connection{Destination: addr, Protocol: policy.Protocol(r.Number), Port: r.Port})
 		switch {
 		case service != "" && r.Port == 0:
 			return trace.Result{}, fmt.Errorf("%s is the Service %s, which answers only on its ports; add tcp/PORT or udp/PORT", addr, service)
