@@ -3,6 +3,7 @@ package main
 import (
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/fastdp/ipsec"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/vswitch"
 )
