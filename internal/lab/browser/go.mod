@@ -4,7 +4,7 @@ go 1.27.0
 
 require (
 	github.com/chromedp/chromedp v0.25.0
-	github.com/overweave/overweave v0.0.0-20270109183252-032d71de279b
+	github.com/overweave/overweave v0.0.0-20270109200857-c901c9fbaecd
 )
 
 require (
