@@ -83,6 +83,15 @@ func (co *company) dialsDuring(period time.Duration) map[int][]netip.Addr {
 	return co.takeDials()
 }
 
+// dialsAfterBoot boots a host, and returns the addresses that it dials within a period. The first dial may
+// precede the return of boot, so dialsDuring could miss it.
+func (co *company) dialsAfterBoot(i int, book []byte, period time.Duration) []netip.Addr {
+	co.takeDials()
+	co.boot(i, book)
+	time.Sleep(period)
+	return co.takeDials()[i]
+}
+
 // boot starts a host with an address book, which may be nil.
 func (co *company) boot(i int, book []byte) {
 	c := Config{Name: name(i), Network: recordedHost{co.Host(co.addrs[i]), co, i}, Listen: netip.AddrPortFrom(co.addrs[i], DefaultPort)}
@@ -318,9 +327,8 @@ func TestSearchIsBounded(t *testing.T) {
 		}
 		book := co.shutDown(all)[size]
 		co.uplink([]int{size}, co.Cut)
-		co.boot(size, book)
 
-		require.Len(t, co.dialsDuring(time.Second)[size], 1, "the target comes first")
+		require.Len(t, co.dialsAfterBoot(size, book, time.Second), 1, "the target comes first")
 		require.LessOrEqual(t, len(co.dialsDuring(10 * time.Second)[size]), 3*8*4, "three lists, with eight attempts of 2.5 s each")
 
 		time.Sleep(time.Hour)
@@ -339,8 +347,8 @@ func TestScaleDownEndsTheSearch(t *testing.T) {
 		require.NotEmpty(t, co.dialsDuring(11 * time.Minute)[2])
 		require.Empty(t, co.dialsDuring(time.Hour)[2])
 
-		co.boot(2, co.shutDown([]int{2})[2])
-		require.Equal(t, []netip.Addr{co.addrs[1]}, co.dialsDuring(time.Hour)[2], "a restart dials only the target")
+		book := co.shutDown([]int{2})[2]
+		require.Equal(t, []netip.Addr{co.addrs[1]}, co.dialsAfterBoot(2, book, time.Hour), "a restart dials only the target")
 
 		time.Sleep(7 * 24 * time.Hour)
 		require.NotContains(t, string(co.routers[2].AddressBook()), name(3).String())
@@ -444,8 +452,7 @@ func TestAddressBookOfAnotherMesh(t *testing.T) {
 		} {
 			co.configure = configure
 			co.Cut(co.addrs[1], co.addrs[3])
-			co.boot(3, book)
-			require.NotContains(t, co.dialsDuring(time.Minute)[3], co.addrs[2], change)
+			require.NotContains(t, co.dialsAfterBoot(3, book, time.Minute), co.addrs[2], change)
 			require.Error(t, co.routers[3].RestoreAddressBook(book[1:]))
 			co.routers[3].stop()
 		}
