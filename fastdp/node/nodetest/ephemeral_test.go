@@ -118,24 +118,49 @@ func TestEphemeralHostGetsItsAddressBack(t *testing.T) {
 	})
 }
 
-// Another host may be using the address by now.
+// Another host may be using the address by now. The host tries again and again to get it back, and the links may
+// return at any step of a try.
 func TestEphemeralHostThatBootsOfflineWaitsForItsAddress(t *testing.T) {
+	for offline := 3 * time.Minute; offline < 4*time.Minute+30*time.Second; offline += 5 * time.Second {
+		t.Run(offline.String(), func(t *testing.T) {
+			inCluster(t, func(t *testing.T, c *cluster) {
+				before := c.makeEphemeral("c").HostInterfaces()
+				require.NoError(t, c.nodes["c"].Close())
+
+				c.Cut("c", "a")
+				c.Cut("c", "b")
+				n := c.joinEphemeral("c")
+				time.Sleep(offline)
+				require.Empty(t, n.Parts().IPAM.Owners())
+				require.Error(t, n.Ready())
+
+				c.Heal("c", "a")
+				c.Heal("c", "b")
+				time.Sleep(3 * time.Minute)
+				require.NoError(t, n.Ready())
+				require.Equal(t, before, n.HostInterfaces())
+			})
+		})
+	}
+}
+
+func TestEphemeralHostDoesNotWaitForTheDeadOwnerOfItsAddress(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		before := c.makeEphemeral("c").HostInterfaces()
+		owned := c.owned("a")
 		require.NoError(t, c.nodes["c"].Close())
+		time.Sleep(time.Second)
 
-		c.Cut("c", "a")
-		c.Cut("c", "b")
+		heir := "a"
+		if c.owned("b")["b"] > owned["b"] {
+			heir = "b"
+		}
+		require.NoError(t, c.nodes[heir].Close())
+
 		n := c.joinEphemeral("c")
-		time.Sleep(3 * time.Minute)
-		require.Empty(t, n.Parts().IPAM.Owners())
-		require.Error(t, n.Ready())
-
-		c.Heal("c", "a")
-		c.Heal("c", "b")
-		time.Sleep(3 * time.Minute)
 		require.NoError(t, n.Ready())
-		require.Equal(t, before, n.HostInterfaces())
+		require.Len(t, n.HostInterfaces()[0].Addresses, 1)
+		require.NotEqual(t, before[0].Addresses, n.HostInterfaces()[0].Addresses)
 	})
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -127,8 +128,13 @@ func (k *Keeper) expose(ctx context.Context, former []netip.Prefix) error {
 	return k.freeExposures(ctx, former)
 }
 
-// replaceTime limits the allocation of a replacement for an address that the host has lost.
-const replaceTime = 10 * time.Second
+const (
+	// replaceTime limits the allocation of a replacement for an address that the host has lost.
+	replaceTime = 10 * time.Second
+	// contactTime limits one wait for a host that owns addresses, and contactInterval is the time between two checks.
+	contactTime     = 30 * time.Second
+	contactInterval = 100 * time.Millisecond
+)
 
 // replaceLost checks the host's addresses against the other peers, which may have taken over its
 // address space while it was away. It replaces the addresses that another host is using, and then
@@ -141,6 +147,13 @@ func (k *Keeper) replaceLost(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
+	if slices.ContainsFunc(k.Set.Addresses(), k.Set.isReleased) {
+		if err := k.awaitContact(ctx); err != nil {
+			return fmt.Errorf("get the host's addresses back: %w", err)
+		}
+	}
+
 	for _, addr := range k.Set.Addresses() {
 		subnet, err := addr.Masked(), ipam.ErrConflict
 		if addr.Addr().Is6() && overlayip.Has(lost, addr.Addr()) {
@@ -159,34 +172,63 @@ func (k *Keeper) replaceLost(ctx context.Context) error {
 		if !errors.Is(err, ipam.ErrConflict) || k.allocatedHere(addr.Addr()) {
 			continue
 		}
-		limited, cancel := context.WithTimeout(ctx, replaceTime) // the subnet may be full, or too small for an allocation
-		allocated, err := k.Pools.Allocate(limited, overlayip.HostID, subnet)
-		cancel()
-		next := cmp.Or(allocated...)
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
 
-		// A host that has left owns no range, so it must wait for a peer that does.
-		if err != nil && k.Set.isReleased(addr) && k.Pools.V4.Shortage(subnet) != "" {
-			return fmt.Errorf("get the host's address %s back: %w", addr, err)
+		why := "another host is using it"
+		if errors.Is(err, gossip.ErrUnreachable) {
+			why = "the host that owns its range is unreachable"
+		} else if subnet != addr.Masked() {
+			why = "the range has changed"
 		}
-		if err != nil {
-			k.Log.Warn("host address removed: another host is using it", "addr", addr, "err", err)
-			err = k.Set.Remove(addr)
-		} else if err = k.Set.replace(addr, next); err == nil {
-			why := "another host is using it"
-			if subnet != addr.Masked() {
-				why = "the range has changed"
-			}
-			k.Log.Warn("host address replaced: "+why, "addr", addr, "new_addr", next)
-		}
-		k.moveNames(addr, next)
-		if err != nil {
+		if err := k.replace(ctx, addr, subnet, why); err != nil {
 			return err
 		}
 	}
 	return k.Set.release()
+}
+
+// awaitContact waits until a host that owns addresses is reachable. A claim gives up on an unreachable peer. If it
+// began while this host had no links, it could give up just as they return, and the host would lose a free address.
+func (k *Keeper) awaitContact(ctx context.Context) error {
+	if k.Pools.V4 == nil {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, contactTime)
+	defer cancel()
+	reachable := func(e ipam.Entry) bool { return e.IsKnownPeer }
+	for {
+		if ring := k.Pools.V4.Status().Entries; len(ring) == 0 || slices.ContainsFunc(ring, reachable) {
+			return nil
+		}
+		if backoff.Sleep(ctx, contactInterval) != nil {
+			return errors.New("no host that owns addresses is reachable")
+		}
+	}
+}
+
+// replace gives the host a new address in subnet instead of addr, or removes addr if there is none.
+func (k *Keeper) replace(ctx context.Context, addr, subnet netip.Prefix, why string) error {
+	limited, cancel := context.WithTimeout(ctx, replaceTime) // the subnet may be full, or too small for an allocation
+	defer cancel()
+	allocated, err := k.Pools.Allocate(limited, overlayip.HostID, subnet)
+	next := cmp.Or(allocated...)
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+
+	// A host that has left owns no range, so it must wait for a peer that does.
+	if err != nil && k.Set.isReleased(addr) && k.Pools.V4.Shortage(subnet) != "" {
+		return fmt.Errorf("get the host's address %s back: %w", addr, err)
+	}
+
+	if err != nil {
+		k.Log.Warn("host address removed: "+why, "addr", addr, "err", err)
+		err = k.Set.Remove(addr)
+	} else if err = k.Set.replace(addr, next); err == nil {
+		k.Log.Warn("host address replaced: "+why, "addr", addr, "new_addr", next)
+	}
+	k.moveNames(addr, next)
+	return err
 }
 
 // allocatedHere reports whether any owner on this host has the address.
