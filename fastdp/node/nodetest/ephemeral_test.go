@@ -118,8 +118,8 @@ func TestEphemeralHostGetsItsAddressBack(t *testing.T) {
 	})
 }
 
-// Another host may be using the address by now. The host tries again and again to get it back, and the links may
-// return at any step of a try.
+// Another host may be using the address by now. The offline times cover a whole retry cycle, because the links can
+// return at any point in that cycle.
 func TestEphemeralHostThatBootsOfflineWaitsForItsAddress(t *testing.T) {
 	for offline := 3 * time.Minute; offline < 4*time.Minute+30*time.Second; offline += 5 * time.Second {
 		t.Run(offline.String(), func(t *testing.T) {

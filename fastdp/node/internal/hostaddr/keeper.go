@@ -131,8 +131,9 @@ func (k *Keeper) expose(ctx context.Context, former []netip.Prefix) error {
 const (
 	// replaceTime limits the allocation of a replacement for an address that the host has lost.
 	replaceTime = 10 * time.Second
-	// contactTime limits one wait for a host that owns addresses, and contactInterval is the time between two checks.
-	contactTime     = 30 * time.Second
+	// contactTime is the timeout of awaitContact.
+	contactTime = 30 * time.Second
+	// contactInterval is how often awaitContact checks the ring.
 	contactInterval = 100 * time.Millisecond
 )
 
@@ -186,8 +187,8 @@ func (k *Keeper) replaceLost(ctx context.Context) error {
 	return k.Set.release()
 }
 
-// awaitContact waits until a host that owns addresses is reachable. A claim gives up on an unreachable peer. If it
-// began while this host had no links, it could give up just as they return, and the host would lose a free address.
+// awaitContact waits until a host that owns addresses is reachable. Without this wait, a claim could time out just
+// before the links return, and the host would replace an address that is still free.
 func (k *Keeper) awaitContact(ctx context.Context) error {
 	if k.Pools.V4 == nil {
 		return nil
@@ -206,7 +207,7 @@ func (k *Keeper) awaitContact(ctx context.Context) error {
 	}
 }
 
-// replace gives the host a new address in subnet instead of addr, or removes addr if there is none.
+// replace allocates a replacement for addr in subnet. If the allocation fails, it removes addr from the host.
 func (k *Keeper) replace(ctx context.Context, addr, subnet netip.Prefix, why string) error {
 	limited, cancel := context.WithTimeout(ctx, replaceTime) // the subnet may be full, or too small for an allocation
 	defer cancel()
