@@ -4,7 +4,7 @@ go 1.27.0
 
 require (
 	github.com/chromedp/chromedp v0.25.0
-	github.com/overweave/overweave v0.0.0-20270109225040-618e8e126177
+	github.com/overweave/overweave v0.0.0-20270109234840-143c7cdf2d19
 )
 
 require (
