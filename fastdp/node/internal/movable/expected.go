@@ -23,6 +23,8 @@ const (
 	// expectedLife leaves time to replace a broken machine. It is limited because nobody may
 	// ever apply the rest of the backup.
 	expectedLife = 7 * 24 * time.Hour
+	// restoredLife leaves time for the record of a restored workload to reach all hosts.
+	restoredLife = time.Minute
 )
 
 // Expect keeps all hosts from choosing the addresses. It takes effect on this host before it
@@ -66,10 +68,19 @@ func (d *Directory) canWaitForHold(addr netip.Addr, host peer.Name) bool {
 	return d.IsExpected(addr)
 }
 
-// StopExpecting reverses Expect for an address that has been restored.
+// StopExpecting reverses Expect for an address that has been restored. If only a record protects the address,
+// the expectation ends a little later, because another host could otherwise see its end before it sees the record.
 func (d *Directory) StopExpecting(addr netip.Addr) {
-	if d.IsExpected(addr) {
-		_ = d.shared.Delete(expectedKey + addr.String()) // if the map has stopped, the entry expires
+	if !d.IsExpected(addr) {
+		return
+	}
+
+	// If the map has stopped, the entry expires.
+	key := expectedKey + addr.String()
+	if d.WithAddress(addr).Live() {
+		_ = d.shared.Set(key, nil, gossip.WithTTL(restoredLife))
+	} else {
+		_ = d.shared.Delete(key)
 	}
 }
 
