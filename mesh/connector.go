@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/mesh/internal/auth"
 	"github.com/overweave/overweave/mesh/internal/dial"
 	"github.com/overweave/overweave/mesh/internal/plumtree"
+	"github.com/overweave/overweave/mesh/internal/loop"
 	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/internal/transport"
@@ -294,20 +295,36 @@ func (c *connector) serve(ctx context.Context, n *neighbour, err error) error {
 
 		// The links close before the routes change. A kernel datapath would otherwise conclude from an open
 		// link without a route that the path has failed, and give up a tunnel that still works.
-		if n.bundle != nil {
-			n.bundle.Close()
-		}
+		c.closeLinks(ctx, n)
 		<-c.loop.Do(func() { c.table.remove(n, n.Cause(err)) })
+	} else if n.bundle != nil {
+		n.bundle.Close()
 	}
+
 	if err = n.Cause(err); errors.Is(err, ErrRevoked) {
 		<-c.loop.Do(func() { c.evictRevoked(n) })
 	}
 	n.Close(err)
 	c.channels.detach(n)
-	if n.bundle != nil {
+	return err
+}
+
+// closeLinks closes the links of a connection that has ended. If it was shed, the other end may learn that
+// a little later, so the links still receive the frames that are on their way.
+func (c *connector) closeLinks(ctx context.Context, n *neighbour) {
+	if n.bundle == nil {
+		return
+	}
+
+	closeLater := func() {
+		loop.Sleep(ctx, drainTime)
 		n.bundle.Close()
 	}
-	return err
+
+	n.bundle.Drain()
+	if !n.shed.Load() || !c.workers.Go(closeLater) {
+		n.bundle.Close()
+	}
 }
 
 // features returns the features that the local peer announces in a handshake.

@@ -66,6 +66,7 @@ func (d *dispatcher) dispatchDelta(n *neighbour, body []byte) error {
 		<-d.loop.Do(func() { d.table.retire(n) })
 		return nil
 	case body[0] == wire.DeltaGoodbye:
+		n.shed.Store(true)
 		return fmt.Errorf("%w of the other end", ErrLimit)
 	case body[0] == wire.DeltaDigest && n.leaf:
 		n.Out.Release() // see reconcileUplinks

@@ -41,6 +41,7 @@ type neighbour struct {
 	watched    bool         // the neighbour sends us heartbeats; belongs to the reader
 	busyAt     atomic.Int64 // when markBusy last told the failure detector, as the time since Started
 	encrypting atomic.Bool  // an encrypted connection is being dialled to replace this one
+	shed       atomic.Bool  // either end has sent a goodbye because of its connection limit
 
 	// replacement is closed when the handshake of a connection that supersedes this connection has ended.
 	replacement atomic.Pointer[chan struct{}]

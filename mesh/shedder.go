@@ -56,6 +56,7 @@ func (s *shedder) shed(now time.Time) {
 		return
 	}
 	if n.Delta {
+		n.shed.Store(true)
 		_ = n.Out.Send(wire.GoodbyeMessage(wire.GoodbyeLimit))
 	}
 	s.workers.Go(func() {

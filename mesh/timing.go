@@ -60,7 +60,8 @@ const goodbyeTimeout = time.Second
 const repeatInterval = 2 * time.Second
 
 // drainTime is how long a surplus connection stays open after it has left the routes. It covers the
-// spreading of that update through a mesh of a few hundred peers.
+// spreading of that update through a mesh of a few hundred peers. The links of a connection that
+// was shed keep receiving for the same time.
 const drainTime = 2 * time.Second
 
 // ackInterval is how often a TCP connection is examined while the data plane is silent. By then a

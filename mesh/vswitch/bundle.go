@@ -172,6 +172,10 @@ func (b *Bundle) Statuses() (list []overlay.LinkStatus) {
 // unless the path to the neighbour is congested. It does not block.
 func (b *Bundle) QueueDelay() time.Duration { return b.links.QueueDelay() }
 
+// Drain moves the frames for the peer to other paths. The frames that the peer has already sent keep arriving
+// until [Bundle.Close], which the caller must still call. It must not be called from the report function.
+func (b *Bundle) Drain() { b.links.Drain() }
+
 // Close closes the bundle's links and waits for their goroutines to exit. It is idempotent. Calling
 // it from the report function would deadlock.
 func (b *Bundle) Close() { b.links.Close() }

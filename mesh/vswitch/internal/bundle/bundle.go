@@ -304,8 +304,8 @@ func (b *Bundle) reasons(all bool) (joined error) {
 	return joined
 }
 
-// Close removes the bundle from the peer's table, closes its links and waits for them. It is idempotent.
-func (b *Bundle) Close() {
+// Drain removes the bundle from the peer's table. Its links in user space keep receiving until Close. It is idempotent.
+func (b *Bundle) Drain() {
 	b.mu.Lock()
 	b.closed.Store(true)
 	if b.waiting != nil {
@@ -315,6 +315,19 @@ func (b *Bundle) Close() {
 	b.entries.Current, b.entries.Best = paths.None, paths.None
 	b.publish(false)
 	b.mu.Unlock()
+
+	// A datapath keeps the tunnel of a closed link by itself.
+	for _, p := range b.Entries().Paths {
+		if p.Handle.InKernel() {
+			p.Handle.Close()
+		}
+	}
+}
+
+// Close is like Drain, but closes all links and waits for them. It is idempotent.
+func (b *Bundle) Close() {
+	b.Drain()
+
 	for _, p := range b.Entries().Paths {
 		if p.Handle != nil {
 			p.Handle.Close()
