@@ -19,6 +19,8 @@ var logs = flag.Bool("logs", false, "print the daemons' logs after each ordinary
 const (
 	// frameInterval is short enough to keep the links of a conversation busy.
 	frameInterval = quietTicks * tick
+	// lanDelay is how long a packet takes from one host to another.
+	lanDelay = time.Millisecond
 	// statusInterval is how often the operator's monitoring reads the problems.
 	statusInterval = 10 * time.Second
 )
@@ -49,7 +51,7 @@ func playDay(t *testing.T, story ordinary.Story, name string, script func(*day))
 		c := ordinary.Begin(t, story, name)
 
 		synctest.Test(t, func(t *testing.T) {
-			s := newSimulation(t, layout{delay: time.Millisecond, password: "a password for an ordinary day"})
+			s := newSimulation(t, layout{delay: lanDelay, password: "a password for an ordinary day"})
 			d := &day{Case: c, t: t, s: s, mode: hostnet.ModeBridge, patience: 90 * time.Second, over: make(chan struct{})}
 			defer d.end()
 			script(d)

@@ -153,3 +153,12 @@ func (d *day) converse(client, server *app) {
 	require.True(d.t, d.s.traffic.converse(client.endpoint, server.endpoint), "too many conversations")
 	d.firstFlow.Do(func() { d.every(frameInterval, d.s.traffic.send) })
 }
+
+// keepInFlight lets some time pass, during which every conversation always has a frame on its way. At the usual
+// rate, only chance would reveal that a change of path loses such frames.
+func (d *day) keepInFlight(length time.Duration) {
+	for range length / lanDelay {
+		d.s.traffic.send()
+		time.Sleep(lanDelay)
+	}
+}

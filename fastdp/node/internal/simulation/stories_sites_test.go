@@ -55,7 +55,7 @@ func TestOrdinaryDayLostUplink(t *testing.T) {
 		site.work(d, 5*time.Minute)
 
 		reconnect()
-		time.Sleep(time.Minute)
+		d.keepInFlight(time.Minute)
 		useTogether(d, []*app{site.apps[0], remote})
 	})
 
