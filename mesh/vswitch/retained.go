@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"github.com/overweave/overweave/internal/link/retained"
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -11,6 +12,7 @@ import (
 type retainedTunnels struct {
 	forwarder *Forwarder
 	source    atomic.Pointer[retained.Source]
+	sw        atomic.Pointer[Switch] // nil if the Forwarder has no switch
 }
 
 func (r *retainedTunnels) Attach(s retained.Source) { r.source.Store(&s) }
@@ -26,6 +28,12 @@ func (r *retainedTunnels) Entry(name peer.Name) (retained.Entry, bool) {
 func (r *retainedTunnels) Release(name peer.Name) { r.forwarder.forgetIfGone(name) }
 
 func (r *retainedTunnels) Changed() { r.forwarder.echoWatchers.notify(Change{}) }
+
+func (r *retainedTunnels) Receive(f *overlay.Frame) {
+	if sw := r.sw.Load(); sw != nil {
+		sw.forward(f.Src, []overlay.Frame{*f}, false)
+	}
+}
 
 func (r *retainedTunnels) Route(name peer.Name) retained.Route {
 	return r.forwarder.tables.Load().Route(name)

@@ -123,6 +123,7 @@ func NewSwitch(c SwitchConfig) (*Switch, error) {
 	s.requeuer, _ = c.Port.(overlay.RequeuingPort)
 	s.scratch.New = func() any { return new(batch) }
 	s.forwarder.floods.SetSender(s.floodUpcall)
+	s.forwarder.retained.sw.Store(s)
 	return s, nil
 }
 

@@ -118,7 +118,7 @@ func (d *Driver) packet(from translate.Outer, udp []byte, scratch *[1]overlay.Fr
 	t := tr.TunnelFrom(k)
 	src, dst, known := tr.Peers(vni)
 	segments, usable := finish(frame, d.cfg.MTU)
-	if t == nil || !known || !usable {
+	if !known || !usable {
 		d.count.odd.Add(1)
 		return
 	}
@@ -126,9 +126,14 @@ func (d *Driver) packet(from translate.Outer, udp []byte, scratch *[1]overlay.Fr
 	mac := overlay.MAC(frame)
 	at, learned := tr.Forwarder.Station(mac)
 	relay := dst != tr.Forwarder.Self()
+	scratch[0] = overlay.Frame{Data: frame, Src: src, Dst: dst, Segments: segments}
 
 	// A frame for a local address cannot loop; see translate.Translator.DeliverStray.
 	endsHere := !relay && learned && at == dst
+	if t == nil {
+		d.receiveWithoutLink(k, &scratch[0], endsHere)
+		return
+	}
 	if (!endsHere && tr.FailsReversePath(t, src)) || (relay && len(tr.Translate(k).Actions) == 0) {
 		d.count.loops.Add(1)
 		return
@@ -139,8 +144,21 @@ func (d *Driver) packet(from translate.Outer, udp []byte, scratch *[1]overlay.Fr
 
 	d.count.misses.Add(1)
 	t.Received.Add(1, uint64(len(frame)))
-	scratch[0] = overlay.Frame{Data: frame, Src: src, Dst: dst, Segments: segments}
 	t.Deliver(scratch[:])
+}
+
+// receiveWithoutLink handles a frame from a tunnel whose link has closed. When this host moves its frames from
+// a retained tunnel to another path, the kernel stops accepting the responses, but the peer may not have moved yet.
+func (d *Driver) receiveWithoutLink(k translate.FlowKey, f *overlay.Frame, endsHere bool) {
+	tr := d.translator
+	tunnel, isRetained := tr.Retained.Load().Tunnels[tr.Ingress(k)]
+	if !endsHere || !isRetained || tunnel.Peer != f.Src || tr.Evicted(f.Src, k.Outer.Src) {
+		d.count.odd.Add(1)
+		return
+	}
+
+	d.count.misses.Add(1)
+	tr.Forwarder.Hooks().Retained.Receive(f)
 }
 
 func (d *Driver) connectionOf(frame []byte) *translate.Tunnel {

@@ -9,6 +9,7 @@ package retained
 
 import (
 	"github.com/overweave/overweave/internal/link/paths"
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -54,7 +55,7 @@ type Source interface {
 	Entry(peer.Name) (e Entry, ok bool)
 }
 
-// Tables are the tables of paths of a vswitch.Forwarder. No method blocks or sends a probe.
+// Tables are the tables of paths of a vswitch.Forwarder. No method sends a probe, and only Receive may block.
 type Tables interface {
 	Source
 
@@ -65,6 +66,8 @@ type Tables interface {
 	// Changed reports that some entries may have changed. It calls the watchers of the evidence for
 	// presence, and does not disturb the Forwarder's other watchers, which revalidate flows.
 	Changed()
+	// Receive passes a frame for a local address to the switch. It has come through a tunnel without a link.
+	Receive(*overlay.Frame)
 
 	Route(peer.Name) Route
 	Choose(peer.Name, Entry) Use

@@ -161,4 +161,6 @@ func (d *day) keepInFlight(length time.Duration) {
 		d.s.traffic.send()
 		time.Sleep(lanDelay)
 	}
+
+	time.Sleep(tick) // for the last frames to arrive
 }

@@ -59,6 +59,22 @@ func TestOrdinaryDayLostUplink(t *testing.T) {
 		useTogether(d, []*app{site.apps[0], remote})
 	})
 
+	for _, mode := range []hostnet.Mode{hostnet.ModeBridgedFastdp, hostnet.ModeBridgedVXLAN} {
+		playDay(t, ordinary.LostUplink, "four idle leaves, in mode "+string(mode), func(d *day) {
+			d.mode = mode
+			hub := d.found("hub", 1)
+			site := openSite(d, d.addLeaves("shop", 4, hub...))
+			time.Sleep(30 * time.Second)
+
+			reconnect := d.disconnect(site.hosts, hub)
+			site.work(d, 70*time.Second)
+			d.converse(site.apps[0], site.apps[2])
+
+			reconnect()
+			d.keepInFlight(30 * time.Second)
+		})
+	}
+
 	for name, firewall := range map[string]bool{"two busy leaves": false, "two busy leaves that cannot connect": true} {
 		playDay(t, ordinary.LostUplink, name, func(d *day) {
 			hub := d.found("hub", 1)
