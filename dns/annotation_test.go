@@ -21,7 +21,7 @@ func deliver(t *testing.T, from *recorder, to *Table) {
 func TestSetHealth(t *testing.T) {
 	const name = "db.weave.local"
 	states := newFakePresence()
-	here, err := New(Config{Bus: &recorder{self: peer1, known: map[peer.Name]bool{peer2: true}}, Presence: states})
+	here, err := New(Config{Bus: states.on(&recorder{self: peer1, known: map[peer.Name]bool{peer2: true}})})
 	require.NoError(t, err)
 	bus := &recorder{self: peer2}
 	there, err := New(Config{Bus: bus, OnChange: func(e []Entry) { require.Equal(t, name+".", e[0].Hostname) }})

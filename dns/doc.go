@@ -49,8 +49,8 @@
 //
 // # Shared names and wildcards
 //
-// Several peers may register the same name, and [Table.Lookup] returns all of its addresses. Set
-// [Config.Presence] to omit the addresses of peers that appear to be down, and call
+// Several peers may register the same name, and [Table.Lookup] returns all of its addresses. On a
+// mesh.Router, it omits the addresses of peers that appear to be down; see [Config.Bus]. Call
 // [Table.SetHealth] to omit the addresses of programs that fail their health checks.
 //
 // A name whose first label is "*", such as "*.apps.weave.local", is a wildcard as defined in
@@ -66,7 +66,7 @@
 //   - A removed entry remains as a tombstone for 30 to 60 minutes, so a peer that was unreachable
 //     cannot bring it back.
 //   - A peer's entries are dropped when it leaves the mesh, or [Config.Hold] later. While
-//     [Config.Presence] says that its addresses work, that time does not begin.
+//     the bus says that its addresses work, that time does not begin.
 //   - Entries that arrive before the peer that registered them is known as a member are set aside for
 //     at least 30 seconds, and are merged if that peer joins.
 //   - A restarted peer receives the other peers' entries within one gossip interval. With

@@ -62,7 +62,7 @@ func TestWildcardOnTheWire(t *testing.T) {
 
 func TestSuspectOwners(t *testing.T) {
 	states := newFakePresence()
-	table, err := New(Config{Bus: &recorder{self: peer1}, Presence: states})
+	table, err := New(Config{Bus: states.on(&recorder{self: peer1})})
 	require.NoError(t, err)
 	lookup := func() []netip.Addr {
 		addrs, _ := table.Lookup("web.weave.local")

@@ -56,9 +56,8 @@ func (h *host) start(names ...string) {
 	node := h.bus.Node(gossip.Member{Name: h.name})
 	var err error
 	h.Table, err = New(Config{
-		Bus: hostBus{node, h.old}, IPv6: true, Hold: testHold, Memory: h.memory,
-		Keep:     func(Entry) bool { return true }, // so that any gossip of a removed name would revive it
-		Presence: h.presence,
+		Bus: hostBus{node, h.old, h.presence}, IPv6: true, Hold: testHold, Memory: h.memory,
+		Keep: func(Entry) bool { return true }, // so that any gossip of a removed name would revive it
 	})
 	require.NoError(h.t, err)
 	for _, name := range names {
@@ -106,6 +105,7 @@ func during(t *testing.T, d time.Duration, what string, holds func() bool) {
 type hostBus struct {
 	*gossiptest.Node
 	old bool
+	presence.Provider
 }
 
 func (hostBus) ExpectedPeers() int { return 3 }

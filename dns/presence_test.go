@@ -7,41 +7,58 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/presence"
 )
 
-// fakePresence is a [presence.Source] in which all peers are Present at first.
+// fakePresence is a [presence.Provider] in which all peers are Present at first.
 type fakePresence struct {
-	mu      sync.Mutex
-	states  map[peer.Name]presence.State
-	changed chan struct{}
-	asked   int
+	tracker *presence.Tracker
+
+	mu     sync.Mutex
+	states map[peer.Name]presence.State
+	asked  int
+}
+
+// evidenceFor has evidence that leads to each state.
+var evidenceFor = map[presence.State]presence.Paths{
+	presence.Present:    {Link: presence.Up},
+	presence.Detached:   {Session: presence.Up},
+	presence.Forwarding: {Echo: presence.Up},
+	presence.Suspect:    {},
+	presence.Gone:       {Evicted: true},
 }
 
 func newFakePresence() *fakePresence {
-	return &fakePresence{states: map[peer.Name]presence.State{}, changed: make(chan struct{})}
+	f := &fakePresence{states: map[peer.Name]presence.State{}}
+	f.tracker = presence.NewTracker(presence.Config{Evidence: f.evidence})
+	return f
+}
+
+func (f *fakePresence) Presence() *presence.Tracker { return f.tracker }
+
+// on returns a bus that supplies the presence.
+func (f *fakePresence) on(bus gossip.Bus) gossip.Bus {
+	return struct {
+		gossip.Bus
+		presence.Provider
+	}{bus, f}
 }
 
 func (f *fakePresence) set(name peer.Name, state presence.State) {
 	f.mu.Lock()
-	defer f.mu.Unlock()
 	f.states[name] = state
-	close(f.changed)
-	f.changed = make(chan struct{})
+	f.mu.Unlock()
+
+	f.tracker.Of(name) // announces the change
 }
 
-func (f *fakePresence) Of(name peer.Name) presence.Presence {
+func (f *fakePresence) evidence(name peer.Name) presence.Evidence {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.asked++
-	return presence.Presence{State: f.states[name]}
-}
-
-func (f *fakePresence) Changed() <-chan struct{} {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.changed
+	return presence.Evidence{Paths: evidenceFor[f.states[name]]}
 }
 
 func TestNamesOfDetachedHostBecomeStale(t *testing.T) {

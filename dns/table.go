@@ -44,6 +44,10 @@ const (
 type Config struct {
 	// Bus carries the gossip and tracks the members of the mesh. If it is nil, the table holds the
 	// names of a single host, and is ready at once. The Origin of its entries is then a placeholder.
+	//
+	// If the bus is a [presence.Provider], as a mesh.Router is, lookups omit the addresses of suspect peers,
+	// unless all peers that have the name are suspect. On other buses, a peer's addresses are returned
+	// until it leaves the bus, which can take a minute.
 	Bus gossip.Bus
 	// Domain is the domain of all names, with or without the trailing dot. The default is
 	// DefaultDomain.
@@ -58,13 +62,10 @@ type Config struct {
 	// daemon does not interrupt DNS. Held addresses are returned only if no remaining peer has the
 	// name. [Table.Run] drops them when the time is up. If Hold is zero, they are dropped
 	// immediately.
-	Hold time.Duration
-	// Presence tells which hosts are still there; pass the result of mesh.Router.Presence. Lookups omit the
-	// addresses of suspect peers, unless all peers that have the name are suspect. The Hold of a host that
-	// has left the mesh begins only when that host stops answering, and ends as soon as the host is gone.
 	//
-	// If Presence is nil, a peer's addresses are returned until it leaves the Bus, which can take a minute.
-	Presence presence.Source
+	// If the bus is a [presence.Provider], the time begins only when the host stops answering, and
+	// ends as soon as the host is gone.
+	Hold time.Duration
 	// Memory keeps the other peers' entries across a restart. By default, nothing is saved.
 	// A table without a Bus neither reads nor changes the file.
 	Memory Memory
@@ -159,8 +160,9 @@ func New(c Config) (*Table, error) {
 	if c.OnName != nil {
 		t.recs.changed = c.OnName
 	}
-	if c.Presence != nil {
-		t.recs.presence = c.Presence
+	provider, hasPresence := c.Bus.(presence.Provider)
+	if hasPresence {
+		t.usePresence(provider)
 	}
 	t.recs.distance = c.Distance
 	if c.Memory.File != "" {
@@ -173,6 +175,9 @@ func New(c Config) (*Table, error) {
 		return nil, fmt.Errorf("dns: %w", err)
 	}
 	t.state.sender = sender
+	if provider, ok := sender.(presence.Provider); ok && !hasPresence { // a wrapper hides the method of the bus
+		t.usePresence(provider)
+	}
 	if c.IPv6 {
 		if t.state6.sender, err = c.Bus.Join(channel6, receiver6{t}); err != nil {
 			_ = gossip.LeaveChannel(sender) // so that the caller can try again
@@ -180,6 +185,16 @@ func New(c Config) (*Table, error) {
 		}
 	}
 	return t, nil
+}
+
+// usePresence sets the source of presence. It takes the locks, because a running bus may already be calling
+// the receiver.
+func (t *Table) usePresence(p presence.Provider) {
+	t.membership.Lock()
+	defer t.membership.Unlock()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.recs.presence = p.Presence()
 }
 
 // Run performs periodic maintenance until ctx is canceled or the table is closed, and then returns nil. It

@@ -66,6 +66,10 @@ func newBatch() *batch { return &batch{done: make(chan struct{})} }
 // New validates c, joins the bus and loads the store. It starts no goroutines; call [Allocator.Run]
 // next.
 //
+// If the bus is a [presence.Provider], the allocator tells it which peers own ranges. A peer that was removed,
+// or whose ranges were reclaimed, then counts as [presence.Gone], so that its names, backends and routes are
+// dropped at once. The allocator itself depends only on the members of the bus.
+//
 // If the store was written for a different peer name, or has addresses outside the universe, the allocator
 // logs a warning and sets that data aside within the store. A later start with the matching name and
 // universe uses it again, except for addresses that this peer has freed in between. The store keeps four
@@ -94,7 +98,6 @@ func New(c Config) (*Allocator, error) {
 		sendWake:   make(chan struct{}, 1),
 		next:       newBatch(),
 		support:    newPatchSupport(c.Bus),
-		presence:   c.Presence,
 	}
 	if a.core, err = newCore(c, membership{c.Bus}, saved); err != nil {
 		return nil, err
@@ -108,14 +111,27 @@ func New(c Config) (*Allocator, error) {
 	}
 	a.channel = cmp.Or(c.Channel, channel)
 	a.published.Store(a.core.snapshot(nil))
-	a.reportOwners(nil)
 	a.core.boot.useSeeds(a.now())
 	a.core.requests.adopt(c.Adopt)
 	if a.sender, err = c.Bus.Join(a.channel, receiver{a}); err != nil {
 		return nil, fmt.Errorf("ipam: %w", err)
 	}
 	a.reportRun = func(err error) { a.core.log.Warn("allocator is not running", "err", err) }
+
+	a.presence = presenceOf(c.Bus, a.sender)
+	a.reportOwners(nil)
 	return a, nil
+}
+
+// presenceOf returns the tracker of a bus, or nil. The sender has it if a wrapper hides the method of the bus.
+func presenceOf(bus gossip.Bus, sender gossip.Sender) *presence.Tracker {
+	if p, ok := bus.(presence.Provider); ok {
+		return p.Presence()
+	}
+	if p, ok := sender.(presence.Provider); ok {
+		return p.Presence()
+	}
+	return nil
 }
 
 // membership implements [liveness.Members].

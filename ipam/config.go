@@ -13,7 +13,6 @@ import (
 	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
-	"github.com/overweave/overweave/mesh/presence"
 )
 
 // Channel is the gossip channel used by IPv4 allocators, including Weave Net 2.8's.
@@ -121,10 +120,6 @@ type Config struct {
 	// [Allocator.Spread]. A peer with NoSpares also votes on reclaims only to fill a vacancy, so set it
 	// in a program that has a [MemStore].
 	NoSpares bool
-	// Presence, if not nil, is told which peers own ranges; pass the result of mesh.Router.Presence. A peer
-	// that was removed, or whose ranges were reclaimed, then counts as [presence.Gone], so that its names,
-	// backends and routes are dropped at once. The allocator itself depends only on the members of the Bus.
-	Presence *presence.Tracker
 	// Now returns the current time. Nil means time.Now.
 	Now func() time.Time
 	// Rand chooses which peer to ask for space. It is used only under the allocator's lock. Nil

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/presence"
 )
 
 // An Inspector reads the state of an [Allocator], for a package that builds on the allocator, as package
@@ -98,3 +99,6 @@ func (i Inspector) Durable() bool {
 	_, inMemory := i.a.store.(*MemStore)
 	return i.a.store != nil && !inMemory
 }
+
+// Presence returns the tracker of the allocator's bus, or nil if the bus is no [presence.Provider].
+func (i Inspector) Presence() *presence.Tracker { return i.a.presence }

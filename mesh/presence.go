@@ -11,8 +11,9 @@ import (
 	"github.com/overweave/overweave/mesh/presence"
 )
 
-// Presence returns the tracker that tells which hosts are still there. Pass it as Config.Presence to
-// packages ipam, network and dns, or read it yourself. Every call returns the same tracker.
+// Presence returns the tracker that tells which hosts are still there. It implements
+// [presence.Provider], so packages ipam, network and dns use the tracker without further configuration.
+// Every call returns the same tracker.
 //
 // With a [Config.Switch], the states describe the paths that frames take, so a host can answer although the
 // mesh has lost it. Without a switch, the peers in [Router.Peers] are Present, and all other peers are
@@ -21,11 +22,10 @@ import (
 // [Router.Run] runs the tracker from the first call of Presence on. Make that call before Run if you need
 // to know since when a peer has been in its state. Once the router is stopping, the states mean nothing, and
 // their changes may not be announced.
-func (r *Router) Presence() *presence.Tracker {
-	feed := r.core.presence
-	feed.ask.Do(func() { close(feed.asked) })
-	return feed.tracker
-}
+func (r *Router) Presence() *presence.Tracker { return r.core.presence.use() }
+
+// Presence implements [presence.Provider], for the parts whose bus is a wrapper that hides the router's method.
+func (c *channel) Presence() *presence.Tracker { return c.core.presence.use() }
 
 // A presenceFeed supplies the router's tracker with evidence. It is safe for concurrent use.
 type presenceFeed struct {
@@ -47,6 +47,12 @@ func newPresenceFeed(c *core) *presenceFeed {
 	f.roster.Store(&roster{graph: c.topo.Graph()})
 	f.evicted.Store(new(map[peer.Name]netip.Addr))
 	return f
+}
+
+// use returns the tracker, and lets it run.
+func (f *presenceFeed) use() *presence.Tracker {
+	f.ask.Do(func() { close(f.asked) })
+	return f.tracker
 }
 
 // start runs the tracker once it has been asked for, until ctx is done or stop is called.

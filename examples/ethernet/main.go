@@ -98,11 +98,11 @@ func run(ctx context.Context, host string, peers []string) error {
 	if err != nil {
 		return err
 	}
-	alloc, err := ipam.New(ipam.Config{Bus: router, Presence: router.Presence(), Universe: netip.MustParsePrefix(subnet), Store: store, Log: log})
+	alloc, err := ipam.New(ipam.Config{Bus: router, Universe: netip.MustParsePrefix(subnet), Store: store, Log: log})
 	if err != nil {
 		return err
 	}
-	names, err := dns.New(dns.Config{Bus: router, Presence: router.Presence(), Log: log})
+	names, err := dns.New(dns.Config{Bus: router, Log: log})
 	if err != nil {
 		return err
 	}

@@ -165,7 +165,7 @@ var wiredFields = [][2]string{
 	{"Host", "Self CheckVXLAN IPv6 AddressRanges Networks NetworksExist PeerPort GuardPeerPorts Attached State SaveState Handover Log"},
 	{"Datapath", "Self Forwarder Name Bridge Shortcut Port MTU UserPort HostPort Protector ProtectorErr Handover Log"},
 	{"Shortcut", "Subnets Networks Veto Skip Log"},
-	{"IPAM", "Bus Store Adopt Presence Log"},
+	{"IPAM", "Bus Store Adopt Log"},
 	{"IPAM6", "Bus IPv4 Store Adopt"},
 	{"Resolver", "Sockets Addresses Listen Zone View Ranges AllowZone Screen Log"},
 }

@@ -142,7 +142,6 @@ func (e *Engines) buildAllocators(c Config) (err error) {
 	if c.IPAM.Universe.IsValid() {
 		c.IPAM.Bus, c.IPAM.Log = e.Router, c.Log
 		c.IPAM.Store = cmp.Or(c.IPAM.Store, ipam.NoStore())
-		c.IPAM.Presence = e.Router.Presence()
 		if e.IPAM, err = ipam.New(c.IPAM); err != nil {
 			return err
 		}
@@ -166,7 +165,6 @@ func (e *Engines) buildRegistries(c Config) (err error) {
 	if e.IPAM != nil {
 		n := c.Networks
 		n.Bus, n.IPAM, n.IPAM6, n.Log = e.Router, e.IPAM, e.IPAM6, c.Log
-		n.Presence = e.Router.Presence()
 		if c.Mesh.Leaf {
 			e.leaf = &leafNetworks{universe: c.IPAM.Universe, changed: make(chan struct{}, 1)}
 			n.OnNetworks = func() {
@@ -183,7 +181,6 @@ func (e *Engines) buildRegistries(c Config) (err error) {
 	}
 	d := c.Names
 	d.Bus, d.IPv6, d.Log = e.Router, e.IPAM6 != nil, c.Log
-	d.Presence = e.Router.Presence()
 	e.Names, err = dns.New(d)
 	return err
 }

@@ -7,9 +7,7 @@
 // Each peer runs one [Registry]. Here router is a mesh.Router, host is a hostnet.Host, and names is
 // a dns.Table. The function save writes the registry's state to a file, and saved is that file's content:
 //
-//	networks, err := network.New(network.Config{
-//		Bus: router, Presence: router.Presence(), IPAM: allocator, State: saved, SaveState: save,
-//	})
+//	networks, err := network.New(network.Config{Bus: router, IPAM: allocator, State: saved, SaveState: save})
 //	go networks.Run(ctx)
 //
 //	shop, err := networks.Create(ctx, network.Network{Name: "shop"})

@@ -41,7 +41,7 @@ type cluster struct {
 	glimpse    atomic.Int64 // counts the probes down; the probe that reaches zero finds a direct path
 	losePulls  atomic.Bool  // the registries' unicasts are lost
 
-	presenceChanged signal
+	trackers sync.Map // by peer name; see trackerOf
 }
 
 func (c *cluster) probe(p peer.Name) bool {
@@ -68,8 +68,8 @@ type host struct {
 func simulate(t *testing.T, universe string, hosts, old int, test func(t *testing.T, c *cluster)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{t: t, bus: gossiptest.New(gossiptest.Config{Seed: 1}), universe: prefix(universe)}
-		c.silent.changed = &c.presenceChanged
-		c.forwarding.changed = &c.presenceChanged
+		c.silent.changed = c.reviewPresence
+		c.forwarding.changed = c.reviewPresence
 		for i := range hosts {
 			c.seeds = append(c.seeds, peer.Name(i+1))
 			c.hosts = append(c.hosts, &host{name: peer.Name(i + 1)})
@@ -101,19 +101,15 @@ func (c *cluster) start(h *host, registry bool) {
 	parts := []func(context.Context) error{h.addrs.Run, addrs6.Run}
 	if registry {
 		config := network.Config{
-			Bus: tappedBus{node, c}, IPAM: h.addrs, IPAM6: addrs6, State: h.state, SaveState: h.saveState,
+			Bus: trackedBus{tappedBus{node, c}, cmp.Or(h.presence, c.trackerOf(h.name))}, IPAM: h.addrs, IPAM6: addrs6, State: h.state, SaveState: h.saveState,
 			Archive: h.archive, SaveArchive: h.saveArchive, DeleteArchive: h.deleteArchive,
-			Presence: clusterPresence{c, h.name},
-			Probe:    c.probe,
+			Probe: c.probe,
 			OnServices: func(list []network.Service) {
 				if f := h.onServices.Load(); f != nil {
 					(*f)()
 				}
 				h.notified.Store(&list)
 			},
-		}
-		if h.presence != nil {
-			config.Presence = h.presence
 		}
 		h.Registry, err = network.New(config)
 		require.NoError(c.t, err)

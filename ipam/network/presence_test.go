@@ -9,78 +9,61 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/ipam/network"
+	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/presence"
 )
 
-// A signal announces changes in the way of [presence.Source].
-type signal struct {
-	mu   sync.Mutex
-	next chan struct{}
-}
-
-func (s *signal) wait() <-chan struct{} {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.next == nil {
-		s.next = make(chan struct{})
-	}
-	return s.next
-}
-
-func (s *signal) notify() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.next != nil {
-		close(s.next)
-		s.next = nil
-	}
-}
-
 // A peerSet is a map of peer names that announces its changes.
 type peerSet struct {
 	sync.Map
-	changed *signal
+	changed func()
 }
 
 func (s *peerSet) Store(name peer.Name, value bool) {
 	s.Map.Store(name, value)
-	s.changed.notify()
+	s.changed()
 }
 
 func (s *peerSet) Delete(name peer.Name) {
 	s.Map.Delete(name)
-	s.changed.notify()
+	s.changed()
 }
 
 func (s *peerSet) Clear() {
 	s.Map.Clear()
-	s.changed.notify()
+	s.changed()
 }
 
-// clusterPresence is a host's view of the cluster's silent and forwarding peers.
-type clusterPresence struct {
-	cluster *cluster
-	self    peer.Name
+// A trackedBus supplies presence, as a mesh.Router does.
+type trackedBus struct {
+	gossip.Bus
+	tracker *presence.Tracker
 }
 
-func (p clusterPresence) Of(name peer.Name) presence.Presence {
-	if name == p.self {
-		return presence.Presence{State: presence.Present}
+func (b trackedBus) Presence() *presence.Tracker { return b.tracker }
+
+// trackerOf returns a new view of the cluster's silent and forwarding peers for a host.
+func (c *cluster) trackerOf(self peer.Name) *presence.Tracker {
+	tracker := presence.NewTracker(presence.Config{Self: self, Evidence: func(name peer.Name) (e presence.Evidence) {
+		if _, silent := c.silent.Load(name); !silent {
+			e.Link = presence.Up
+		}
+		if _, forwards := c.forwarding.Load(name); forwards {
+			e.Echo = presence.Up
+		}
+		return e
+	}})
+	c.trackers.Store(self, tracker)
+	return tracker
+}
+
+// reviewPresence makes all trackers announce the changes of the evidence.
+func (c *cluster) reviewPresence() {
+	for _, tracker := range c.trackers.Range {
+		tracker.(*presence.Tracker).All()
 	}
-
-	_, forwards := p.cluster.forwarding.Load(name)
-	_, silent := p.cluster.silent.Load(name)
-	switch {
-	case silent && forwards:
-		return presence.Presence{State: presence.Forwarding, Echoes: true}
-	case silent:
-		return presence.Presence{State: presence.Suspect}
-	}
-	return presence.Presence{State: presence.Present, Echoes: forwards}
 }
-
-func (p clusterPresence) Changed() <-chan struct{} { return p.cluster.presenceChanged.wait() }
 
 // evidenceFor has evidence that leads to each state.
 var evidenceFor = map[presence.State]presence.Paths{

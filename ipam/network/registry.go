@@ -66,13 +66,6 @@ type Config struct {
 	// containers. Leave it empty if the peer isolates them. The reason appears in the [Status] of
 	// every peer.
 	Unenforced string
-	// Presence tells which hosts are still there; pass the result of mesh.Router.Presence. The backends of
-	// a suspect peer get no new connections, unless their service has no other ready backend, and its routes
-	// move to a standby gateway. A host that forwards packets without its program keeps its backends and
-	// routes, so that a restart disturbs no connection.
-	//
-	// If Presence is nil, a peer becomes suspect only when it leaves the Bus, which can take a minute.
-	Presence presence.Source
 	// OnNetworks, if not nil, is called after the result of [Registry.List] or [Registry.Check] has
 	// changed. It is called with locks held, and must not call the Registry. It may run concurrently
 	// with SaveState and SaveArchive.
@@ -88,7 +81,7 @@ type Config struct {
 	OnBackends func(map[netip.Addr]peer.Name)
 	// Probe, if not nil, reports whether the direct path to a peer works, and requests frequent
 	// probes of that path, as vswitch.Forwarder.KeepBusy does. A standby gateway calls it for the
-	// active gateway 40 times a second, so that it can take over before Presence reports the
+	// active gateway 40 times a second, so that it can take over before the bus reports the
 	// failure. It must not block.
 	Probe func(peer.Name) bool
 	// OnRoutes, if not nil, is called after the result of [Registry.Routes] has changed. It may be called
@@ -133,6 +126,11 @@ type Registry struct {
 
 // New validates c, loads the state and joins the bus. Call it before the allocator is used, and then
 // call [Registry.Run].
+//
+// If the bus is a [presence.Provider], the backends of a suspect peer get no new connections, unless their
+// service has no other ready backend, and its routes move to a standby gateway. A host that forwards packets
+// without its program keeps its backends and routes, so that a restart disturbs no connection. On other
+// buses, a peer becomes suspect only when it leaves the bus, which can take a minute.
 func New(c Config) (*Registry, error) {
 	if c.Bus == nil || c.IPAM == nil {
 		return nil, errors.New("network: Config.Bus and Config.IPAM are required")
@@ -150,11 +148,8 @@ func New(c Config) (*Registry, error) {
 	if err := stored.restoreArchive(c.Archive); err != nil {
 		return nil, fmt.Errorf("network: invalid Config.Archive: %w", err)
 	}
-	cluster := &cluster{bus: c.Bus, presence: c.Presence, synced: make(chan struct{})}
+	cluster := &cluster{bus: c.Bus, presence: c.tracker(), synced: make(chan struct{})}
 	cluster.open, cluster.close = context.WithCancel(context.Background())
-	if c.Presence == nil {
-		cluster.presence = (*presence.Tracker)(nil) // all peers are present
-	}
 
 	// A running bus may ask about a write before the Registry has been assembled.
 	var assembled atomic.Pointer[Registry]
@@ -175,6 +170,16 @@ func New(c Config) (*Registry, error) {
 	r := assemble(c, cluster, stored)
 	assembled.Store(r)
 	return r, nil
+}
+
+// tracker returns the presence of the peers. The result may be nil, which means that all peers are present.
+func (c Config) tracker() *presence.Tracker {
+	if p, ok := c.Bus.(presence.Provider); ok {
+		return p.Presence()
+	}
+
+	// The allocator has found the tracker even if a wrapper hides the method of the bus.
+	return c.IPAM.Inspect().Presence()
 }
 
 // assemble creates the parts of a Registry from the stored state, and connects them.

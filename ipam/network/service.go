@@ -40,7 +40,7 @@ type Service struct {
 	// Backends are the sorted addresses that get new connections.
 	Backends []netip.Addr `json:"backends"`
 	// Standby are the backends that get no new connections, because they are not ready or their
-	// peers are suspect (see [Config.Presence]).
+	// peers are suspect (see [New]).
 	Standby []netip.Addr `json:"standby,omitempty"`
 }
 

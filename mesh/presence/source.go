@@ -14,3 +14,15 @@ type Source interface {
 	// read the states, so that you cannot miss a change. The channel may be nil if no state ever changes.
 	Changed() <-chan struct{}
 }
+
+// A Provider is a gossip bus that knows how present its peers are, as a mesh.Router does. Packages ipam,
+// ipam/network and dns take their presence from such a bus. On any other bus, a peer counts as Present
+// until it leaves the bus. To supply presence in a test or in your own transport, see [NewTracker].
+//
+// A type that embeds gossip.Bus hides the method, so those packages also look for it on the sender that
+// Join returns. The senders of a mesh.Router have it. A wrapper must therefore forward Presence only if it
+// wraps the senders too.
+type Provider interface {
+	// Presence returns the same Tracker in every call. It does not block.
+	Presence() *Tracker
+}

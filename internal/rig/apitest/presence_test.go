@@ -14,7 +14,9 @@ import (
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/meshtest"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/presence"
@@ -94,10 +96,9 @@ func (u underlay) start(t *testing.T, name peer.Name) *wiredHost {
 	h.router = must(mesh.New(config))
 
 	h.addrs = must(ipam.New(ipam.Config{
-		Bus: h.router, Presence: h.router.Presence(),
-		Universe: netip.MustParsePrefix("10.32.0.0/12"), Bootstrap: ipam.Seed(1, 2, 3), Store: new(ipam.MemStore),
+		Bus: h.router, Universe: netip.MustParsePrefix("10.32.0.0/12"), Bootstrap: ipam.Seed(1, 2, 3), Store: new(ipam.MemStore),
 	}))
-	h.names = must(dns.New(dns.Config{Bus: h.router, Presence: h.router.Presence(), Hold: time.Hour}))
+	h.names = must(dns.New(dns.Config{Bus: h.router, Hold: time.Hour}))
 
 	h.stop = runParts(t, datapath.Run, udp.Run, config.Switch.Run, h.router.Run, h.addrs.Run, h.names.Run)
 	return h
@@ -197,4 +198,51 @@ func TestPresenceWithoutSwitchFollowsMembership(t *testing.T) {
 		a.SetRevoked([]peer.Identity{{Name: 2}})
 		awaitState(t, tracker, 2, presence.Gone, 10*time.Second)
 	})
+}
+
+// A wrappedBus hides the optional methods of a router.
+type wrappedBus struct{ gossip.Bus }
+
+func TestPartsTakePresenceFromTheirBus(t *testing.T) {
+	for name, busOf := range map[string]func(*mesh.Router) gossip.Bus{
+		"router":  func(r *mesh.Router) gossip.Bus { return r },
+		"wrapper": func(r *mesh.Router) gossip.Bus { return wrappedBus{r} },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				const service = "web.weave.local"
+				wires := meshtest.NewNetwork(time.Millisecond)
+				universe := netip.MustParsePrefix("10.32.0.0/12")
+
+				start := func(name peer.Name) (*mesh.Router, *dns.Table, *network.Registry, netip.Addr) {
+					router := must(mesh.New(meshConfig(wires, name)))
+					bus := busOf(router)
+					addrs := must(ipam.New(ipam.Config{Bus: bus, Universe: universe, Bootstrap: ipam.Seed(1, 2), Store: new(ipam.MemStore)}))
+					networks := must(network.New(network.Config{Bus: bus, IPAM: addrs}))
+					names := must(dns.New(dns.Config{Bus: bus}))
+					runParts(t, router.Run, addrs.Run, networks.Run, names.Run)
+
+					addr := must(addrs.Allocate(t.Context(), "web", netip.Prefix{}))
+					require.NoError(t, names.Register(service, "web", addr.Addr()))
+					networks.SetBackends([]network.Backend{{Service: service, Addr: addr}})
+					return router, names, networks, addr.Addr()
+				}
+				router, names, networks, local := start(1)
+				start(2)
+				time.Sleep(20 * time.Second)
+
+				resolved, _ := names.Lookup(service)
+				require.Len(t, resolved, 2)
+				require.Len(t, networks.Services()[0].Backends, 2)
+
+				wires.Cut(addrOf(1), addrOf(2))
+				time.Sleep(10 * time.Second)
+				require.Len(t, router.Members(), 2, "the connection has not timed out yet")
+
+				resolved, _ = names.Lookup(service)
+				require.Equal(t, []netip.Addr{local}, resolved)
+				require.Equal(t, []netip.Addr{local}, networks.Services()[0].Backends)
+			})
+		})
+	}
 }
