@@ -23,6 +23,7 @@ type Config struct {
 	// Passwords lists further passwords that a server accepts. Together with Password there may be up
 	// to [MaxPasswords]. A client uses only Password. To replace a password without an outage, add the
 	// new password to the servers, then switch the clients to it, and then remove the old password.
+	// [Listener.SetPasswords] does so in a running server.
 	Passwords []string `json:"-"`
 
 	// AllowWeakPassword permits passwords that look like placeholders, such as "${PASSWORD}". They are

@@ -3,6 +3,7 @@ package pake
 import (
 	"cmp"
 	"context"
+	"crypto/subtle"
 	"errors"
 	"fmt"
 	"net"
@@ -23,7 +24,7 @@ const closeTimeout = 5 * time.Second
 var errHandshakeCancelled = errors.New("cancelled by the context of HandshakeContext")
 
 // A Conn is a [net.Conn] that is encrypted, and authenticated by a password. It is safe for concurrent
-// use. Create it with [Client], [Server] or [NewListener], and call Close when you are done.
+// use. Get it from a [Dialer], a [Listener], [Client] or [Server], and call Close when you are done.
 //
 // The first call of Read, Write, CloseWrite or HandshakeContext starts the handshake. If the handshake
 // fails, the underlying connection is closed, and these methods return the error. At both ends, the
@@ -40,6 +41,7 @@ type Conn struct {
 	closed    atomic.Bool
 	in        *reader
 	out       *writer
+	password  atomic.Pointer[string] // nil until the peer has proved that it knows a password
 
 	startHandshake  func() // does nothing after the first call
 	cancelHandshake context.CancelCauseFunc
@@ -58,19 +60,15 @@ func Client(conn net.Conn, config Config) *Conn {
 
 // Server is like [Client], but returns the server end.
 //
-// Server limits password guessing as [NewListener] does. All its calls in a process count against the same
+// Server limits password guessing as a [Listener] does. All its calls in a process count against the same
 // limits, whereas each listener has limits of its own.
 func Server(conn net.Conn, config Config) *Conn {
-	return newServer(conn, config, &serverGuesses)
+	return newConn(conn, handshake{config: config, entropy: systemEntropy(), guesses: &serverGuesses})
 }
 
 // serverGuesses limits the handshakes of Server. It has to be package-level state: each guess arrives on
 // a new connection, and a Config is a value, so two calls of Server have nothing else in common.
 var serverGuesses ratelimit.Guesses
-
-func newServer(conn net.Conn, config Config, guesses *ratelimit.Guesses) *Conn {
-	return newConn(conn, handshake{config: config, entropy: systemEntropy(), guesses: guesses})
-}
 
 func newConn(conn net.Conn, h handshake) *Conn {
 	h.config.Passwords = slices.Clone(h.config.Passwords)
@@ -82,6 +80,7 @@ func newConn(conn net.Conn, h handshake) *Conn {
 		cancelHandshake: cancel,
 		handshakeDone:   make(chan struct{}),
 	}
+	h.password = &c.password
 	c.startHandshake = sync.OnceFunc(func() { go c.runHandshake(ctx, h) })
 
 	// The handshake holds both gates from the start.
@@ -151,6 +150,18 @@ func (c *Conn) HandshakeContext(ctx context.Context) error {
 		return fmt.Errorf("pake: handshake: %w", ctx.Err())
 	}
 	return err
+}
+
+// UsesPassword reports whether the peer has authenticated with password. A server that accepts several
+// passwords can use it to tell its clients apart, or to find the clients that still have an old password.
+// The result does not depend on which passwords the [Listener] accepts now, nor on whether the
+// connection is still open.
+//
+// UsesPassword does not start the handshake or wait for it, and returns false until the peer is
+// authenticated. Call it after a successful Read or HandshakeContext, for example in an HTTP handler.
+func (c *Conn) UsesPassword(password string) bool {
+	used := c.password.Load()
+	return used != nil && subtle.ConstantTimeCompare([]byte(*used), []byte(password)) == 1
 }
 
 // Read reads decrypted data. It returns [io.EOF] only after the peer has called Close or CloseWrite and

@@ -594,13 +594,10 @@ func TestHTTP(t *testing.T) {
 	defer silent.Close()
 
 	dials := 0
-	transport := &http.Transport{MaxConnsPerHost: 1, DialContext: func(_ context.Context, network, addr string) (net.Conn, error) {
+	dialer := &Dialer{Config: testConfig}
+	transport := &http.Transport{MaxConnsPerHost: 1, DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
 		dials++
-		conn, err := net.Dial(network, addr)
-		if err != nil {
-			return nil, err
-		}
-		return Client(conn, testConfig), nil
+		return dialer.DialContext(ctx, network, addr)
 	}}
 	defer transport.CloseIdleConnections()
 	client := http.Client{Transport: transport}
@@ -703,8 +700,18 @@ func TestSecretsAreNotPrinted(t *testing.T) {
 	config := Config{Password: "secret one", Passwords: []string{"secret two"}, Context: "public"}
 	a, _ := pipePair(t)
 
+	b, c := pipePair(t)
+	client, server := Client(b, config), Server(c, config)
+	clientErr, serverErr := shakeHands(client, server)
+	require.NoError(t, clientErr)
+	require.NoError(t, serverErr)
+
+	values := []any{
+		config, &config, struct{ C Config }{config},
+		Client(a, config), client, server, NewListener(nil, config), &Dialer{Config: config},
+	}
 	var out bytes.Buffer
-	for _, value := range []any{config, &config, struct{ C Config }{config}, Client(a, config), NewListener(nil, config)} {
+	for _, value := range values {
 		for _, verb := range []string{"%v", "%+v", "%#v", "%s", "%q"} {
 			fmt.Fprintf(&out, verb, value)
 		}

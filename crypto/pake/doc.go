@@ -42,11 +42,15 @@
 // [ErrPassword]; a real server should log that error and continue. [Conn] describes deadlines,
 // half-close, and how a reader tells a truncated stream from a complete stream.
 //
+// A [Dialer] connects and completes the handshake under one context, as HTTP and gRPC clients expect.
+// A server can accept several passwords. [Listener.SetPasswords] changes them while it runs, and
+// [Conn.UsesPassword] tells which password a client has used.
+//
 // # Password guessing
 //
 // An attacker can still guess online, but needs a new handshake for each attempt:
 //
-//   - A fake client tests one guess against all of the server's passwords. [NewListener] and [Server]
+//   - A fake client tests one guess against all of the server's passwords. A [Listener] and [Server]
 //     allow each source address 10 failures per second, and all sources together 650, after an initial
 //     burst. [Respond] does not know the source of an offer, so its callers must limit the rate themselves.
 //   - A fake server tests up to [MaxPasswords] guesses against the client's password. Only the rate at

@@ -26,19 +26,8 @@ func ExampleNewListener() {
 	greet := func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "hello") }
 	go http.Serve(pake.NewListener(listener, config), http.HandlerFunc(greet))
 
-	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
-		tcp, err := new(net.Dialer).DialContext(ctx, network, addr)
-		if err != nil {
-			return nil, err
-		}
-		conn := pake.Client(tcp, config)
-		if err := conn.HandshakeContext(ctx); err != nil {
-			conn.Close()
-			return nil, err
-		}
-		return conn, nil
-	}
-	client := http.Client{Transport: &http.Transport{DialContext: dial}}
+	dialer := &pake.Dialer{Config: config}
+	client := http.Client{Transport: &http.Transport{DialContext: dialer.DialContext}}
 	defer client.CloseIdleConnections()
 
 	resp, err := client.Get("http://" + listener.Addr().String())
@@ -49,6 +38,60 @@ func ExampleNewListener() {
 	body, err := io.ReadAll(resp.Body)
 	fmt.Println(string(body), err)
 	// Output: hello <nil>
+}
+
+// An HTTP server replaces its password, and its handler finds the client that still has the old password.
+func ExampleListener_SetPasswords() {
+	oldPassword, newPassword := rand.Text(), rand.Text()
+	tcp, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		log.Fatal(err)
+	}
+	listener := pake.NewListener(tcp, pake.Config{Password: oldPassword})
+
+	// ConnContext runs before the handshake, so it passes on the connection and not the answer.
+	type connKey struct{}
+	server := &http.Server{
+		ConnContext: func(ctx context.Context, conn net.Conn) context.Context {
+			return context.WithValue(ctx, connKey{}, conn)
+		},
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			conn := r.Context().Value(connKey{}).(*pake.Conn)
+			fmt.Fprint(w, "old password: ", conn.UsesPassword(oldPassword))
+		}),
+	}
+	go server.Serve(listener)
+	defer server.Close()
+
+	get := func(password string) {
+		dialer := &pake.Dialer{Config: pake.Config{Password: password}}
+		client := http.Client{Transport: &http.Transport{DialContext: dialer.DialContext}}
+		defer client.CloseIdleConnections()
+
+		resp, err := client.Get("http://" + listener.Addr().String())
+		if err != nil {
+			fmt.Println("refused:", errors.Is(err, pake.ErrPassword))
+			return
+		}
+		defer resp.Body.Close()
+		body, _ := io.ReadAll(resp.Body)
+		fmt.Println(string(body))
+	}
+
+	if err := listener.SetPasswords(newPassword, oldPassword); err != nil {
+		log.Fatal(err)
+	}
+	get(oldPassword)
+	get(newPassword)
+
+	if err := listener.SetPasswords(newPassword); err != nil {
+		log.Fatal(err)
+	}
+	get(oldPassword)
+	// Output:
+	// old password: true
+	// old password: false
+	// refused: true
 }
 
 // Both ends learn that their passwords differ.

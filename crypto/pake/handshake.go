@@ -4,12 +4,15 @@ import (
 	"cmp"
 	"context"
 	"crypto/mlkem"
+	"crypto/subtle"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/overweave/overweave/crypto"
 	"github.com/overweave/overweave/internal/base/ratelimit"
@@ -32,6 +35,9 @@ type handshake struct {
 	client  bool
 	entropy entropy
 	guesses *ratelimit.Guesses // nil in a client
+
+	latest   func() *Config          // returns the Listener's current passwords; nil without a Listener
+	password *atomic.Pointer[string] // receives the password that the peer has used
 }
 
 // run returns the session key. If ctx ends or the timeout expires, it interrupts the exchange by
@@ -81,7 +87,12 @@ func (h handshake) initiate(conn net.Conn) (Result, error) {
 	if err != nil && !errors.Is(err, ErrPassword) {
 		return Result{}, err
 	}
-	return result, cmp.Or(err, writeMessage(conn, "", confirmation))
+	if err := cmp.Or(err, writeMessage(conn, "", confirmation)); err != nil {
+		return Result{}, err
+	}
+
+	h.password.Store(new(h.config.Password))
+	return result, nil
 }
 
 func (h handshake) respond(ctx context.Context, conn net.Conn) (Result, error) {
@@ -98,7 +109,9 @@ func (h handshake) respond(ctx context.Context, conn net.Conn) (Result, error) {
 		return Result{}, err
 	}
 
-	responder, answer, err := respond(h.config.accepted(), h.context(), offer, h.entropy)
+	// The passwords may have changed while the client was silent or was waiting for its turn.
+	passwords := h.accepted()
+	responder, answer, err := respond(passwords, h.context(), offer, h.entropy)
 	if err != nil {
 		return Result{}, err
 	}
@@ -114,9 +127,34 @@ func (h handshake) respond(ctx context.Context, conn net.Conn) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
+	if err := h.admit(passwords[result.Index]); err != nil {
+		return Result{}, err
+	}
 
 	succeeded()
 	return result, nil
+}
+
+// accepted returns the passwords that the server accepts now.
+func (h handshake) accepted() [][]byte {
+	if h.latest != nil {
+		return h.latest().accepted()
+	}
+	return h.config.accepted()
+}
+
+// admit records the password that the client has used, unless it was removed during the handshake.
+func (h handshake) admit(password []byte) error {
+	// The password is recorded before the check. Otherwise a program could remove the password and search
+	// for its users between these two steps, and would miss this connection.
+	h.password.Store(new(string(password)))
+
+	isUsed := func(p []byte) bool { return subtle.ConstantTimeCompare(p, password) == 1 }
+	if !slices.ContainsFunc(h.accepted(), isUsed) {
+		h.password.Store(nil)
+		return fmt.Errorf("%w: the client's password was removed during the handshake", ErrPassword)
+	}
+	return nil
 }
 
 // context returns the context of the key exchange.

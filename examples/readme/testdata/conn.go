@@ -9,21 +9,26 @@ import (
 	"github.com/overweave/overweave/crypto/pake"
 )
 
-// dial connects to the other program, as soon as that program listens.
-func dial() net.Conn {
+// await returns when the other program listens.
+func await(address string) {
 	for range time.Tick(10 * time.Millisecond) {
-		if conn, err := net.Dial("tcp", other+":6783"); err == nil {
-			return conn
+		if conn, err := net.Dial("tcp", address); err == nil {
+			conn.Close()
+			return
 		}
 	}
-	return nil
 }
 
 func main() {
-	listener, err := net.Listen("tcp", listen.String())
+	tcp, err := net.Listen("tcp", listen.String())
 	check(err)
-	tcp := dial()
+	address := other + ":6783"
+	await(address)
 	serve := func(l net.Listener) {
+		probe, err := l.Accept() // from the other program's await
+		check(err)
+		probe.Close()
+
 		conn, err := l.Accept()
 		check(err)
 		_, err = fmt.Fprint(conn, "hello from "+host)
