@@ -337,6 +337,7 @@ func (a *Allocator) Owners() []Owned {
 // Free undoes [Allocator.Allocate] for one of the owner's addresses, and waits until the change is
 // stored. It fails with [ErrNotOwned] if the address does not belong to owner. Unlike
 // [Allocator.Release], which gives up all ranges of this peer, it leaves the allocator in service.
+// The address may be allocated again at once, unless [Config.ReuseAfter] is set.
 func (a *Allocator) Free(ctx context.Context, owner string, ip netip.Addr) error {
 	switch found, err := a.free(ctx, owner, func(p netip.Prefix) bool { return p.Addr() == ip }); {
 	case err != nil:

@@ -42,8 +42,12 @@ func (tr *transfers) balance(now time.Time, endangers func(peer.Name, addr.Range
 		return
 	}
 	to := slices.MinFunc(hosts, func(p, q peer.Name) int { return cmp.Compare(owned[p].fraction, owned[q].fraction) })
+
+	withheld := tr.withhold(tr.delay.addrs()) // the host would not know that they were freed recently
 	grant, ok := tr.donation(to, tr.universe)
-	grant = tr.grantable(to, tr.universe, grant)               // the host may be new, and may not stay
+	grant = tr.grantable(to, tr.universe, grant) // the host may be new, and may not stay
+	tr.putBack(withheld)
+
 	most := (owned[tr.self].fraction - owned[to].fraction) / 2 // the host must not end up with more than we have
 	for ; ok && tr.fraction(grant) >= minGrant; grant = tr.ring.Smaller(grant) {
 		if tr.fraction(grant) > most || endangers(to, grant) {

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/ipam/internal/block"
@@ -36,6 +37,9 @@ type BlockConfig struct {
 	Store Store
 	// Adopt lists addresses that are already in use on this host. IPv4 addresses are ignored.
 	Adopt []Holding
+	// ReuseAfter is how long the allocator avoids a freed address; see [Config.ReuseAfter]. If the rest of
+	// this peer's block is in use, it allocates the address that was freed first. Zero means no delay.
+	ReuseAfter time.Duration
 }
 
 // BlockAllocator allocates IPv6 addresses without a ring. An address consists of a 64-bit subnet
@@ -54,12 +58,15 @@ type BlockAllocator struct {
 	self    peer.Name
 	notices *gossip.Map // see blocknotice.go
 	heard   announcements
+	started time.Time // the times in delay count from here
 
-	changing sync.Mutex // held from the check of a change until the store has committed it; locked before mu
+	changing sync.Mutex  // held from the check of a change until the store has committed it; locked before mu
+	extras   blockExtras // guarded by changing
 
 	mu        sync.Mutex // guards the fields below; not held while the store commits
 	allocated allocations
 	taken     space.Set // the allocated addresses, for finding the lowest free address
+	delay     reuseDelay
 }
 
 // NewBlockAllocator validates c, joins the bus and loads the store. It starts no goroutines; call
@@ -69,6 +76,8 @@ func NewBlockAllocator(c BlockConfig) (*BlockAllocator, error) {
 	switch {
 	case c.Bus == nil:
 		err = errors.New("BlockConfig.Bus is required, because the addresses contain the peer name; use an Allocator on a single host")
+	case c.ReuseAfter < 0:
+		err = errors.New("BlockConfig.ReuseAfter is negative; use zero for no delay")
 	case c.Range.IsValid():
 		err = cmp.Or(checkBlockSubnet(c.Range, c.Range), checkBlockSubnet(cmp.Or(c.DefaultSubnet, c.Range), c.Range))
 	case c.IPv4 == nil:
@@ -82,7 +91,8 @@ func NewBlockAllocator(c BlockConfig) (*BlockAllocator, error) {
 	if err != nil {
 		return nil, fmt.Errorf("ipam: %w", err)
 	}
-	a := &BlockAllocator{cfg: c, self: c.Bus.Self().Name}
+	a := &BlockAllocator{cfg: c, self: c.Bus.Self().Name, started: time.Now()}
+	a.delay.length = c.ReuseAfter
 	if a.notices, err = gossip.NewMap(gossip.MapConfig{Bus: c.Bus, Channel: blockChannel, CanWait: isRangeNotice}); err != nil {
 		return nil, fmt.Errorf("ipam: %w", err)
 	}
@@ -95,10 +105,12 @@ func NewBlockAllocator(c BlockConfig) (*BlockAllocator, error) {
 
 // load restores the allocations of this peer, and adds the adopted addresses.
 func (a *BlockAllocator) load() error {
-	holdings, err := loadBlocks(a.cfg.Store, a.self)
+	holdings, extras, err := loadBlocks(a.cfg.Store, a.self)
 	if err != nil {
 		return err
 	}
+	a.extras = extras
+	a.delay.add(0, extras.delayed...)
 	for _, h := range holdings {
 		a.put(h)
 	}
@@ -139,8 +151,14 @@ func holding(owner string, p netip.Prefix) Holding {
 // commit stores a change and then applies it. The caller must have called lock. Readers go on during the
 // commit, because the requests of other peers depend on them.
 func (a *BlockAllocator) commit(c Change) error {
+	// If the commit fails, the addresses in c.Delete stay allocated, and their entries do no harm.
+	now := time.Since(a.started)
+	a.delay.expire(now)
+	a.delay.add(now, c.Delete...)
+	delayed := a.delay.addrs()
+
 	a.mu.Unlock()
-	err := a.cfg.Store.Commit(c)
+	err := a.extras.commit(a.cfg.Store, c, delayed)
 	a.mu.Lock()
 	if err != nil {
 		return fmt.Errorf("ipam: %w: %w", ErrStore, err)

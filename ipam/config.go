@@ -114,6 +114,19 @@ type Config struct {
 	// sides keep running. If range owners or reachable peers have different values, the longest
 	// applies. Nothing is reclaimed while any of these peers lacks support for reclaiming.
 	ReclaimAfter time.Duration
+	// ReuseAfter is how long the allocator avoids an address after its owner has freed it, so that
+	// packets, DNS records and firewall rules for the previous owner do not reach the next owner. Zero
+	// means that a freed address may be allocated again at once. Use the same value on all peers.
+	//
+	// The delay never makes an allocation fail. The addresses are treated like those in [Preference.Avoid]:
+	// if this peer has no other free address in the subnet, and no responsive peer has plenty, it allocates
+	// the address that was freed first. Likewise, it gives such addresses to another peer only if it has
+	// nothing else to give, or when it leaves the cluster. That peer does not know of the delay.
+	// [Preference.Want] and [Allocator.Claim] get a freed address at any time.
+	//
+	// The allocator stores the 4,096 most recently freed addresses, and their delay begins again after a
+	// restart. To reserve an address unconditionally, keep it allocated and free it later.
+	ReuseAfter time.Duration
 	// NoSpares keeps this peer from asking for addresses before it needs them. Set it in a program
 	// that needs only a few addresses or exits soon. By default, a peer takes over a part of any
 	// subnet whose free addresses would otherwise be lost with a single host; see
@@ -233,6 +246,9 @@ func (c Config) withDefaults() (Config, error) {
 		c.ReclaimAfter = 0
 	case c.ReclaimAfter < minReclaim:
 		return c, fmt.Errorf("ipam: reclaim after %v: less than %v", c.ReclaimAfter, minReclaim)
+	}
+	if c.ReuseAfter < 0 {
+		return c, errors.New("ipam: Config.ReuseAfter is negative; use zero for no delay")
 	}
 
 	if c.Bus != nil {

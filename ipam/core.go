@@ -103,6 +103,9 @@ func (c *core) tick(now time.Time) {
 	c.spares.stockAsLeaf(now)
 	c.transfers.postponed.expire(now)
 	c.recent.tick()
+	if c.delay.expire(c.recent.clock) {
+		c.dirty.state = true // otherwise a restart would delay the addresses again
+	}
 	c.renewSubnets(now)
 	c.spares.tick(now)
 	c.requests.recoverSpace(now)

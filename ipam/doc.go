@@ -48,6 +48,8 @@
 //	addr, err := a.AllocatePreferred(ctx, owner, netip.Prefix{}, ipam.Preference{FailIfFull: true})
 //	if errors.Is(err, ipam.ErrExhausted) { ... }
 //
+// A freed address may go to the next owner at once. To postpone that, set [Config.ReuseAfter].
+//
 // In a pool of 4,096 addresses or more, a single host does not begin at the first address, in case it joins
 // a cluster that uses those addresses. Set [Config.Bootstrap] to Consensus(1) if it should.
 //

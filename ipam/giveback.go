@@ -102,6 +102,13 @@ func (p *pool) unneeded(s smallSubnet, least int) (ranges []addr.Range) {
 		}
 	}
 
+	// Another peer would not delay the reuse of these addresses.
+	for _, f := range p.delay.freed {
+		if a := addr.FromNetip(f.ip); rest.Contains(a) {
+			keep(blockOf(a))
+		}
+	}
+
 	// Some recently freed addresses may have gone to other peers since.
 	for a, ok := rest.First(whole); ok && missing > 0; a, ok = rest.First(whole) {
 		keep(blockOf(a))

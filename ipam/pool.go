@@ -37,6 +37,7 @@ type pool struct {
 	disputes   conflict.Disputes // ranges of ours that other peers claim
 	excluded   exclusions
 	recent     recentUse
+	delay      reuseDelay
 	absentees  absentees
 
 	replaceable func(owner string) bool // Config.Replaceable; may be nil
@@ -169,10 +170,19 @@ func (p *pool) eraseAll(owner string, match func(netip.Prefix) bool) (found bool
 	return found
 }
 
-// noteFreed remembers an address that its owner has freed, if the address belongs to a small subnet.
+// noteFreed remembers an address that its owner has freed.
 func (p *pool) noteFreed(ip netip.Prefix) {
-	if p.prefix.Contains(ip.Addr()) && p.isSmall(addr.FromPrefix(ip.Masked())) {
+	if !p.prefix.Contains(ip.Addr()) {
+		return
+	}
+
+	if p.isSmall(addr.FromPrefix(ip.Masked())) {
 		p.recent.noteFreed(ip)
+	}
+
+	// The clock advances in ticks. The delay counts from the next tick, so that it is never too short.
+	if p.delay.add(p.recent.clock+tick, ip.Addr()) {
+		p.dirty.state = true
 	}
 }
 

@@ -2,6 +2,7 @@ package ipam
 
 import (
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/overweave/overweave/ipam/internal/addr"
@@ -11,6 +12,7 @@ import (
 // A Preference influences which free address an allocator chooses. A program that remembers the
 // previous owners of addresses can use it to give a returning workload its address back, and to keep that
 // address from other workloads, whose clients would otherwise reach the wrong server.
+// To avoid every freed address for some time, set [Config.ReuseAfter] instead.
 //
 // Want and Avoid never make an allocation fail. Addresses that are in use, lie outside the subnet or
 // belong to another peer are ignored. The zero value leaves the choice to the allocator, which
@@ -35,25 +37,18 @@ func (rq *requests) choose(owner string, subnet netip.Prefix, p Preference, now 
 	if rq.isAvailable(p.Want, subnet) {
 		return addr.FromNetip(p.Want), true
 	}
-	// The avoided addresses leave the free set during the search, so that its other rules still apply.
-	var avoided []addr.Range
-	for _, ip := range p.Avoid {
-		if rq.isAvailable(ip, subnet) {
-			r := addr.Single(addr.FromNetip(ip))
-			rq.free.Remove(r)
-			avoided = append(avoided, r)
-		}
-	}
+
+	unavailable := func(ip netip.Addr) bool { return !rq.isAvailable(ip, subnet) }
+	avoided := rq.withhold(slices.DeleteFunc(slices.Clone(rq.delay.apply(p).Avoid), unavailable))
 	a, ok := rq.nextFree(owner, subnet, now)
-	for _, r := range avoided {
-		rq.free.Add(r)
-	}
+	rq.putBack(avoided)
 	if ok || len(avoided) == 0 {
 		return a, ok
 	}
+
 	// A donor gives about half of a range. With this threshold it keeps at least as many free addresses as we
 	// have, so a host that replaces its workloads often cannot collect the whole subnet.
-	return avoided[0].Start, !rq.donorHasMore(subnet, 2*uint64(len(avoided)), now)
+	return avoided[0], !rq.donorHasMore(subnet, 2*uint64(len(avoided)), now)
 }
 
 // isAvailable reports whether ip is a free address that a call for subnet may allocate.
@@ -76,11 +71,11 @@ func (a *BlockAllocator) choose(subnet netip.Prefix, p Preference) (netip.Addr, 
 	if available(p.Want) {
 		return p.Want, true
 	}
-	avoided := make(map[netip.Addr]bool, len(p.Avoid))
-	for _, ip := range p.Avoid {
-		avoided[ip] = true
-	}
-	if ip, ok := a.lowestFree(own, avoided); ok {
+
+	a.delay.expire(time.Since(a.started))
+	p = a.delay.apply(p)
+
+	if ip, ok := a.lowestFree(own, setOf(p.Avoid)); ok {
 		return ip, true
 	}
 	for _, ip := range p.Avoid {

@@ -24,10 +24,10 @@ type recentUse struct {
 	clock time.Duration
 }
 
-// A freedAddr is an entry of [recentUse].
+// A freedAddr is an entry of [recentUse] or [reuseDelay].
 type freedAddr struct {
 	ip netip.Addr
-	at time.Duration // by recentUse.clock; negative if a previous run has freed the address
+	at time.Duration // since the start of this run; negative if a previous run has freed the address
 }
 
 // noteFreed records that an owner has freed an address, which has the prefix length of its subnet.

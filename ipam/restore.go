@@ -80,6 +80,7 @@ func (c *core) saved() wire.SavedState {
 		Stale:   c.staleStore,
 		Former:  c.overlaps.Rings(),
 		Freed:   c.recent.save(),
+		Delayed: c.delay.addrs(),
 		Lost:    toWireHoldings(c.lost),
 		Aside:   c.aside,
 		Unnamed: c.isUnnamed(),
@@ -224,6 +225,7 @@ func (c *core) restoreRing(s wire.SavedState, now time.Time) {
 	c.promises = storedPromises(s)
 	c.lost = fromWireHoldings(s.Lost)
 	c.recent.restore(s.Freed)
+	c.delay.add(0, s.Delayed...)
 	c.absentees.restore(s.Absentees)
 	c.disputes = s.Disputes
 	for _, d := range c.disputes {

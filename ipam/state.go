@@ -90,6 +90,7 @@ func newState(c Config, members liveness.Members) *state {
 		liveness:  liveness.New(c.ReclaimAfter),
 		role:      roleOf(c),
 	}
+	st.delay.length = c.ReuseAfter
 	if self.Leaf {
 		st.roster.Leaf = true
 		st.liveness.SetLeaf()

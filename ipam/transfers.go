@@ -84,19 +84,8 @@ func (tr *transfers) grantOrIgnore(from peer.Name, want addr.Range, now time.Tim
 		tr.out.update(from) // the peer has missed the ring in which we granted the address
 		return true
 	}
-	grant, ok := tr.donation(from, want.Intersect(tr.universe))
-	if hosts := want.Hosts(); !single && !grant.Overlaps(hosts) { // nobody can allocate it, so it would circulate for ever
-		grant, ok = tr.donation(from, hosts.Intersect(tr.universe))
-	}
-	if tr.canSpareWhole(want) && tr.supportsEpochs(from) {
-		grant, ok = want, true
-	}
-	grant = tr.avoidRisk(want.Intersect(tr.universe), grant)
-	if !single && tr.isExcludedAddr(grant) { // likewise
-		ok = false
-	}
-	grant, ok = tr.grantable(from, want.Intersect(tr.universe), grant), ok && !tr.untraceable(from)
-	grant = tr.limitForLeaf(from, want.Intersect(tr.universe), grant)
+
+	grant, ok := tr.chooseGrant(from, want)
 	if !ok && single && (tr.concedes(from, want) || tr.yields(from, want.Start)) {
 		grant, ok = want, true
 	}
@@ -110,6 +99,41 @@ func (tr *transfers) grantOrIgnore(from peer.Name, want addr.Range, now time.Tim
 	}
 	tr.sendGrant(next, from, single)
 	return true
+}
+
+// chooseGrant returns the part of want to give to a peer that has requested it. The peer would allocate a
+// recently freed address at once, so it gets such addresses only if we have no other addresses to give.
+func (tr *transfers) chooseGrant(to peer.Name, want addr.Range) (addr.Range, bool) {
+	if tr.delay.overlaps(want) {
+		withheld := tr.withhold(tr.delay.addrs())
+		grant, ok := tr.grantFromFree(to, want)
+		tr.putBack(withheld)
+		if ok {
+			return grant, true
+		}
+	}
+	return tr.grantFromFree(to, want)
+}
+
+// grantFromFree is like chooseGrant, but considers the whole free set.
+func (tr *transfers) grantFromFree(to peer.Name, want addr.Range) (addr.Range, bool) {
+	single := want.Size() == addr.From64(1)
+	inside := want.Intersect(tr.universe)
+
+	grant, ok := tr.donation(to, inside)
+	if hosts := want.Hosts(); !single && !grant.Overlaps(hosts) { // nobody can allocate it, so it would circulate for ever
+		grant, ok = tr.donation(to, hosts.Intersect(tr.universe))
+	}
+	if tr.canSpareWhole(want) && tr.supportsEpochs(to) {
+		grant, ok = want, true
+	}
+	grant = tr.avoidRisk(inside, grant)
+	if !single && tr.isExcludedAddr(grant) { // likewise
+		ok = false
+	}
+
+	grant = tr.grantable(to, inside, grant)
+	return tr.limitForLeaf(to, inside, grant), ok && !tr.untraceable(to)
 }
 
 // sendGrant makes next the ring, after a grant to the peer to, and tells that peer and the other peers.

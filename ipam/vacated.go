@@ -50,6 +50,9 @@ func (tr *transfers) gather(now time.Time, endangers func(peer.Name, addr.Range)
 			if part.Peer != tr.self || given == maxGathered || !tr.free.Covers(part.Range) || endangers(keeper, part.Range) {
 				continue
 			}
+			if tr.delay.overlaps(part.Range) {
+				continue // the keeper would not know that an address was freed recently
+			}
 			if next, err := tr.ring.Grant(tr.self, keeper, part.Range); err == nil {
 				tr.sendGrant(next, keeper, false)
 				given++

@@ -13,6 +13,10 @@ type Aside struct {
 	Universe netip.Prefix // zero for a block allocator
 	State    []byte       // nil if a ring over an overlapping universe has replaced it
 	Holdings []Holding
+
+	// Delayed is as in [SavedState]. A block allocator has no other place for these addresses that release 0.9
+	// would ignore, so it stores them in an entry of their own, which has no Peer.
+	Delayed []netip.Addr
 }
 
 // wireAside is an Aside as gob stores it. The field names are part of the file format.
@@ -21,6 +25,7 @@ type wireAside struct {
 	Universe string
 	State    []byte
 	Holdings []wireHolding
+	Delayed  []string
 }
 
 // EncodeAside returns a list as it is stored, or nil if the list is empty.
@@ -33,6 +38,7 @@ func EncodeAside(list []Aside) []byte {
 	for i, a := range list {
 		universe, _ := a.Universe.MarshalText() // never fails
 		stored[i] = wireAside{Peer: a.Peer, Universe: string(universe), State: a.State, Holdings: toWireHoldings(a.Holdings)}
+		stored[i].Delayed = toWireAddrs(a.Delayed)
 	}
 	return EncodeGob(stored)
 }
@@ -58,6 +64,9 @@ func DecodeAside(b []byte) ([]Aside, error) {
 		a := Aside{Peer: w.Peer, State: w.State, Holdings: holdings}
 		if err := a.Universe.UnmarshalText([]byte(w.Universe)); err != nil {
 			return nil, fmt.Errorf("set-aside universe: %w", err)
+		}
+		if a.Delayed, err = fromWireAddrs(w.Delayed); err != nil {
+			return nil, fmt.Errorf("delayed addresses: %w", err)
 		}
 		list = append(list, a)
 	}

@@ -42,6 +42,7 @@ type wireSaved struct {
 	Aside     []byte // see aside.go
 	Unnamed   bool
 	Absentees []wireAbsentee
+	Delayed   []string
 }
 
 // wireFreed is a Freed. Age is in seconds.
@@ -95,6 +96,7 @@ type SavedState struct {
 	Former     []*ring.Ring         // as in [State]; only for IPv4
 	Roster     *roster.State        // may be nil; it has only the roles of other peers while reclaiming is disabled
 	Freed      []Freed              // the recently freed addresses of small subnets
+	Delayed    []netip.Addr         // the freed addresses whose reuse is delayed, oldest first
 	Absentees  []Absentee           // in the order of names
 	Aside      []Aside              // oldest first
 	Unnamed    bool                 // an allocator without a bus has made Peer up, and no other peer knows that name
@@ -135,9 +137,8 @@ func EncodeSaved(s SavedState) []byte {
 		w.Contact = s.Contact.Unix()
 	}
 	w.Reclaim, w.Round, w.Locks = toWireDelays(s.Delays), s.Round, toWireLocks(s.Promises)
-	for _, a := range s.Unverified {
-		w.Doubts = append(w.Doubts, a.String())
-	}
+	w.Doubts = toWireAddrs(s.Unverified)
+	w.Delayed = toWireAddrs(s.Delayed)
 	w.Lapsed = s.CutOff
 	w.Stale = s.Stale
 	w.Absentees = toWireAbsentees(s.Absentees)
@@ -182,12 +183,11 @@ func DecodeSaved(b []byte) (SavedState, error) {
 	if s.Promises, err = fromWireLocks(w.Locks); err != nil {
 		return SavedState{}, fmt.Errorf("locks: %w", err)
 	}
-	for _, text := range w.Doubts {
-		a, err := netip.ParseAddr(text)
-		if err != nil {
-			return SavedState{}, fmt.Errorf("doubts: %w", err)
-		}
-		s.Unverified = append(s.Unverified, a)
+	if s.Unverified, err = fromWireAddrs(w.Doubts); err != nil {
+		return SavedState{}, fmt.Errorf("doubts: %w", err)
+	}
+	if s.Delayed, err = fromWireAddrs(w.Delayed); err != nil {
+		return SavedState{}, fmt.Errorf("delayed: %w", err)
 	}
 	s.CutOff, s.Former = w.Lapsed, fromWireFormer(w.Former)
 	s.Stale = w.Stale
@@ -222,6 +222,24 @@ func DecodeSaved(b []byte) (SavedState, error) {
 		}
 	}
 	return s, nil
+}
+
+func toWireAddrs(list []netip.Addr) (stored []string) {
+	for _, a := range list {
+		stored = append(stored, a.String())
+	}
+	return stored
+}
+
+func fromWireAddrs(stored []string) (list []netip.Addr, err error) {
+	for _, text := range stored {
+		a, err := netip.ParseAddr(text)
+		if err != nil {
+			return nil, err
+		}
+		list = append(list, a)
+	}
+	return list, nil
 }
 
 func toWireDisputes(disputes conflict.Disputes) (w []wireDispute) {
