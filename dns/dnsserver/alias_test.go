@@ -15,7 +15,10 @@ func (incompleteZone) Ready() bool { return false }
 func TestDomainAlias(t *testing.T) {
 	a := answerer{zone: wildcardZone{}, domain: defaultDomain, shuffle: func(int, func(i, j int)) {}}
 	query := func(name string) *dns.Msg { return new(dns.Msg).SetQuestion(name, dns.TypeA) }
-	ask := func(name string) *dns.Msg { return a.answer(query(name), dns.MinMsgSize) }
+	ask := func(name string) *dns.Msg {
+		reply, _ := a.answer(query(name), dns.MinMsgSize)
+		return reply
+	}
 
 	require.Equal(t, "db.eu.Weave.INTERNAL.\t0\tIN\tA\t10.32.0.7", ask("db.eu.Weave.INTERNAL.").Answer[0].String())
 	for name, rcode := range map[string]int{"weave.internal.": dns.RcodeSuccess, "no.weave.internal.": dns.RcodeNameError} {

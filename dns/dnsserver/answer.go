@@ -49,14 +49,16 @@ func sizeLimit(query *dns.Msg, network string) int {
 	return dns.MinMsgSize
 }
 
-// canonical converts an unescaped name, as a Zone uses it, to lower case and to presentation
-// format, in which special bytes are escaped. It returns "" if the name is not valid in DNS.
-func canonical(name string) string {
+// canonical is like presentation, but also converts the name to lower case.
+func canonical(name string) string { return strings.ToLower(presentation(name)) }
+
+// presentation converts an unescaped name, as a Zone uses it, to presentation format, in which special
+// and non-ASCII bytes are escaped. It returns "" if the name is not valid in DNS.
+func presentation(name string) string {
 	var wire [maxName]byte
 	if _, err := dns.PackDomainName(dns.Fqdn(escape(name)), wire[:], 0, nil, false); err != nil {
 		return ""
 	}
-	lower(wire[:])
 	name, _, _ = dns.UnpackDomainName(wire[:], 0) // a packed name can be unpacked
 	return name
 }
@@ -107,12 +109,11 @@ func lower(wire []byte) {
 }
 
 // answer returns the response to a query, truncated to limit bytes, or nil if the query must be
-// forwarded.
-func (a *answerer) answer(query *dns.Msg, limit int) *dns.Msg {
+// forwarded. If rest is not nil, the response has only aliases and is not finished; see resolve.
+func (a *answerer) answer(query *dns.Msg, limit int) (reply, rest *dns.Msg) {
 	if len(query.Question) == 0 {
-		return newReply(query, dns.RcodeServerFailure)
+		return newReply(query, dns.RcodeServerFailure), nil
 	}
-	var reply *dns.Msg
 	name := query.Question[0].Name
 	isDS := query.Question[0].Qtype == dns.TypeDS
 	switch {
@@ -120,18 +121,21 @@ func (a *answerer) answer(query *dns.Msg, limit int) *dns.Msg {
 		reply = newReply(query, dns.RcodeNotImplemented)
 	case len(query.Question) > 1, countOPT(query) > 1: // RFC 9619; RFC 6891, section 6.1.1
 		reply = newReply(query, dns.RcodeFormatError)
-	case !isDS && a.apexOf(name) != "":
-		reply = a.local(query, name)
-	case !isDS && (isWithin(reverseTree, name) || isWithin(reverseTree6, name)):
+	case a.apexOf(name) != "" && (!isDS || a.isAlias(name)):
+		reply, rest = a.resolve(query, name)
+	case !isDS && isReverse(name):
 		reply = a.reverse(query)
 	case !isDS && (dns.CountLabel(name) == 1 || a.partial && a.hasRelative(name)):
-		reply = a.local(query, name+a.domain)
+		reply, rest = a.resolve(query, name+a.domain)
 	}
-	if reply != nil {
+	if reply != nil && rest == nil {
 		finish(query, reply, limit)
 	}
-	return reply
+	return reply, rest
 }
+
+// isReverse reports whether a name is below in-addr.arpa or ip6.arpa.
+func isReverse(name string) bool { return isWithin(reverseTree, name) || isWithin(reverseTree6, name) }
 
 // apexOf returns the domain or its alias, whichever contains a name. It returns "" for other names.
 func (a *answerer) apexOf(name string) string {
@@ -147,12 +151,15 @@ func (a *answerer) apexOf(name string) string {
 // hasRelative reports whether the zone has a name such as "db.eu." below its domain. Wildcards do not
 // count, because they could match any name on the Internet.
 func (a *answerer) hasRelative(name string) bool {
-	if addrs, _ := a.lookup(name + a.domain); len(addrs) == 0 || name == "." {
+	resolves := func(name string) bool {
+		addrs, _ := a.lookup(name)
+		return len(addrs) > 0 || a.isAlias(name)
+	}
+	if name == "." || !resolves(name+a.domain) {
 		return false
 	}
 	_, parent, _ := strings.Cut(name, ".")
-	wildcard, _ := a.lookup("*." + parent + a.domain)
-	return len(wildcard) == 0
+	return !resolves("*." + parent + a.domain)
 }
 
 // newReply returns a response without records. It sets the AA flag only if rcode is NOERROR.
@@ -201,17 +208,17 @@ func (a *answerer) local(query *dns.Msg, name string) *dns.Msg {
 	wantsAll := q.Qtype == dns.TypeANY
 
 	// An address query needs the other records only to tell whether a name without addresses exists.
-	var texts []string
+	var others []Record
 	if !wantsAddress || len(addrs) == 0 {
 		var exists bool
-		texts, exists = a.lookupRecords(name)
-		ok = ok || exists || len(texts) > 0
+		others, exists = a.lookupRecords(name)
+		ok = ok || exists || len(others) > 0
 	}
 
 	switch {
-	case !ok && !wantsAddress && name != q.Name, a.partial && len(addrs)+len(texts) == 0:
+	case !ok && !wantsAddress && name != q.Name, a.partial && len(addrs)+len(others) == 0:
 		return nil
-	case name != q.Name && len(addrs) > 0 && a.yield != nil && a.yield(addrs):
+	case a.yields(q, name, addrs):
 		return nil
 	case unknownEDNS(query):
 		return newReply(query, dns.RcodeBadVers)
@@ -225,13 +232,14 @@ func (a *answerer) local(query *dns.Msg, name string) *dns.Msg {
 		reply.Answer = a.addresses(q, addrs)
 	}
 
-	// An address query selects none of these records, but an empty answer would hide an unsupported CNAME.
-	records, err := a.selectRecords(q, name, texts)
+	// An address query selects none of these records, but an empty answer would hide an invalid record.
+	records, err := a.selectRecords(q, name, others)
 	if err != nil {
-		a.invalid(q.Name, err)
+		a.invalid(name, err)
 		return newReply(query, dns.RcodeServerFailure)
 	}
 	reply.Answer = append(reply.Answer, records...)
+	reply.Extra = a.targetAddresses(records)
 
 	if apex && (wantsAll || q.Qtype == dns.TypeSOA) {
 		reply.Answer = append(reply.Answer, a.soa(q.Name))
@@ -240,6 +248,11 @@ func (a *answerer) local(query *dns.Msg, name string) *dns.Msg {
 		return a.negative(reply)
 	}
 	return reply
+}
+
+// yields reports whether the upstreams take precedence over the addresses of a name; see Config.Yield.
+func (a *answerer) yields(q dns.Question, name string, addrs []netip.Addr) bool {
+	return name != q.Name && len(addrs) > 0 && a.yield != nil && a.yield(addrs)
 }
 
 func (a *answerer) ready() bool {
@@ -365,12 +378,20 @@ func addrOf(name string) (netip.Addr, bool) {
 	return addr, err == nil && addr.Is4()
 }
 
-// finish adds EDNS if the query has it, and truncates the reply to the limit.
-func finish(query, reply *dns.Msg, limit int) {
-	if opt := query.IsEdns0(); opt != nil {
-		reply.SetEdns0(ednsSize, opt.Do())
+// packMessage packs a finished message. The result is SERVFAIL if a record cannot be packed, for example because
+// the zone has returned a name that is not valid in DNS.
+func packMessage(reply *dns.Msg) []byte {
+	msg, err := reply.Pack()
+	if err == nil {
+		return msg
 	}
-	reply.Truncate(limit)
+
+	reply.Rcode = dns.RcodeServerFailure
+	reply.Authoritative = false
+	reply.Answer, reply.Ns = nil, nil
+	reply.Extra = slices.DeleteFunc(reply.Extra, func(rr dns.RR) bool { return rr.Header().Rrtype != dns.TypeOPT })
+	msg, _ = reply.Pack() // an unpacked question can be packed
+	return msg
 }
 
 // malformed returns a FORMERR response for a query that cannot be parsed. It copies only the ID.

@@ -31,7 +31,10 @@ type cacheRig struct {
 func newCacheRig(t testing.TB, c Config) *cacheRig {
 	r := &cacheRig{t: t, network: "udp", client: clientA, servers: []netip.AddrPort{upstreamA}}
 	r.respond = func(netip.AddrPort, *dns.Msg, *dns.Msg) {}
-	c.Zone, c.Addresses = fixed{}, func() ([]netip.AddrPort, error) { return nil, nil }
+	if c.Zone == nil {
+		c.Zone = fixed{}
+	}
+	c.Addresses = func() ([]netip.AddrPort, error) { return nil, nil }
 	c.Upstreams = func() []netip.AddrPort { return r.servers }
 	c.Dial = func(_ context.Context, network, address string) (net.Conn, error) {
 		ours, theirs := net.Pipe()

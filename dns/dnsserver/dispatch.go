@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"time"
-
-	"github.com/miekg/dns"
 )
 
 // dispatch completes an exchange in the background, within the client's quota, and calls done once with
@@ -43,7 +41,7 @@ func (s *Server) drop(e *exchange) []byte {
 	if e.network == "udp" {
 		return nil
 	}
-	return failure(e.query, dns.RcodeServerFailure)
+	return e.servfail()
 }
 
 // claim lets an exchange fill its entry of the cache, unless another exchange will. It must be followed by conclude.
@@ -62,5 +60,5 @@ func (s *Server) conclude(e *exchange, r result) []byte {
 		s.counts.failed.Add(1)
 		s.log.Debug("no upstream answered the query", "name", e.query.Question[0].Name, "err", r.err)
 	}
-	return failure(e.query, dns.RcodeServerFailure)
+	return e.servfail()
 }

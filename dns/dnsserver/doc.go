@@ -33,10 +33,25 @@
 // The zone answers queries for names in its domain, and reverse lookups for its addresses. A
 // single-label name is looked up with the domain appended. If the zone does not have that name, an
 // address query gets NXDOMAIN, and any other query is forwarded because the label may be a top-level
-// domain. DS queries belong to the parent zone and are always forwarded.
+// domain. DS queries belong to the parent zone and are forwarded, except for an alias.
 //
 // A [Zone] provides A, AAAA and PTR records. To serve further types, such as SRV and TXT, implement
 // [RecordZone].
+//
+// # Aliases
+//
+// A query of any type for a name with a [CNAME] gets that record, followed by the records of its target.
+// Queries for the types CNAME and ANY get only the alias. If the target does not exist, the response has
+// the alias and the code NXDOMAIN. A loop, or a chain of more than 8 aliases in the zone, gets SERVFAIL.
+//
+// Stub resolvers do not follow aliases, so the server also resolves a target outside the zone. An alias
+// never gives a client more than a query for its target would:
+//
+//   - A target in the zone is looked up in the client's view.
+//   - [Config.Screen] judges an outside target, and learns the records under the target's name. If it
+//     denies the target, the client gets the alias and NXDOMAIN.
+//   - A client that may use only the zone gets the alias without the records of an outside target.
+//     So does a query that does not ask for recursion.
 //
 // # Forwarding
 //

@@ -52,21 +52,26 @@ func Example() {
 	// <nil>
 }
 
-// services adds SRV and TXT records to a table. It embeds the table, so that the server still finds
+// services adds SRV, TXT and CNAME records to a table. It embeds the table, so that the server still finds
 // the table's other methods.
 type services struct{ *names.Table }
 
-func (services) Records(name string) (records []string, ok bool) {
+func (services) Records(name string) (records []dnsserver.Record, ok bool) {
 	switch name {
 	case "_http._tcp.weave.local.":
-		return []string{"SRV 0 0 8080 web", `TXT "path=/api"`}, true
+		return []dnsserver.Record{
+			dnsserver.SRV{Port: 8080, Target: "web.weave.local"},
+			dnsserver.TXT{"path=/api;v=2"},
+		}, true
+	case "www.weave.local.":
+		return []dnsserver.Record{dnsserver.CNAME{Target: "web.weave.local"}}, true
 	case "_tcp.weave.local.": // it exists, because a name below it does
 		return nil, true
 	}
 	return nil, false
 }
 
-// This example serves SRV and TXT records beside the addresses in a table.
+// This example serves SRV, TXT and CNAME records beside the addresses in a table.
 func ExampleRecordZone() {
 	table, err := names.New(names.Config{})
 	if err != nil {
@@ -93,14 +98,18 @@ func ExampleRecordZone() {
 		if err != nil {
 			panic(err)
 		}
-		fmt.Println(response.Answer[0])
+		for _, record := range append(response.Answer, response.Extra...) {
+			fmt.Println(record)
+		}
 	}
 	lookUp("_http._tcp.weave.local.", dns.TypeSRV)
 	lookUp("_http._tcp.weave.local.", dns.TypeTXT)
-	lookUp("web.weave.local.", dns.TypeA)
+	lookUp("www.weave.local.", dns.TypeA)
 	// Output:
 	// _http._tcp.weave.local.	1	IN	SRV	0 0 8080 web.weave.local.
-	// _http._tcp.weave.local.	1	IN	TXT	"path=/api"
+	// web.weave.local.	1	IN	A	10.32.0.1
+	// _http._tcp.weave.local.	1	IN	TXT	"path=/api;v=2"
+	// www.weave.local.	1	IN	CNAME	web.weave.local.
 	// web.weave.local.	1	IN	A	10.32.0.1
 }
 

@@ -38,8 +38,9 @@ var (
 // An exchange holds a query that the zone does not answer, and the state needed to forward it.
 type exchange struct {
 	network string // the client's transport, "udp" or "tcp"
-	raw     []byte // the query as the client sent it
+	raw     []byte // the query as the client sent it, unless aliased is set
 	query   *dns.Msg
+	aliased *aliased // set if raw and query ask for the target of an alias in the zone
 	client  netip.Addr
 	tenant  tenant           // whose share of the limits the query uses
 	servers []netip.AddrPort // the upstreams, in the order in which they are asked
@@ -54,6 +55,9 @@ type exchange struct {
 
 	stranger bool // see access.isStranger; set only with early
 }
+
+// servfail returns the client's response if the exchange has failed.
+func (e *exchange) servfail() []byte { return e.forClient(failure(e.query, dns.RcodeServerFailure)) }
 
 // forwarder forwards queries to upstreams. It is safe for concurrent use.
 type forwarder struct {

@@ -42,7 +42,7 @@ func (s *Server) pass(ctx context.Context, e *exchange) []byte {
 		return s.deliver(e, e.cached)
 	}
 	s.counts.forwarded.Add(1)
-	if s.answerer.yield != nil {
+	if s.answerer.yield != nil && e.aliased == nil { // the target of an alias is never a short name
 		if response := s.passOrAnswer(ctx, e); response != nil {
 			return response
 		}
@@ -56,8 +56,8 @@ func (s *Server) pass(ctx context.Context, e *exchange) []byte {
 func (s *Server) passOrAnswer(ctx context.Context, e *exchange) []byte {
 	a := s.answererFor(e.client)
 	a.yield = nil
-	own := a.answer(e.query, sizeLimit(e.query, e.network))
-	if own == nil {
+	own, rest := a.answer(e.query, sizeLimit(e.query, e.network))
+	if own == nil || rest != nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, yieldTimeout)
@@ -81,8 +81,8 @@ func (s *Server) deliver(e *exchange, response []byte) []byte {
 	if err != nil {
 		s.counts.failed.Add(1)
 		s.log.Debug("response not admitted", "name", e.query.Question[0].Name, "err", err)
-		return failure(e.query, dns.RcodeServerFailure)
+		return e.servfail()
 	}
 	copy(response, e.raw[:2]) // the ID
-	return response
+	return e.forClient(response)
 }

@@ -1,9 +1,9 @@
 package dnsserver
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/miekg/dns"
@@ -13,11 +13,8 @@ import (
 
 // This file answers from the records of a RecordZone.
 
-// The types in this range occur only in queries and in the transport of messages (RFC 6895, section 3.1).
-const firstMetaType, lastMetaType = 128, 255
-
 // lookupRecords calls [RecordZone.Records] for a name in presentation format, if the client's zone has that method.
-func (a *answerer) lookupRecords(name string) (texts []string, ok bool) {
+func (a *answerer) lookupRecords(name string) (records []Record, ok bool) {
 	zone, has := a.records().(RecordZone)
 	if !has {
 		return nil, false
@@ -30,87 +27,95 @@ func (a *answerer) lookupRecords(name string) (texts []string, ok bool) {
 	return zone.Records(dnsalias.Canonical(name, a.domain))
 }
 
-// selectRecords parses the records of a name, and returns the records that a question asks for.
-func (a *answerer) selectRecords(q dns.Question, name string, texts []string) ([]dns.RR, error) {
+// selectRecords validates all records of a name, and returns the records that a question asks for.
+func (a *answerer) selectRecords(q dns.Question, name string, records []Record) ([]dns.RR, error) {
+	apex := a.apexOf(name)
+	target := func(target string) (string, error) { return a.targetName(target, apex) }
+
 	var selected []dns.RR
-	for _, text := range texts {
-		// A client that uses the alias of the domain may be unable to resolve targets in the domain itself.
-		origin := a.apexOf(name)
-		rr, err := parseRecord(text, origin)
+	for i, r := range records {
+		if r == nil {
+			return nil, fmt.Errorf("record %d is nil", i)
+		}
+
+		hdr := dns.RR_Header{Name: q.Name, Rrtype: r.rrtype(), Class: dns.ClassINET, Ttl: a.ttl}
+		rr, err := r.build(hdr, target)
 		if err != nil {
-			return nil, fmt.Errorf("parse record %q: %w", text, err)
+			return nil, fmt.Errorf("record %d (%v): %w", i, dns.Type(hdr.Rrtype), err)
 		}
 
-		if target := targetOf(rr); target != nil {
-			*target = a.withoutRepeatedDomain(*target, origin)
-		}
-
-		hdr := rr.Header()
 		if q.Qtype == hdr.Rrtype || q.Qtype == dns.TypeANY {
-			hdr.Name = q.Name
-			hdr.Ttl = a.ttl
 			selected = append(selected, rr)
 		}
 	}
 	return selected, nil
 }
 
-// targetOf returns the field of a record that names a host, or nil for other types of records.
-func targetOf(rr dns.RR) *string {
-	switch rr := rr.(type) {
-	case *dns.SRV:
-		return &rr.Target
-	case *dns.MX:
-		return &rr.Mx
-	case *dns.PTR:
-		return &rr.Ptr
-	case *dns.SVCB:
-		return &rr.Target
-	case *dns.HTTPS:
-		return &rr.Target
+// targetName converts the Target of a record to presentation format. apex is the domain or its alias,
+// whichever the client has used.
+func (a *answerer) targetName(target, apex string) (string, error) {
+	if target == "" {
+		return "", errors.New("the target is empty")
 	}
-	return nil
+	if !strings.Contains(target, ".") {
+		return "", fmt.Errorf("target %q has no domain; write %q", target, target+"."+a.domain)
+	}
+
+	// A client that uses the alias of the domain may be unable to resolve targets in the domain itself.
+	name := presentation(target)
+	if own := a.apexOf(name); own != "" && own != apex {
+		name = name[:len(name)-len(own)] + apex
+	}
+
+	var wire [maxName]byte
+	if _, err := dns.PackDomainName(name, wire[:], 0, nil, false); err != nil || name == "" {
+		return "", fmt.Errorf("target %q has an empty label, or is too long", target)
+	}
+	return name, nil
 }
 
-// withoutRepeatedDomain corrects a target such as "web.weave.local", to which the parser has appended
-// origin. Users omit the trailing dot, because it is optional in the names of a dns.Table.
-func (a *answerer) withoutRepeatedDomain(target, origin string) string {
-	written, appended := strings.CutSuffix(target, "."+origin)
-	written += "."
+// targetAddresses returns the additional section for an answer: the addresses that the client can see
+// for the targets of its SRV records (RFC 2782). The records of a target are adjacent.
+func (a *answerer) targetAddresses(answer []dns.RR) (additional []dns.RR) {
+	seen := map[string]bool{}
+	for _, rr := range answer {
+		srv, isSRV := rr.(*dns.SRV)
+		if !isSRV || a.apexOf(srv.Target) == "" {
+			continue
+		}
 
-	apex := a.apexOf(written)
-	if !appended || apex == "" {
-		return target
+		key := strings.ToLower(srv.Target)
+		if seen[key] || a.isAlias(srv.Target) {
+			continue
+		}
+		seen[key] = true
+
+		addrs, _ := a.lookup(srv.Target)
+		additional = append(additional, a.addresses(dns.Question{Name: srv.Target, Qtype: dns.TypeANY}, addrs)...)
+		if len(additional) > dns.MaxMsgSize/recordSize {
+			break // no response has room for more
+		}
 	}
-	return written[:len(written)-len(apex)] + origin
+	return additional
 }
 
-// parseRecord parses the type and the data of one record. It appends origin to relative names.
-func parseRecord(text, origin string) (dns.RR, error) {
-	// The parser would also accept further lines with directives, and the empty records of dynamic updates.
-	if strings.Contains(text, "\n") || len(strings.Fields(text)) < 2 {
-		return nil, errors.New("want one line with a type and data")
-	}
+// finish adds EDNS if the query has it, and truncates the reply to the limit. The additional section
+// is dropped first, and without the TC flag, because the client does not need it (RFC 2181, section 9).
+func finish(query, reply *dns.Msg, limit int) {
+	wasTruncated := reply.Truncated
+	required := len(reply.Answer) + len(reply.Ns)
+	additional := slices.Clone(reply.Extra)
 
-	parser := dns.NewZoneParser(strings.NewReader("@ 0 IN "+text+"\n"), origin, "")
-	rr, ok := parser.Next()
-	if !ok {
-		return nil, cmp.Or(parser.Err(), errors.New("incomplete record"))
+	if opt := query.IsEdns0(); opt != nil {
+		reply.SetEdns0(ednsSize, opt.Do())
 	}
+	reply.Truncate(limit)
+	reply.Truncated = wasTruncated || len(reply.Answer)+len(reply.Ns) < required
 
-	if kind := rr.Header().Rrtype; !isPlainData(kind) {
-		return nil, fmt.Errorf("unsupported type %v", dns.Type(kind))
+	// A client would take some of a name's addresses for all of them.
+	kept := len(reply.Extra) - countOPT(reply)
+	if kept < len(additional) {
+		incomplete := additional[kept].Header().Name
+		reply.Extra = slices.DeleteFunc(reply.Extra, func(rr dns.RR) bool { return rr.Header().Name == incomplete })
 	}
-	return rr, nil
-}
-
-// isPlainData reports whether a server can return the records of a type without any further processing.
-func isPlainData(kind uint16) bool {
-	switch kind {
-	case dns.TypeA, dns.TypeAAAA, dns.TypeSOA, dns.TypeOPT: // the server makes these records itself
-		return false
-	case dns.TypeCNAME, dns.TypeDNAME, dns.TypeNS, dns.TypeDS: // aliases and delegations affect other queries
-		return false
-	}
-	return kind < firstMetaType || kind > lastMetaType
 }

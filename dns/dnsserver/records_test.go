@@ -1,9 +1,10 @@
 package dnsserver
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
+	"net"
 	"net/netip"
 	"strings"
 	"testing"
@@ -17,20 +18,20 @@ import (
 // recordZone adds records to a zone that is ready when the test says so.
 type recordZone struct {
 	*loadingZone
-	records map[string][]string
+	records map[string][]Record
 }
 
-func (z recordZone) Records(name string) ([]string, bool) {
+func (z recordZone) Records(name string) ([]Record, bool) {
 	records, ok := z.records[name]
 	return records, ok
 }
 
 func newRecordZone(t testing.TB) recordZone {
-	z := recordZone{&loadingZone{Table: newZone(t)}, map[string][]string{
-		"_http._tcp.weave.local.": {"SRV 0 5 80 one", "SRV 1 0 8080 www.example.com.", `TXT "a b"`},
+	z := recordZone{&loadingZone{Table: newZone(t)}, map[string][]Record{
+		"_http._tcp.weave.local.": {SRV{0, 5, 80, "one.weave.local"}, SRV{1, 0, 8080, "www.example.com"}, TXT{"a b"}},
 		"_tcp.weave.local.":       nil,
-		"one.weave.local.":        {`TXT "first"`},
-		"weave.local.":            {"MX 10 one"},
+		"one.weave.local.":        {TXT{"first"}},
+		"weave.local.":            {MX{10, "one.weave.local"}},
 	}}
 	z.ready.Store(true)
 	return z
@@ -85,7 +86,7 @@ func TestRecordsRespectAccessAndViews(t *testing.T) {
 	zone := newRecordZone(t)
 	views := map[string]Zone{
 		"10.0.0.2": zone.Table,
-		"10.0.0.3": recordZone{zone.loadingZone, map[string][]string{"_http._tcp.weave.local.": {`TXT "own"`}}},
+		"10.0.0.3": recordZone{zone.loadingZone, map[string][]Record{"_http._tcp.weave.local.": {TXT{"own"}}}},
 	}
 	s := newServer(t, Config{
 		Sockets: listenOn(t, ":0"),
@@ -121,7 +122,7 @@ func TestRecordsDoNotWaitForTheTable(t *testing.T) {
 func TestManyRecordsAreTruncated(t *testing.T) {
 	zone := newRecordZone(t)
 	for port := range 100 {
-		zone.records["big.weave.local."] = append(zone.records["big.weave.local."], fmt.Sprintf("SRV 0 0 %d one", port))
+		zone.records["big.weave.local."] = append(zone.records["big.weave.local."], SRV{Port: uint16(port), Target: "one.weave.local"})
 	}
 	s := start(t, Config{Zone: zone})
 
@@ -129,88 +130,229 @@ func TestManyRecordsAreTruncated(t *testing.T) {
 	require.Len(t, resolve(t, "tcp", s.sockets.Addr(), "big.weave.local.", dns.TypeSRV).Answer, 100)
 }
 
-var invalidRecords = []string{
-	"", "SRV", "SRV ; comment", "SRV 0 0 80", "SRV 0 0 70000 one", "NOPE 1", `TXT "open`, "TXT a\n@ 0 IN TXT b", "$INCLUDE file",
-	"A 10.0.0.1", "CNAME one", "NS one", `TYPE41 \# 0`, `TYPE250 \# 0`,
+// stubResolver returns Go's own resolver, which sends all queries to s.
+func stubResolver(s *Server) *net.Resolver {
+	return &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, network, s.sockets.Addr().String())
+	}}
+}
+
+func TestTextArrivesUnchanged(t *testing.T) {
+	var everyByte []byte
+	for b := range 256 {
+		everyByte = append(everyByte, byte(b))
+	}
+	texts := []string{
+		"v=DKIM1;k=rsa", `say "hi"`, `C:\dir\065\`, "grüße\n", "", string(everyByte),
+		strings.Repeat(`\`, 255), strings.Repeat("k", 510), strings.Repeat(string(everyByte), 250),
+	}
+
+	zone := newRecordZone(t)
+	for i, text := range texts {
+		zone.records[fmt.Sprintf("t%d.weave.local.", i)] = []Record{TXT{text}}
+	}
+	zone.records["list.weave.local."] = []Record{TXT{"a=1", "", "b=2"}}
+	s := start(t, Config{Zone: zone})
+
+	for i, text := range texts {
+		got, err := stubResolver(s).LookupTXT(t.Context(), fmt.Sprintf("t%d.weave.local.", i))
+		require.NoError(t, err)
+		require.Equal(t, []string{text}, got)
+	}
+	list := resolve(t, "udp", s.sockets.Addr(), "list.weave.local.", dns.TypeTXT)
+	require.Equal(t, []string{"a=1", "", "b=2"}, list.Answer[0].(*dns.TXT).Txt)
+}
+
+func TestRawRecords(t *testing.T) {
+	zone := newRecordZone(t)
+	s := newServer(t, Config{Zone: zone})
+
+	for _, text := range []string{
+		`CAA 0 issue "ca.example; id=a\\b\"\200"`, `CAA 0 issue ""`, `URI 1 2 "file://c\\d"`, `HINFO "a\\b" "\255"`,
+		"HTTPS 1 . alpn=h2,h3 port=8443 ipv4hint=10.32.0.1", "SVCB 0 One.weave.local.", "SSHFP 4 2 abcdef", "TLSA 3 1 1 abcdef",
+		`NAPTR 1 2 "u" "sip" "!^(.*)$!\\1!" .`, "LOC 52 22 23.000 N 4 53 32.000 E -2.00m 0.00m 10000m 10m",
+		`TYPE65280 \# 2 c000`, `TYPE65280 \# 0`,
+	} {
+		rr := records("x.weave.local. 1 " + text)[0]
+		wire := make([]byte, dns.MinMsgSize)
+		end, err := dns.PackRR(rr, wire, 0, nil, false)
+		require.NoError(t, err)
+		data := wire[end-int(rr.Header().Rdlength) : end]
+		zone.records["x.weave.local."] = []Record{RawRecord{Type: rr.Header().Rrtype, Data: data}}
+
+		response := s.Answer(packMessage(question("x.weave.local.", rr.Header().Rrtype)), "udp", clientA)
+		require.True(t, strings.HasSuffix(string(response), string(wire[len("x.weave.local.")+1:end])), text)
+	}
 }
 
 func TestInvalidRecords(t *testing.T) {
-	for _, text := range invalidRecords {
+	for _, test := range []struct {
+		record Record
+		reason string
+	}{
+		{nil, "is nil"},
+		{SRV{}, "target is empty"},
+		{SRV{Target: "one"}, "one.weave.local."},
+		{MX{Target: "a..example"}, "empty label"},
+		{PTR{strings.Repeat("a", 64) + ".example"}, "too long"},
+		{PTR{strings.Repeat("a.", 128)}, "too long"},
+		{TXT{}, "no strings"},
+		{TXT{"a", strings.Repeat("b", 256)}, "record of its own"},
+		{TXT{strings.Repeat("b", 65000)}, "exceeds 65000"},
+		{RawRecord{}, "unsupported"},
+		{RawRecord{dns.TypeNS, []byte{0}}, "unsupported"},
+		{RawRecord{dns.TypeOPT, nil}, "unsupported"},
+		{RawRecord{dns.TypeTSIG, nil}, "not valid in a zone"},
+		{RawRecord{dns.TypeA, []byte{10, 0, 0, 1}}, "Lookup"},
+		{RawRecord{dns.TypeTXT, []byte{0}}, "use dnsserver.TXT"},
+		{RawRecord{dns.TypeCAA, nil}, "malformed"},
+		{RawRecord{dns.TypeCAA, []byte{0, 9, 'x'}}, "malformed"},
+		{RawRecord{dns.TypeHTTPS, []byte{0, 1}}, "malformed"},
+		{RawRecord{dns.TypeHTTPS, []byte{0, 1, 0xc0, 0}}, "malformed"},
+		{RawRecord{65280, make([]byte, 1<<16)}, "exceeds 65000"},
+	} {
 		var log strings.Builder
 		zone := newRecordZone(t)
-		zone.records["one.weave.local."] = []string{text}
+		zone.records["one.weave.local."] = []Record{TXT{"valid"}, test.record}
 		s := newServer(t, Config{Zone: zone, Log: slog.New(slog.NewTextHandler(&log, nil))})
 
-		for range 2 {
-			require.Equal(t, "SERVFAIL", summary(replyTo(t, s, "127.0.0.1", "one.weave.local.", dns.TypeSRV)), text)
-		}
-		require.Equal(t, 1, strings.Count(log.String(), "invalid DNS record"), text)
+		require.Equal(t, "SERVFAIL", summary(replyTo(t, s, "127.0.0.1", "one.weave.local.", dns.TypeTXT)), test.reason)
+		require.Contains(t, log.String(), test.reason)
 		require.Len(t, replyTo(t, s, "127.0.0.1", "one.weave.local.", dns.TypeA).Answer, 1)
 	}
 }
 
-func TestInvalidRecordOfNameWithoutAddresses(t *testing.T) {
-	var log strings.Builder
-	zone := newRecordZone(t)
-	zone.records["www.weave.local."] = []string{"CNAME one"}
-	s := newServer(t, Config{Zone: zone, Log: slog.New(slog.NewTextHandler(&log, nil))})
+func TestInvalidRecordsAreLoggedOnceAMinute(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		zone := newRecordZone(t)
+		r := newCacheRig(t, Config{Zone: zone, Log: slog.New(slog.NewTextHandler(&log, nil))})
+		linesAfter := func(names int) int {
+			for i := range names {
+				name := fmt.Sprintf("n%d.weave.local.", i)
+				zone.records[name] = []Record{TXT{}}
+				require.Equal(t, "SERVFAIL", summary(r.ask(question(name, dns.TypeA))))
+			}
+			return strings.Count(log.String(), "invalid DNS record")
+		}
 
-	require.Equal(t, "SERVFAIL", summary(replyTo(t, s, "127.0.0.1", "www.weave.local.", dns.TypeA)))
-	require.Contains(t, log.String(), "unsupported type CNAME")
+		require.Equal(t, 2, linesAfter(2))
+		require.Equal(t, 2, linesAfter(2))
+		require.Equal(t, maxInvalidNames, linesAfter(100))
+		time.Sleep(time.Minute)
+		require.Equal(t, maxInvalidNames+1, linesAfter(1))
+	})
 }
 
-func TestTargetWithoutTrailingDot(t *testing.T) {
+func TestTargets(t *testing.T) {
 	zone := newRecordZone(t)
 	s := newServer(t, Config{Zone: zone})
 
 	for _, apex := range []string{"weave.local.", "weave.internal."} {
-		for text, want := range map[string]string{
-			"SRV 0 0 1 web.weave.local":    "SRV 0 0 1 web." + apex,
-			"SRV 0 0 1 web.Weave.Internal": "SRV 0 0 1 web." + apex,
-			"SRV 0 0 1 web.weave.local.":   "SRV 0 0 1 web.weave.local.",
-			"SRV 0 0 1 myweave.local":      "SRV 0 0 1 myweave.local." + apex,
-			"SRV 0 0 1 @":                  "SRV 0 0 1 " + apex,
-			"SRV 0 0 0 .":                  "SRV 0 0 0 .",
-			"MX 1 weave.local":             "MX 1 " + apex,
-			"PTR web.weave.local":          "PTR web." + apex,
-			"HTTPS 1 web.weave.local":      "HTTPS 1 web." + apex,
-			"SVCB 1 web.weave.local":       "SVCB 1 web." + apex,
-			"TXT web.weave.local":          `TXT "web.weave.local"`,
+		for target, want := range map[string]string{
+			"Web.weave.local":    "Web." + apex,
+			"web.weave.local.":   "web." + apex,
+			"web.weave.internal": "web." + apex,
+			"weave.local":        apex,
+			"myweave.local":      "myweave.local.",
+			"www.example.com":    "www.example.com.",
+			"tld.":               "tld.",
+			".":                  ".",
+			`a;\065 ü.example`:   `a\;\\065\ \195\188.example.`,
 		} {
-			zone.records["x.weave.local."] = []string{text}
-			require.Equal(t, "NOERROR x."+apex+" 1 IN "+want, summary(replyTo(t, s, "127.0.0.1", "x."+apex, dns.TypeANY)), text)
+			zone.records["x.weave.local."] = []Record{&PTR{target}}
+			response := replyTo(t, s, "127.0.0.1", "x."+apex, dns.TypePTR)
+			require.Equal(t, want, response.Answer[0].(*dns.PTR).Ptr)
 		}
 	}
 }
 
-func TestParseRecordRoundTrip(t *testing.T) {
-	random := rand.New(rand.NewPCG(1, 2))
-	number := func() uint16 { return uint16(random.Uint32()) }
-	for range 1000 {
-		want := &dns.SRV{
-			Hdr:      dns.RR_Header{Name: defaultDomain, Rrtype: dns.TypeSRV, Class: dns.ClassINET},
-			Priority: number(), Weight: number(), Port: number(), Target: fmt.Sprintf("h%d.example.", number()),
+// additionalOf returns the addresses in the additional section by their names.
+func additionalOf(response *dns.Msg) map[string][]string {
+	addrs := map[string][]string{}
+	for _, rr := range response.Extra {
+		if hdr := rr.Header(); hdr.Rrtype != dns.TypeOPT {
+			addrs[hdr.Name] = append(addrs[hdr.Name], dns.Field(rr, 1))
 		}
-		got, err := parseRecord(fmt.Sprintf("SRV %d %d %d %s", want.Priority, want.Weight, want.Port, want.Target), defaultDomain)
-		require.NoError(t, err)
-		require.Equal(t, want, got)
+	}
+	return addrs
+}
+
+// hidingZone is a view that lacks the addresses of one name.
+type hidingZone struct {
+	recordZone
+	hidden string
+}
+
+func (z hidingZone) Lookup(name string) ([]netip.Addr, bool) {
+	if name == z.hidden {
+		return nil, false
+	}
+	return z.recordZone.Lookup(name)
+}
+
+func TestAddressesOfSRVTargets(t *testing.T) {
+	zone := newRecordZone(t)
+	zone.records["alias.weave.local."] = []Record{CNAME{"one.weave.local"}}
+	for _, target := range []string{"one.weave.local", "ONE.weave.local", "mixed.weave.local", "alias.weave.local", "no.weave.local", "one.", "."} {
+		zone.records["srv.weave.local."] = append(zone.records["srv.weave.local."], SRV{Target: target})
+	}
+	view := func(client netip.Addr) Zone {
+		if client == clientB {
+			return hidingZone{zone, "one.weave.local."}
+		}
+		return nil
+	}
+	s := newServer(t, Config{Zone: zone, View: view})
+
+	response := replyTo(t, s, clientA.String(), "srv.weave.local.", dns.TypeSRV)
+	require.Equal(t, map[string][]string{"one.weave.local.": {"10.32.0.1"}, "mixed.weave.local.": {"10.32.0.2"}}, additionalOf(response))
+
+	response = replyTo(t, s, clientB.String(), "srv.weave.internal.", dns.TypeSRV)
+	require.Equal(t, map[string][]string{"mixed.weave.internal.": {"10.32.0.2"}}, additionalOf(response))
+}
+
+func TestAddressesOfSRVTargetsAreDroppedFirst(t *testing.T) {
+	zone := newRecordZone(t)
+	zone.records["srv.weave.local."] = []Record{SRV{Target: "two.weave.local"}, SRV{Target: "many.weave.local"}}
+	s := start(t, Config{Zone: zone})
+
+	for _, edns := range []bool{false, true} {
+		query := question("srv.weave.local.", dns.TypeSRV)
+		if edns {
+			query.SetEdns0(ednsSize, false)
+		}
+
+		response := send(t, "udp", s.sockets.Addr(), query)
+		require.False(t, response.Truncated)
+		require.Len(t, response.Answer, 2)
+		require.Equal(t, edns, response.IsEdns0() != nil)
+		require.Len(t, additionalOf(response)["two.weave.local."], 2)
+		require.Empty(t, additionalOf(response)["many.weave.local."], "all addresses of a target, or none")
+
+		require.Len(t, additionalOf(send(t, "tcp", s.sockets.Addr(), query))["many.weave.local."], 100)
 	}
 }
 
-// FuzzRecords checks that the server sends a response that fits, whatever the zone returns.
+// FuzzRecords checks that the server sends a valid response that fits, whatever the zone returns.
 func FuzzRecords(f *testing.F) {
-	for _, text := range append(invalidRecords, "SRV 0 0 80 one", `TXT "a" b`, "HTTPS 1 . alpn=h2", `CAA 0 issue "ca"`) {
-		f.Add(text)
-	}
+	f.Add(dns.TypeCAA, "\x00\x05issueca")
+	f.Add(dns.TypeHTTPS, "\x00\x01\xc0\x00")
+	f.Add(dns.TypeCNAME, "two.weave.local")
+	f.Add(dns.TypeSRV, `many.weave.local`)
+	f.Add(dns.TypeTXT, `a;"\.`)
+
 	zone := newRecordZone(f)
 	s := newServer(f, Config{Zone: zone})
-	query, err := question("one.weave.local.", dns.TypeANY).Pack()
-	require.NoError(f, err)
 
-	f.Fuzz(func(t *testing.T, text string) {
-		zone.records["one.weave.local."] = []string{text}
-		response := s.Answer(query, "udp", netip.Addr{})
-		require.NotEmpty(t, response)
-		require.LessOrEqual(t, len(response), dns.MinMsgSize)
+	f.Fuzz(func(t *testing.T, rrtype uint16, data string) {
+		for _, r := range []Record{RawRecord{rrtype, []byte(data)}, TXT{data}, SRV{Target: data}, CNAME{data}} {
+			zone.records["one.weave.local."] = []Record{r}
+			for _, qtype := range []uint16{dns.TypeANY, dns.TypeA} {
+				response := s.Answer(packMessage(question("one.weave.local.", qtype)), "udp", netip.Addr{})
+				require.LessOrEqual(t, len(response), dns.MinMsgSize)
+				require.NoError(t, new(dns.Msg).Unpack(response))
+			}
+		}
 	})
 }

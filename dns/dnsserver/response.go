@@ -56,10 +56,7 @@ func rankOf(m *dns.Msg) rank {
 // isReferral reports whether a response without answers comes from a server that does not recurse, and only
 // names other servers. Such a response says nothing about the name (RFC 2308, section 2.2).
 func isReferral(m *dns.Msg) bool {
-	has := func(rtype uint16) bool {
-		return slices.ContainsFunc(m.Ns, func(rr dns.RR) bool { return rr.Header().Rrtype == rtype })
-	}
-	return !m.Authoritative && !m.RecursionAvailable && has(dns.TypeNS) && !has(dns.TypeSOA)
+	return !m.Authoritative && !m.RecursionAvailable && hasType(m.Ns, dns.TypeNS) && !hasType(m.Ns, dns.TypeSOA)
 }
 
 // rejectsEDNS reports whether a response is how a server without EDNS reacts to an OPT record (RFC 6891,

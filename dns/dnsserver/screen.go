@@ -27,7 +27,7 @@ func (s *Server) deny(e *exchange) []byte {
 	reply.Ns = []dns.RR{denialSOA(e.query.Question[0].Name)}
 	finish(e.query, reply, dns.MinMsgSize)
 	b, _ := reply.Pack() // an unpacked name can be packed
-	return b
+	return e.forClient(b)
 }
 
 // denialSOA returns the SOA record for the NXDOMAIN response to a denied name. Its TTL of zero forbids caching, so

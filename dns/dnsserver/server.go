@@ -110,7 +110,8 @@ type Config struct {
 	AllowZone func(client netip.Addr) bool
 	// Screen, if not nil, decides which names outside the zone a client may resolve, and can learn the
 	// records of the response before the client does. It is called concurrently for every query that
-	// would be forwarded or answered from the cache, and must not block.
+	// would be forwarded or answered from the cache, and must not block. If a [CNAME] of the zone leads to
+	// an outside name, Screen is asked about that name.
 	Screen func(screen.Query) screen.Verdict
 	// Tenant returns the names of a client's network and of its workload, which must be the same for all
 	// addresses of the workload. The server shares MaxForwards, MaxConns and CacheSize equally between the
@@ -149,7 +150,6 @@ type Server struct {
 	strangers *quota                                      // replaces conns for clients that are refused
 	ran       atomic.Bool
 	counts    counts
-	invalid   sync.Once // see logInvalid
 
 	drainTimeout time.Duration
 }
@@ -186,7 +186,7 @@ func New(c Config) (*Server, error) {
 	}
 	s.drainTimeout = drainTimeout
 	s.access = access{allow: slices.Clone(c.Allow), allowClient: c.AllowClient, allowZone: c.AllowZone, inRange: s.answerer.inRange, log: s.log}
-	s.answerer.invalid = s.logInvalid
+	s.answerer.invalid = (&invalidLog{log: s.log}).report
 	if s.answerer.shuffle == nil {
 		s.answerer.shuffle = rand.Shuffle
 	}
@@ -280,7 +280,7 @@ func (s *Server) reply(raw []byte, network string, client netip.Addr, stranger b
 // respond is like reply for a query that has been parsed. Unless mayWait is set, it does not wait
 // for a zone that is loading.
 func (s *Server) respond(raw []byte, query *dns.Msg, network string, client netip.Addr, stranger, mayWait bool) (msg []byte, forward *exchange) {
-	var answer *dns.Msg
+	var answer, rest *dns.Msg
 	var view Zone
 	if s.access.mayUseZone(client, stranger) {
 		a := s.answererFor(client)
@@ -290,30 +290,41 @@ func (s *Server) respond(raw []byte, query *dns.Msg, network string, client neti
 				client: client, stranger: stranger, tenant: s.tenantOf(client), early: true,
 			}
 		}
-		answer, view = a.answer(query, sizeLimit(query, network)), a.view
+		answer, rest = a.answer(query, sizeLimit(query, network))
+		view = a.view
 	}
-	if answer == nil {
-		if !s.access.mayForward(client, stranger) {
-			s.counts.denied.Add(1)
-			return failure(query, dns.RcodeRefused), nil
-		}
-		e := exchange{network: network, raw: raw, query: query, client: client, servers: s.forward.servers()}
-		if !s.permit(&e) {
-			return s.deny(&e), nil
-		}
-		e.cached = s.fromCache(&e, view, time.Now())
-		if e.cached != nil && !e.verdict.Restricted {
-			return s.deliver(&e, e.cached), nil
-		}
-		e.raw, e.tenant = bytes.Clone(raw), s.tenantOf(client)
-		return nil, new(e)
+	if answer != nil && rest == nil {
+		return packMessage(answer), nil
 	}
-	msg, err := answer.Pack()
-	if err != nil { // the zone returned a name that is not valid in DNS
-		answer.Answer, answer.Ns, answer.Rcode, answer.Authoritative = nil, nil, dns.RcodeServerFailure, false
-		msg, _ = answer.Pack()
+
+	e := exchange{network: network, raw: raw, query: query, client: client}
+	mayForward := s.access.mayForward(client, stranger)
+	if rest != nil {
+		e.aliased = &aliased{query: query, chain: answer.Answer}
+		if !mayForward || !query.RecursionDesired {
+			return e.aliased.alone(network), nil
+		}
+		e.query = rest
+		e.raw = packMessage(rest)
 	}
-	return msg, nil
+
+	if !mayForward {
+		s.counts.denied.Add(1)
+		return failure(query, dns.RcodeRefused), nil
+	}
+	if !s.permit(&e) {
+		return s.deny(&e), nil
+	}
+
+	e.servers = s.forward.servers()
+	e.cached = s.fromCache(&e, view, time.Now())
+	if e.cached != nil && !e.verdict.Restricted {
+		return s.deliver(&e, e.cached), nil
+	}
+
+	e.raw = bytes.Clone(e.raw)
+	e.tenant = s.tenantOf(client)
+	return nil, new(e)
 }
 
 func (s *Server) answererFor(client netip.Addr) answerer {
@@ -322,12 +333,6 @@ func (s *Server) answererFor(client netip.Addr) answerer {
 		a.view = s.view(client)
 	}
 	return a
-}
-
-// logInvalid reports an invalid record of a RecordZone. It logs only the first record, because clients
-// repeat a query that fails.
-func (s *Server) logInvalid(name string, err error) {
-	s.invalid.Do(func() { s.log.Warn("invalid DNS record in the zone", "name", name, "err", err) })
 }
 
 // clientOf returns a client's IP address without an IPv6 zone or an IPv4 mapping, so that a client

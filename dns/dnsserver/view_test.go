@@ -63,7 +63,7 @@ func TestPartialZoneWithDottedNames(t *testing.T) {
 	for _, partial := range []bool{false, true} {
 		a := answerer{zone: wildcardZone{}, domain: "weave.local.", partial: partial, shuffle: func(int, func(i, j int)) {}}
 		for name, answered := range map[string]bool{"DB.eu.": partial, "other.eu.": false, "example.org.": false, ".": false} {
-			response := a.answer(new(dns.Msg).SetQuestion(name, dns.TypeA), 512)
+			response, _ := a.answer(new(dns.Msg).SetQuestion(name, dns.TypeA), 512)
 			require.Equal(t, answered, response != nil && len(response.Answer) == 1, name)
 			require.Equal(t, answered, response != nil, name)
 		}

@@ -32,7 +32,7 @@ func (a *answerer) mustWait(query *dns.Msg) bool {
 		return false
 	case a.apexOf(q.Name) != "":
 		name = q.Name
-	case isWithin(reverseTree, q.Name) || isWithin(reverseTree6, q.Name):
+	case isReverse(q.Name):
 		addr, valid := addrOf(q.Name)
 		if !valid || !a.inRange(addr) {
 			return false
@@ -45,8 +45,17 @@ func (a *answerer) mustWait(query *dns.Msg) bool {
 		return false
 	}
 
+	// The answer for an alias depends on the name at the end of its chain.
+	chain, name, err := a.followAliases(q, name)
+	if err != nil || a.apexOf(name) == "" {
+		return false
+	}
+	if len(chain) > 0 && stopsAtAlias(q) {
+		return false
+	}
+
 	if q.Qtype != dns.TypeA && q.Qtype != dns.TypeAAAA {
-		if texts, _ := a.lookupRecords(name); len(texts) > 0 {
+		if records, _ := a.lookupRecords(name); len(records) > 0 {
 			return false
 		}
 	}

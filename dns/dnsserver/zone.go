@@ -18,26 +18,23 @@ type Zone interface {
 	Reverse(addr netip.Addr) (name string, ok bool)
 }
 
-// A RecordZone is a [Zone] that also has records other than addresses, such as SRV, TXT or MX. To add
+// A RecordZone is a [Zone] that also has records other than addresses, such as SRV, TXT or CNAME. To add
 // such records to a dns.Table, embed the table in a struct, as the example does.
 //
 // A client that has a view (see [Config.View]) gets only the records of that view.
 type RecordZone interface {
 	Zone
 	// Records returns the further records of a name in the domain. The name has the form described at
-	// [Zone.Lookup]. Each record is a type and its data in the syntax of a zone file (RFC 1035, section 5),
-	// such as "SRV 0 0 8080 web" or `TXT "path=/api"`. In the data, a name without a trailing dot is
-	// relative to the domain. The target of an SRV, MX, PTR, SVCB or HTTPS record may also end with the
-	// domain, as in "web.weave.local". The records get [Config.TTL]. The server does not modify the slice.
+	// [Zone.Lookup]. The records get [Config.TTL]. The server does not modify the slice or its records.
 	//
 	// The result ok reports whether the name exists, even if it has no records. It must be true for a name
 	// that only has names below it, such as "_tcp.weave.local.", because a resolver may take NXDOMAIN to
 	// mean that those names do not exist either (RFC 8020). A name also exists if Lookup says so.
 	//
-	// The types A, AAAA, CNAME, DNAME, DS, NS and SOA are not supported. If a name has an unsupported or
-	// malformed record, queries for it get SERVFAIL, except address queries for a name that has addresses.
-	// The first such record is logged.
-	Records(name string) (records []string, ok bool)
+	// The server never repairs or skips an invalid record. Queries for its name get SERVFAIL, and
+	// [Config.Log] gets the reason, at most once a minute for each name. Address queries still work for
+	// a name that has addresses and no CNAME.
+	Records(name string) (records []Record, ok bool)
 }
 
 // A ReadyZone is a [Zone] that may still be loading. Until it is ready, a query for an unknown name

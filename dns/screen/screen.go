@@ -41,7 +41,8 @@ type Verdict struct {
 	Denied bool
 	// Restricted says that the client cannot resolve all names, so its response must not contain aliases. The
 	// server removes CNAME and DNAME records, and lists the records of an alias's target under the queried name.
-	// It also empties the additional section, and limits the TTLs of the answer to [MaxTTL].
+	// It also empties the additional section, and limits the TTLs of the answer to [MaxTTL]. Aliases in the
+	// server's own zone remain, because the client may resolve the name that they lead to.
 	Restricted bool
 	// Learn, if not nil, receives the records of the response before the client does. If it fails, the client
 	// gets SERVFAIL. It may block if Restricted is set. Otherwise it holds up the queries of other clients.
