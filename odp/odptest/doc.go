@@ -7,8 +7,8 @@
 //	c, err := odp.Open(ctx, odp.Config{Dial: k.Dial})
 //
 // To test your flows, pass a frame to [Kernel.Inject] and examine the outputs. To test an upcall
-// handler, call [Kernel.Miss] and examine [Kernel.Executed]. A [Network] connects the tunnels of
-// several kernels.
+// handler, call [Kernel.Miss] and examine [Kernel.Executed]. To test the eviction of idle flows,
+// call [Kernel.SetLastUse]. A [Network] connects the tunnels of several kernels.
 //
 // The fake refuses the requests that Linux refuses, with the same errno. Examples are overlapping
 // flows, actions that do not fit the match, port numbers out of range, and two tunnel vports on one
@@ -70,7 +70,7 @@
 //     the match of a flow that has a UFID.
 //   - Counters: Only the methods of [Kernel], and executed actions that include CT or Recirc, update
 //     the statistics of flows, meters and datapaths. The statistics of vports and masks, the interface
-//     indexes of vports and the times of use are zero.
+//     indexes of vports and a meter's time of use are zero.
 //   - Connection limits: A refused or closed connection stops counting towards its zone's limit at
 //     once, whereas Linux may count it for a moment longer.
 //   - CTClear: The fake clears the state of an invalid packet too, as Linux 6.1 does. Linux 5.10 leaves

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log"
+	"time"
 
 	"github.com/overweave/overweave/odp"
 	"github.com/overweave/overweave/odp/odptest"
@@ -43,4 +44,36 @@ func ExampleKernel_Inject() {
 	// Output:
 	// trunk: 81 00 00 05 08 06
 	// missed: true
+}
+
+// Check that flows are evicted after five idle minutes.
+func ExampleKernel_SetLastUse() {
+	check := func(err error) {
+		if err != nil {
+			log.Fatal(err)
+		}
+	}
+	ctx, kernel := context.Background(), odptest.New()
+	c, err := odp.Open(ctx, odp.Config{Dial: kernel.Dial})
+	check(err)
+	defer c.Close()
+	dp, err := c.CreateDatapath(ctx, odp.DatapathSpec{Name: "dp0"})
+	check(err)
+
+	const now = time.Hour // in production, odp.MonotonicTime()
+	for port, idle := range []time.Duration{time.Second, 10 * time.Minute} {
+		flow := odp.Flow{Match: odp.Match{odp.Exact(odp.InPort(port))}}
+		check(c.PutFlow(ctx, dp.Index, flow))
+		check(kernel.SetLastUse(dp.Index, flow, now-idle))
+	}
+
+	for flow, err := range c.Flows(ctx, dp.Index, odp.DumpOptions{}) {
+		check(err)
+		if idle, used := flow.Stats.Idle(now); used && idle > 5*time.Minute {
+			_, err := c.DeleteFlow(ctx, dp.Index, flow)
+			check(err)
+			fmt.Println("evicted a flow after", idle)
+		}
+	}
+	// Output: evicted a flow after 10m0s
 }

@@ -13,6 +13,7 @@ const (
 	flowKey     = 1
 	flowActions = 2
 	flowStats   = 3
+	flowUsed    = 5
 	flowClear   = 6
 	flowMask    = 7
 	flowUFID    = 9
@@ -62,6 +63,7 @@ func (k *Kernel) flow(r request) (out [][]byte, errno syscall.Errno) {
 	}
 	if r.attrs[flowClear] != nil {
 		f.packets, f.bytes = 0, 0
+		f.used = 0
 	}
 	if r.cmd == cmdDel {
 		d.flows.remove(f)
@@ -143,6 +145,9 @@ func (f *flow) append(m *nla.Encoder, omit uint32) {
 		m.B = binary.NativeEndian.AppendUint64(m.B, f.packets)
 		m.B = binary.NativeEndian.AppendUint64(m.B, f.bytes)
 		m.End(stats)
+	}
+	if f.used > 0 {
+		m.Bytes(flowUsed, binary.NativeEndian.AppendUint64(nil, uint64(f.used.Milliseconds())))
 	}
 	if omit&omitActions == 0 {
 		m.Bytes(flowActions, f.actions)

@@ -140,8 +140,7 @@ func (r *pipeline) lookup(p packet) error {
 		return nil
 	}
 	d.hit++
-	found.packets++
-	found.bytes += uint64(len(p.frame))
+	found.count(len(p.frame))
 	actions, err := odp.ActionData(found.actions).Actions()
 	if err != nil {
 		return fmt.Errorf("odptest: %w", err)

@@ -2,8 +2,10 @@ package odptest
 
 import (
 	"encoding/binary"
+	"fmt"
 	"sync"
 	"syscall"
+	"time"
 
 	"github.com/overweave/overweave/internal/rig/odptap"
 	"github.com/overweave/overweave/odp"
@@ -143,11 +145,45 @@ func (k *Kernel) Hit(dp odp.Index, id odp.UFID, bytes int) (ok bool) {
 		f := d.flows.byName[flowName([]byte(id), nil)]
 		ok = f != nil
 		if ok {
-			f.packets++
-			f.bytes += uint64(bytes)
+			f.count(bytes)
 		}
 	})
 	return ok
+}
+
+// SetLastUse sets [odp.FlowStats.Used] of a flow, which is identified by f.UFID or else by f.Match. Use it
+// to test the eviction of idle flows. The counters do not change. Like Linux, the fake reports whole
+// milliseconds, and zero means that the flow has never been used.
+//
+// The next packet of the flow sets the time to [odp.MonotonicTime]. That clock starts at boot, and a
+// testing/synctest bubble does not affect it. To test long idle times, let the test choose the time that
+// your code passes to [odp.FlowStats.Idle], as the example does.
+//
+// The error matches os.ErrNotExist if the flow does not exist.
+func (k *Kernel) SetLastUse(dp odp.Index, f odp.Flow, used time.Duration) error {
+	if used < 0 {
+		return fmt.Errorf("odptest: set last use to %v: the time is before boot; choose a later current time for the test", used)
+	}
+
+	name := flowName([]byte(f.UFID), nil)
+	if f.UFID == "" {
+		match, err := f.Match.Complete()
+		if err != nil {
+			return fmt.Errorf("odptest: set last use: %w", err)
+		}
+		key, _ := parseKey(odp.EncodeKeys(match)) // no flow has an invalid key
+		name = flowName(nil, key)
+	}
+
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	d := k.dps[int32(dp)]
+	if d == nil || d.flows.byName[name] == nil {
+		return fmt.Errorf("odptest: set last use: no such flow in datapath %d: %w", dp, syscall.ENOENT)
+	}
+	d.flows.byName[name].used = used
+	return nil
 }
 
 // Miss sends an upcall for a packet, as if the port had received it and no flow had matched. It does

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/overweave/overweave/odp"
 )
@@ -12,11 +13,19 @@ import (
 type flow struct {
 	key, mask, actions, ufid []byte // as in the request; ufid may be nil
 	packets, bytes           uint64
+	used                     time.Duration // see odp.FlowStats.Used
 
 	serial   int // orders dumps
 	name     string
 	maskedID string
 	subtable *subtable
+}
+
+// count adds a packet to the statistics of a flow.
+func (f *flow) count(bytes int) {
+	f.packets++
+	f.bytes += uint64(bytes)
+	f.used = odp.MonotonicTime()
 }
 
 // A subtable holds the flows that have the same mask.
