@@ -65,7 +65,7 @@
 //   - A peer can change only its own entries.
 //   - A removed entry remains as a tombstone for 30 to 60 minutes, so a peer that was unreachable
 //     cannot bring it back.
-//   - A peer's entries are dropped when it leaves the mesh, or [Config.Hold] later. While
+//   - A peer's entries are dropped [Config.Hold] after the mesh has lost that peer. While
 //     the bus says that its addresses work, that time does not begin.
 //   - Entries that arrive before the peer that registered them is known as a member are set aside for
 //     at least 30 seconds, and are merged if that peer joins.

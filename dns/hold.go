@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/base/chans"
+	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/presence"
 )
@@ -43,6 +44,17 @@ func (t *Table) hold(name peer.Name, a absence) {
 	t.left[name] = a
 	t.noteLeft(name, true)
 	chans.Wake(t.peerLeft)
+}
+
+// withdraw removes this peer's entries when it leaves the mesh on purpose, and waits until the channel of s has
+// sent them. The other peers cannot tell a departure from a restart, and would hold the entries. Config.OnChange
+// is not called, because the program has not unregistered the names, and may want them in its next run.
+func (t *Table) withdraw(s *state) {
+	t.broadcast(t.markRemoved(Match{}, anyKey, t.cfg.Now().Unix()))
+
+	if queued, ok := s.sender.(gossip.QueuedSender); ok {
+		queued.Drain()
+	}
 }
 
 // endHolds drops the entries of the peers whose hold time is up. It returns how long to wait before calling

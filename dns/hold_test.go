@@ -22,6 +22,7 @@ func TestHold(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error, 1)
 		go func() { done <- table.Run(ctx) }()
+		synctest.Wait()
 		table.put(Entry{"n.weave.local.", peer2, "c", addrOf(1), 0, 0})
 		join := func(is bool) {
 			table.membership.Lock() // Run asks for members, too
@@ -58,6 +59,7 @@ func TestHeldNameElsewhere(t *testing.T) {
 	bus := &recorder{self: peer1, known: map[peer.Name]bool{peer2: true, peer3: true}}
 	table, err := New(Config{Bus: bus, Hold: 30 * time.Second})
 	require.NoError(t, err)
+	require.NoError(t, table.run.Begin()) // as if Run were running; the hold outlasts the test
 	table.put(Entry{"n.weave.local.", peer2, "c", addrOf(1), 0, 0}, Entry{"n.weave.local.", peer3, "c", addrOf(2), 0, 0})
 	answers := func(want ...netip.Addr) {
 		t.Helper()

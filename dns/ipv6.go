@@ -1,6 +1,7 @@
 package dns
 
 import (
+	"context"
 	"encoding/binary"
 	"fmt"
 	"net/netip"
@@ -18,6 +19,11 @@ type receiver6 struct{ t *Table }
 func (receiver6) OnUnicast(peer.Name, []byte) error { return nil }
 func (receiver6) OnPeerGone(peer.Name)              {}
 func (r receiver6) State() gossip.Data              { return r.t.state6 }
+
+func (r receiver6) OnLeave(context.Context) error {
+	r.t.withdraw(r.t.state6)
+	return nil
+}
 
 func (r receiver6) OnBroadcast(_ peer.Name, msg []byte) (gossip.Data, error) {
 	got, err := r.t.receive(msg, decode6)

@@ -1,6 +1,7 @@
 package dns
 
 import (
+	"context"
 	"slices"
 	"time"
 
@@ -13,7 +14,10 @@ import (
 // the public API of Table.
 type receiver struct{ t *Table }
 
-var _ gossip.JoinReceiver = receiver{}
+var (
+	_ gossip.JoinReceiver  = receiver{}
+	_ gossip.LeaveReceiver = receiver{}
+)
 
 // OnUnicast handles the requests for this peer's entries, and the responses to such requests.
 func (r receiver) OnUnicast(from peer.Name, msg []byte) error { return r.t.onUnicast(from, msg) }
@@ -41,12 +45,21 @@ func (r receiver) OnPeerJoined(name peer.Name) {
 func (r receiver) OnPeerGone(name peer.Name) {
 	r.t.membership.Lock()
 	defer r.t.membership.Unlock()
-	if r.t.cfg.Hold <= 0 && r.t.recs.presence.Of(name).State != presence.Detached {
+
+	// Without Run, nothing would end the hold.
+	wantsHold := r.t.cfg.Hold > 0 || r.t.recs.presence.Of(name).State == presence.Detached
+	if !wantsHold || r.t.run.Check() != nil {
 		r.t.dropOrigin(name)
 		return
 	}
 	now := r.t.cfg.Now()
 	r.t.hold(name, absence{since: now, until: now.Add(r.t.cfg.Hold)})
+}
+
+// OnLeave implements [gossip.LeaveReceiver].
+func (r receiver) OnLeave(context.Context) error {
+	r.t.withdraw(r.t.state)
+	return nil
 }
 
 // State returns the whole table, even if it is empty: peers of Weave Net 2.8 expect a message.

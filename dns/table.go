@@ -25,6 +25,8 @@ const (
 	// MaxSkew is the clock difference beyond which a peer's messages are counted as skewed. Weave
 	// Net 2.8 rejects such messages, so clocks in a mixed cluster must agree within this limit.
 	MaxSkew = 900 * time.Second
+	// DefaultHold is used if Config.Hold is zero. It is longer than the restart of a daemon takes.
+	DefaultHold = 30 * time.Second
 
 	defaultMaxEntries = 1 << 18
 	expireInterval    = 30 * time.Minute
@@ -60,8 +62,9 @@ type Config struct {
 	MaxEntries int
 	// Hold is how long a peer's names keep resolving after it leaves the mesh, so that restarting a
 	// daemon does not interrupt DNS. Held addresses are returned only if no remaining peer has the
-	// name. [Table.Run] drops them when the time is up. If Hold is zero, they are dropped
-	// immediately.
+	// name. Zero means [DefaultHold], and a negative value drops the names immediately. [Table.Run] drops
+	// them when the time is up, so a table holds nothing before Run is called. A peer that calls Leave on
+	// its mesh.Router withdraws its names, so they are not held either.
 	//
 	// If the bus is a [presence.Provider], the time begins only when the host stops answering, and
 	// ends as soon as the host is gone.
@@ -137,6 +140,7 @@ func New(c Config) (*Table, error) {
 	if err := checkName(c.Domain); err != nil {
 		return nil, fmt.Errorf("dns: domain: %w", err)
 	}
+	c.Hold = max(cmp.Or(c.Hold, DefaultHold), 0)
 	c.MaxEntries = cmp.Or(c.MaxEntries, defaultMaxEntries)
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	if c.Now == nil {

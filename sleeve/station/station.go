@@ -179,7 +179,7 @@ func (n *Node) compose(s *compose.Sockets, found bool) error {
 			Plaintext: c.Plaintext, AllowWeakPassword: c.AllowWeakPassword,
 		},
 		IPAM:     ipam.Config{Bootstrap: ipam.Observer(), NoSpares: true},
-		Names:    dns.Config{Domain: c.Domain, OnName: n.onName},
+		Names:    dns.Config{Domain: c.Domain, Hold: -1, OnName: n.onName},
 		Networks: network.Config{OnRoutes: n.applyRoutes},
 	}
 	if found {

@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"sync"
 
-	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
@@ -40,7 +39,6 @@ func (c *cluster) startNeighbour(h *host) error {
 		Switch: vswitch.SwitchConfig{Overlays: []overlay.Overlay{idleOverlay{}}},
 		Mesh:   mesh.Config{UID: h.uid, ShortID: h.shortID, Nickname: h.nickname(), Password: []byte(c.password), Plaintext: c.password == ""},
 		IPAM:   ipam.Config{Universe: c.universe, Bootstrap: c.state.seeds, Store: &h.real.store},
-		Names:  dns.Config{Hold: nameHold},
 	})
 	if err != nil {
 		return err

@@ -22,7 +22,6 @@ import (
 
 const (
 	namesPerHost = 10
-	nameHold     = 30 * time.Second // as in the daemon
 	grantTimeout = 30 * time.Second
 	// replicaName is the peer name of the shared replicas. No host has it, so they own nothing.
 	replicaName = peer.Name(2)

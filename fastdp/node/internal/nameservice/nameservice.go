@@ -30,10 +30,6 @@ import (
 	"github.com/overweave/overweave/mesh"
 )
 
-// nameHold is how long other hosts keep answering for the names of a node that has left the mesh, once its
-// host does not answer either. It is longer than a restart takes.
-const nameHold = 30 * time.Second
-
 // Config configures a Service.
 type Config struct {
 	Disabled bool // only withdraw the records of the previous run
@@ -93,10 +89,10 @@ func New(c Config) *Service {
 // TableConfig returns the configuration of the DNS table.
 func (n *Service) TableConfig() dns.Config {
 	if n.cfg.Disabled {
-		return dns.Config{}
+		return dns.Config{Hold: -1} // nobody looks names up
 	}
 	return dns.Config{
-		Domain: n.cfg.Server.Domain, Hold: nameHold, Memory: n.memory(),
+		Domain: n.cfg.Server.Domain, Memory: n.memory(),
 		Keep: n.isNamed, OnChange: n.syncStoredNames, OnName: n.nameChanged,
 	}
 }
