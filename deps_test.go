@@ -38,6 +38,9 @@ const (
 	// switching is the user-space switch, whose decisions the kernel overlay executes too.
 	switching = frames + " mesh/vswitch mesh/presence"
 
+	// plane is a router with a data plane in user space.
+	plane = "mesh mesh/dataplane mesh/overlay/tcp sleeve crypto/... " + bus + " " + switching
+
 	curves   = "golang.org/x/crypto github.com/gtank/ristretto255 filippo.io/edwards25519"
 	netlink  = "github.com/mdlayher/netlink github.com/mdlayher/genetlink golang.org/x/sys"
 	kernel   = netlink + " github.com/vishvananda/netlink github.com/vishvananda/netns github.com/google/nftables github.com/cilium/ebpf golang.org/x/net"
@@ -76,6 +79,7 @@ var budgets = []budget{
 	{"mesh/overlay/overlaytest", frames, "github.com/stretchr/testify"},
 	{"mesh/overlay/...", frames, ""},
 	{"mesh/vswitch", switching, ""},
+	{"mesh/dataplane", plane, btree + " golang.org/x/sys " + curves},
 	{"mesh/keyring", bus + " mesh/rpc crypto/...", btree + " " + curves + " " + xtext},
 	{"mesh/...", "mesh crypto/... " + bus + " " + switching, btree + " golang.org/x/sys " + curves},
 
@@ -93,6 +97,7 @@ var budgets = []budget{
 	{"sleeve/port/...", frames, "golang.org/x/sys"},
 	{"sleeve/portmap", "", portmaps},
 	{"sleeve/...", frames + " sleeve crypto/...", curves + " golang.org/x/sys"},
+	{"fastdp/tunnels", plane + " odp sleeve/port fastdp/... !fastdp/node/...", strings.Join([]string{btree, curves, kernel}, " ")},
 	{"fastdp/handover", "", "golang.org/x/sys"},
 	{"fastdp", switching + " odp fastdp/handover fastdp/snapshot", kernel},
 	{"fastdp/balancer fastdp/flowlog/...", frames + " odp fastdp/flowlog fastdp/snapshot", kernel}, // they work with every overlay

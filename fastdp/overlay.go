@@ -51,6 +51,7 @@ type tunnels struct {
 var (
 	_ vswitch.DatapathOverlay = (*tunnels)(nil)
 	_ overlay.GuardedOverlay  = (*tunnels)(nil)
+	_ overlay.PortedOverlay   = (*tunnels)(nil)
 )
 
 // Name implements [overlay.Overlay].
@@ -59,11 +60,14 @@ func (o *tunnels) Name() string { return o.name }
 // Forwarder implements [vswitch.DatapathOverlay].
 func (o *tunnels) Forwarder() *vswitch.Forwarder { return o.d.cfg.Forwarder }
 
+// MeshPort implements [overlay.PortedOverlay].
+func (o *tunnels) MeshPort() uint16 { return o.d.cfg.Port - 1 }
+
 // Unguarded reports that the VXLAN device of a bridge is open. Open vSwitch needs no such warning, because
 // it accepts only the frames of a link, and encrypted connections get no link without a Protector.
 func (o *tunnels) Unguarded() error {
 	if c := &o.d.cfg; c.Bridge != "" && c.Protector == nil {
-		return fmt.Errorf("UDP port %d is open for unencrypted VXLAN packets; set fastdp.Config.Protector and hostnet.Config.CheckVXLAN", c.Port)
+		return fmt.Errorf("UDP port %d is open for unencrypted VXLAN packets; use tunnels.Carrier, or set fastdp.Config.Protector", c.Port)
 	}
 	return nil
 }

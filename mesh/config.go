@@ -17,7 +17,6 @@ import (
 	"github.com/overweave/overweave/mesh/internal/transport"
 	"github.com/overweave/overweave/mesh/internal/wire"
 	"github.com/overweave/overweave/mesh/peer"
-	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 const (
@@ -131,9 +130,9 @@ type Config struct {
 	// are relayed, plus a connection to each peer that needs a full mesh, as Weave Net does. Zero
 	// means 32. If it is negative, the peer connects to all peers until it reaches ConnLimit.
 	//
-	// In a sparse mesh, the Switch has to open direct paths on demand. FullMesh is therefore
-	// treated as negative if there is a Switch that has no [overlay.SessionOverlay], or if a
-	// listening peer has both a Switch and NoDiscovery. NoDeltas has the same effect.
+	// In a sparse mesh, a [DataPlane] has to open direct paths on demand. FullMesh is therefore
+	// treated as negative if the data plane has no [overlay.SessionOverlay], or if a
+	// listening peer has both a data plane and NoDiscovery. NoDeltas has the same effect.
 	FullMesh int
 	// Leaf is for a peer on a slow, metered or unreliable link, such as a branch office or a laptop. A leaf
 	// keeps two connections, one of them on standby, and other peers dial it only while its site is cut off.
@@ -158,9 +157,6 @@ type Config struct {
 	// NoDeltas disables the protocol extensions, so that the peer speaks only Weave Net's protocol. It
 	// is meant for tests and measurements. With a password, it needs [SecurityLegacy].
 	NoDeltas bool
-	// Switch is the data plane, which carries Ethernet frames. If it is nil, connections count as
-	// established immediately, and Weave Net peers close their connections to this peer after a minute.
-	Switch *vswitch.Switch
 	// ViaOverlay reports whether the host routes an address into the overlay network. The router does not
 	// try such an address if it has only learned of it from other peers, because the connection would depend
 	// on itself. ViaOverlay is called concurrently. It may be nil if the host routes nothing into the overlay.
@@ -209,8 +205,7 @@ func (c Config) withDefaults() Config {
 	if c.FullMesh == 0 {
 		c.FullMesh = defaultFullMesh
 	}
-	// Without the direct paths of sessions, a sparse mesh would relay this peer's frames forever.
-	if c.NoDeltas || c.Switch != nil && (!c.Switch.SupportsSessions() || c.NoDiscovery && c.Listen.IsValid()) {
+	if c.NoDeltas {
 		c.FullMesh = -1
 	}
 	if c.MinProtocol == 0 {
@@ -235,9 +230,6 @@ func (c *Config) validate() error {
 	var errs []error
 	if !c.Name.IsValid() {
 		errs = append(errs, c.checkName())
-	}
-	if c.Switch != nil && c.Name.IsValid() && c.Switch.Forwarder().Self() != c.Name {
-		errs = append(errs, fmt.Errorf("Config.Switch belongs to peer %s, not to %s", c.Switch.Forwarder().Self(), c.Name))
 	}
 	if c.ShortID > peer.MaxShortID {
 		errs = append(errs, fmt.Errorf("%w %d", peer.ErrInvalidShortID, c.ShortID))

@@ -345,8 +345,8 @@ func (c *connector) features(n *neighbour) wire.Features {
 		f.Renumber = f.Joined == 0
 		f.Details = c.introduction(own, n)
 	}
-	if c.cfg.Switch != nil {
-		f.Overlays = c.cfg.Switch.Offer()
+	if c.sw() != nil {
+		f.Overlays = c.sw().Offer()
 		f.BPDUs = true
 	}
 	return f
@@ -377,7 +377,7 @@ func (c *connector) prepare(n *neighbour) (err error) {
 	}
 	n.tree = plumtree.NewLink(&n.Session.Remote, &n.Out, n.Delta)
 	n.tree.Congestion = n.Congestion
-	sw, remote := c.cfg.Switch, &n.Session.Remote
+	sw, remote := c.sw(), &n.Session.Remote
 	if sw == nil || remote.Delta && remote.Overlays == "" {
 		remote.Raw = nil // only overlays need the map, which takes a kilobyte
 		if n.Delta && n.IdleHeartbeats == nil {

@@ -51,7 +51,7 @@ func (t *connTable) add(n *neighbour, now time.Time) error {
 	}
 	t.topo.Hold(name)
 	t.neighbours[name] = n
-	n.established = t.cfg.Switch == nil
+	n.established = t.sw() == nil
 	t.routing.neighbourAdded(now, fresh || replaces)
 	t.planner.Connected(n.dialInfo())
 	t.routing.restarts.greet(n)

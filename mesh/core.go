@@ -16,6 +16,7 @@ import (
 	"github.com/overweave/overweave/mesh/internal/stream"
 	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // core is the state that the parts of a router share. Each part is a small type that embeds core and
@@ -40,12 +41,15 @@ type core struct {
 	keys     *keyGuard
 	presence *presenceFeed
 
+	dataSwitch atomic.Pointer[vswitch.Switch] // see sw
+
 	addr    atomic.Pointer[netip.AddrPort] // nil until the router listens
 	view    atomic.Pointer[view]
 	changed loop.Signal // notified when the view or the state of a target changes
 	early   earlyBroadcasts
 
 	// These fields belong to the loop.
+	plane      DataPlane // nil if the router carries no frames
 	topo       *topology.Topology
 	tree       *plumtree.Tree
 	planner    *dial.Planner

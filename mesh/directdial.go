@@ -31,7 +31,7 @@ type directDial struct {
 
 // dialDirectPaths connects to the peers that messages no longer reach, although a session has a direct path to them.
 func (r *routing) dialDirectPaths(now time.Time) {
-	if r.cfg.Switch == nil || r.dial == nil {
+	if r.sw() == nil || r.dial == nil {
 		return
 	}
 
@@ -43,7 +43,7 @@ func (r *routing) dialDirectPaths(now time.Time) {
 	}
 	running := len(dials)
 
-	for _, s := range r.cfg.Switch.Sessions() {
+	for _, s := range r.sw().Sessions() {
 		if !s.Direct || r.connected(s.Peer) || dials[s.Peer] != nil || !r.needsDirectDial(s.Peer) {
 			continue
 		}

@@ -14,11 +14,11 @@ func (c *core) publishEvicted() {
 	}
 	maps.Copy(evicted, c.refused)
 
-	if c.cfg.Switch == nil {
+	if c.sw() == nil {
 		c.presence.setEvicted(evicted)
 		return
 	}
-	c.cfg.Switch.Forwarder().SetEvicted(evicted)
+	c.sw().Forwarder().SetEvicted(evicted)
 }
 
 // evictRevoked records the address of a connection that has ended because its peer is revoked. After a

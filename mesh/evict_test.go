@@ -9,10 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/mesh/meshtest"
-	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
-	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 func TestEvictedPeers(t *testing.T) {
@@ -21,16 +19,13 @@ func TestEvictedPeers(t *testing.T) {
 		launch := func(i int, as peer.Name, targets ...int) *running {
 			c := inMemory(tcp, i, targets...)
 			c.Name, c.Password, c.NoDiscovery = as, []byte("secret"), true
-			var err error
-			c.Switch, err = vswitch.NewSwitch(vswitch.SwitchConfig{Self: as, Overlays: []overlay.Overlay{frames.Overlay(as, "test")}})
-			require.NoError(t, err)
 			defer time.Sleep(time.Minute)
-			return start(t, c)
+			return start(t, c, withOverlay(t, frames.Overlay(as, "test")))
 		}
 		b := launch(2, name(2))
 		a := launch(1, name(1), 2)
 		target, onlyB := host(2).String(), map[peer.Name]netip.Addr{name(2): a.Status().Connections[0].Address.Addr()}
-		evicted := func() map[peer.Name]netip.Addr { synctest.Wait(); return a.cfg.Switch.Forwarder().Evicted() }
+		evicted := func() map[peer.Name]netip.Addr { synctest.Wait(); return a.sw().Forwarder().Evicted() }
 
 		a.Forget(target)
 		require.Equal(t, onlyB, evicted(), "forgotten")

@@ -16,10 +16,7 @@ import (
 	"github.com/overweave/overweave/internal/base/lifecycle"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/meshtest"
-	"github.com/overweave/overweave/mesh/overlay"
-	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
-	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // TestPasswordIsLogged: both ends log once that the passwords differ, and keep the reason after Run has returned.
@@ -79,47 +76,6 @@ func TestListenerOfTheProgram(t *testing.T) {
 		first.stop()
 		_, err = l.Accept()
 		require.ErrorIs(t, err, net.ErrClosed)
-	})
-}
-
-// portedOverlay wants the mesh on a port of its own.
-type portedOverlay struct{ overlay.Overlay }
-
-func (portedOverlay) MeshPort() uint16 { return 7000 }
-
-// TestSwitchDoesNotFit: a data plane of another peer is refused; one that does not run, or on another port, is logged and in the
-// status.
-func TestSwitchDoesNotFit(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		n, medium := meshtest.NewNetwork(0), overlaytest.NewNetwork()
-		var out log
-		var rs []*running
-		for i := 1; i <= 2; i++ {
-			sw, err := vswitch.NewSwitch(vswitch.SwitchConfig{
-				Self: name(i), Log: out.logger(), Overlays: []overlay.Overlay{portedOverlay{medium.Overlay(name(i), "memory")}},
-			})
-			require.NoError(t, err)
-			c := inMemory(n, i, 1)
-			c.Switch, c.Log = sw, out.logger()
-			c.Name = name(3)
-			_, err = New(c)
-			require.ErrorContains(t, err, "mesh: Config.Switch belongs to peer "+name(i).String()+", not to "+name(3).String())
-			c.Name = name(i)
-			rs = append(rs, start(t, c))
-		}
-		require.NoError(t, rs[1].WaitPeers(t.Context(), 1))
-		time.Sleep(2 * lifecycle.Grace)
-		for _, r := range rs {
-			require.Equal(t, []string{
-				"overlay memory needs the mesh to listen on TCP port 7000, not 6783: peers that connect to this one cannot reach it",
-				"overlay: switch: Run was not called",
-			}, r.Status().Problems)
-		}
-		require.Equal(t, 2, strings.Count(out.String(), "TCP port 7000"))
-		require.Equal(t, 2, strings.Count(out.String(), "switch is not running"))
-		for _, r := range rs {
-			r.stop()
-		}
 	})
 }
 

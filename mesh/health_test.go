@@ -19,7 +19,6 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
-	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // The path has recovered, but the dialling end's TCP connection has not. The other end sees nothing wrong
@@ -31,10 +30,7 @@ func TestStalledConnectionIsReplaced(t *testing.T) {
 		for i, targets := range [][]int{{2}, nil} {
 			c := inMemory(tcp, i+1, targets...)
 			c.NoDiscovery = true // otherwise the second peer may redial first and become the dialling end
-			var err error
-			c.Switch, err = vswitch.NewSwitch(vswitch.SwitchConfig{Self: c.Name, Overlays: []overlay.Overlay{frames.Overlay(c.Name, "test")}})
-			require.NoError(t, err)
-			rs = append(rs, start(t, c, func(r *Router) {
+			rs = append(rs, start(t, c, withOverlay(t, frames.Overlay(c.Name, "test")), func(r *Router) {
 				r.connector.transport.Unanswered = func(net.Conn) bool { return i == 0 }
 			}))
 		}
@@ -99,10 +95,7 @@ func TestConnectionIsReplacedWhenOtherEndBacksOff(t *testing.T) {
 		for i, targets := range [][]int{nil, {1}} {
 			c := inMemory(tcp, i+1, targets...)
 			networks[i].Network, c.Network, c.NoDiscovery = c.Network, &networks[i], true
-			var err error
-			c.Switch, err = vswitch.NewSwitch(vswitch.SwitchConfig{Self: c.Name, Overlays: []overlay.Overlay{frames.Overlay(c.Name, "test")}})
-			require.NoError(t, err)
-			rs = append(rs, start(t, c))
+			rs = append(rs, start(t, c, withOverlay(t, frames.Overlay(c.Name, "test"))))
 			time.Sleep(10 * time.Second)
 		}
 		old := rs[1].view.Load().neighbours[name(1)]

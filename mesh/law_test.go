@@ -19,7 +19,6 @@ import (
 	"github.com/overweave/overweave/mesh/meshtest"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
-	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // bad is a receiver that fails in the way it is told.
@@ -256,11 +255,9 @@ func TestDataPlane(t *testing.T) {
 		for i := 1; i <= 2; i++ {
 			f := &fakeOverlay{}
 			fakes = append(fakes, f)
-			sw, err := vswitch.NewSwitch(vswitch.SwitchConfig{Self: name(i), Overlays: []overlay.Overlay{f}})
-			require.NoError(t, err)
 			c := inMemory(n, i, 1)
-			c.Switch, c.Password = sw, []byte("secret")
-			rs = append(rs, start(t, c))
+			c.Password = []byte("secret")
+			rs = append(rs, start(t, c, withOverlay(t, f)))
 		}
 		time.Sleep(10 * time.Second)
 		for i, f := range fakes {

@@ -65,7 +65,7 @@ func (r *routing) isCostly(n *neighbour) bool {
 		return false
 	}
 
-	f := r.cfg.Switch.Forwarder()
+	f := r.sw().Forwarder()
 	path := f.Path(n.name())
 	if path.Reason == string(paths.Costlier) {
 		return true
@@ -90,7 +90,7 @@ func (r *routing) checkUplink(now time.Time) {
 	for _, n := range r.neighbours {
 		rerouted := n.Rerouted()
 		if rerouted && !n.rerouted {
-			r.cfg.Switch.Forwarder().KeepBusy(n.name())
+			r.sw().Forwarder().KeepBusy(n.name())
 		}
 		n.rerouted = rerouted
 	}
@@ -143,7 +143,7 @@ func (r *routing) chooseUplink(now time.Time) {
 func (r *routing) testRelays(now time.Time) {
 	r.detector.PingAll(now)
 
-	if sw := r.cfg.Switch; sw != nil {
+	if sw := r.sw(); sw != nil {
 		for name := range r.neighbours {
 			sw.Forwarder().KeepBusy(name)
 		}
@@ -155,7 +155,7 @@ func (r *routing) testStandby(n *neighbour, now time.Time) {
 	u := &r.uplink
 	if u.changeAt.IsZero() {
 		u.changeAt = now.Add(uplinkDelay)
-		if sw := r.cfg.Switch; sw != nil {
+		if sw := r.sw(); sw != nil {
 			sw.Forwarder().KeepBusy(n.name())
 		}
 	}

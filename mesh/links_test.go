@@ -31,8 +31,9 @@ func TestConfirmedLinkStays(t *testing.T) {
 		Self: name(1), Overlays: []overlay.Overlay{overlaytest.NewNetwork().Overlay(name(1), "fake")},
 	})
 	require.NoError(t, err)
-	r, err := New(Config{Name: name(1), Plaintext: true, Switch: sw})
+	r, err := New(Config{Name: name(1), Plaintext: true})
 	require.NoError(t, err)
+	withSwitch(t, sw)(r)
 	var links []*neighbour
 	for _, uid := range []uint64{9, 5} { // the smaller one stays
 		links = append(links, idleNeighbour(t, r, uid, wire.Features{
@@ -72,9 +73,7 @@ func TestPeerWithoutDataPlane(t *testing.T) {
 			Self: name(1), Overlays: []overlay.Overlay{overlaytest.NewNetwork().Overlay(name(1), "sleeve")},
 		})
 		require.NoError(t, err)
-		c := inMemory(n, 1)
-		c.Switch = sw
-		host, program := start(t, c), start(t, inMemory(n, 2, 1))
+		host, program := start(t, inMemory(n, 1), withSwitch(t, sw)), start(t, inMemory(n, 2, 1))
 		time.Sleep(time.Minute)
 		require.Len(t, host.Status().Connections, 1)
 		require.Equal(t, "pending", host.Status().Connections[0].State)
@@ -89,8 +88,9 @@ func TestPeerWithoutDataPlane(t *testing.T) {
 func TestRoutesWithoutChange(t *testing.T) {
 	sw, err := vswitch.NewSwitch(vswitch.SwitchConfig{Self: name(1), Overlays: []overlay.Overlay{&fakeOverlay{}}})
 	require.NoError(t, err)
-	r, err := New(Config{Name: name(1), Plaintext: true, Switch: sw})
+	r, err := New(Config{Name: name(1), Plaintext: true})
 	require.NoError(t, err)
+	withSwitch(t, sw)(r)
 	r.routing.refresh()
 	routes := sw.Forwarder().Routes()
 	routes.Flood(name(1))

@@ -210,7 +210,7 @@ func (m *membership) publish() {
 	if !slices.Equal(before.reached, m.published.reached) {
 		m.planner.Replan()
 	}
-	if m.cfg.Switch == nil {
+	if m.sw() == nil {
 		m.presence.setRoster(m.published)
 	}
 

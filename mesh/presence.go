@@ -15,7 +15,7 @@ import (
 // [presence.Provider], so packages ipam, network and dns use the tracker without further configuration.
 // Every call returns the same tracker.
 //
-// With a [Config.Switch], the states describe the paths that frames take, so a host can answer although the
+// With a [DataPlane], the states describe the paths that frames take, so a host can answer although the
 // mesh has lost it. Without a switch, the peers in [Router.Peers] are Present, and all other peers are
 // Suspect or Gone.
 //
@@ -68,7 +68,7 @@ func (f *presenceFeed) start(ctx context.Context) (stop func()) {
 		}
 
 		// Watching the switch is enough, because it gets new routes whenever a member comes or goes.
-		if sw := f.core.cfg.Switch; sw != nil {
+		if sw := f.core.sw(); sw != nil {
 			unwatch := sw.Forwarder().WatchEvidence(f.tracker.Notify)
 			defer unwatch()
 		}
@@ -100,7 +100,7 @@ func (f *presenceFeed) evidence(name peer.Name) presence.Evidence {
 }
 
 func (f *presenceFeed) paths(name peer.Name) (p presence.Paths) {
-	if sw := f.core.cfg.Switch; sw != nil {
+	if sw := f.core.sw(); sw != nil {
 		return sw.Forwarder().Evidence(name)
 	}
 

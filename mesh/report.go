@@ -76,10 +76,10 @@ func (r *Router) problems() (list []string) {
 	if err := r.names.duplicate.Load(); err != nil {
 		errs = append(errs, err)
 	}
-	if r.cfg.Switch != nil {
-		errs = append(errs, r.cfg.Switch.Problem())
+	if r.sw() != nil {
+		errs = append(errs, r.sw().Problem())
 		if len(r.keys.policy.Load().Passwords) > 0 {
-			errs = append(errs, r.cfg.Switch.CheckEncryption())
+			errs = append(errs, r.sw().CheckEncryption())
 		}
 	}
 	for _, err := range errs {
@@ -126,11 +126,11 @@ func (c *core) describePath(st *ConnStatus, h linkHealth, v *view) {
 	if healthy {
 		st.State = "established"
 	}
-	if c.cfg.Switch == nil {
+	if c.sw() == nil {
 		return
 	}
 
-	path := c.cfg.Switch.Forwarder().Path(st.Name)
+	path := c.sw().Forwarder().Path(st.Name)
 	costlier := path.Reason == "costlier"
 	if healthy && !costlier {
 		return
@@ -144,7 +144,7 @@ func (c *core) describePath(st *ConnStatus, h linkHealth, v *view) {
 	switch {
 	case healthy: // scripts and alerts must not mistake a better relay for a failure
 	case best.Kind == "session":
-		sessions := c.cfg.Switch.Sessions()
+		sessions := c.sw().Sessions()
 		if i := slices.IndexFunc(sessions, func(s vswitch.SessionStatus) bool { return s.Peer == st.Name }); i >= 0 {
 			st.State, st.Link = "established", sessions[i].Link
 		}

@@ -39,7 +39,7 @@ func (r *Router) PrepareRestart(ctx context.Context) (state []byte) {
 	var confirmed chan struct{}
 	var saved resumeState
 	<-r.loop.Do(func() {
-		if r.started() && !r.departing() && r.cfg.Switch != nil {
+		if r.started() && !r.departing() && r.sw() != nil {
 			saved, confirmed = r.resumeState(), r.routing.restarts.announce()
 		}
 	})
@@ -53,8 +53,8 @@ func (r *Router) PrepareRestart(ctx context.Context) (state []byte) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
-	r.cfg.Switch.Drain(ctx)
-	return saved.encode(r.cfg.Switch.Forwarder().MACs())
+	r.sw().Drain(ctx)
+	return saved.encode(r.sw().Forwarder().MACs())
 }
 
 // Restarting reports whether the current instance of a peer has announced its stop, or has closed its connection
@@ -126,7 +126,7 @@ func (r *restarts) receive(from *neighbour, stop wire.Stop) {
 		r.cfg.Log.Info("peer is stopping", "peer", stop.Name)
 		r.planner.Expect(r.planner.FormerOf(n.dialInfo()), notice.expires)
 	}
-	if sw := r.cfg.Switch; sw != nil {
+	if sw := r.sw(); sw != nil {
 		sw.Forwarder().Expect(stop.Name)
 		r.publish()
 	}
@@ -242,7 +242,7 @@ func (r *restarts) awaitsLink(n *neighbour) bool {
 	if n.bundle == nil {
 		return false
 	}
-	return !n.established || r.cfg.Switch.Forwarder().Path(n.name()).Reason == string(paths.Pending)
+	return !n.established || r.sw().Forwarder().Path(n.name()).Reason == string(paths.Pending)
 }
 
 // announced reports whether this peer has just announced its own stop.

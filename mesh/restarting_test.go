@@ -12,9 +12,7 @@ import (
 	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/internal/wire"
 	"github.com/overweave/overweave/mesh/meshtest"
-	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
-	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // A standby gateway takes over from a member that neither responds nor is restarting. An instance that has
@@ -47,11 +45,7 @@ func TestRestartingUntilMemberChanges(t *testing.T) {
 // withLinks starts peer i with a switch, and returns its overlay.
 func withLinks(t *testing.T, tcp *meshtest.Network, frames *overlaytest.Network, i int, targets ...int) (*running, *overlaytest.Overlay) {
 	c, links := inMemory(tcp, i, targets...), frames.Overlay(name(i), "test")
-
-	var err error
-	c.Switch, err = vswitch.NewSwitch(vswitch.SwitchConfig{Self: name(i), Overlays: []overlay.Overlay{links}})
-	require.NoError(t, err)
-	return start(t, c), links
+	return start(t, c, withOverlay(t, links)), links
 }
 
 // If both ends have dialled, one connection ends. Until the other has a link, the peer must not look dead.

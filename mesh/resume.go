@@ -114,10 +114,10 @@ func (r *Router) resume(s resumeState) {
 		r.planner.Resume(former, until)
 		expected = append(expected, former.Name)
 	}
-	if r.cfg.Switch == nil {
+	if r.sw() == nil {
 		return
 	}
-	f := r.cfg.Switch.Forwarder()
+	f := r.sw().Forwarder()
 	for _, e := range s.MACs {
 		if e.Peer == r.cfg.Name {
 			f.LearnLocal(e.LastSeen, e.MAC)

@@ -125,7 +125,7 @@ func (r *routing) refreshSoon(now time.Time) {
 func (r *routing) refresh() {
 	r.refreshing.Cancel()
 	start, prev := time.Now(), r.topo.Graph()
-	rerouted := r.topo.Rebuild(r.cfg.Switch != nil)
+	rerouted := r.topo.Rebuild(r.sw() != nil)
 	r.planner.Observe(start)
 	r.view.Store(&view{graph: r.topo.Graph(), neighbours: maps.Clone(r.neighbours)})
 	r.greetUplinks()
@@ -185,13 +185,13 @@ func (r *routing) scheduleRepeats(prev *topology.Graph, now time.Time) {
 // updateDataPlane hands over new routes only if something has changed, because new routes make the
 // data plane revalidate all of its flows.
 func (r *routing) updateDataPlane(rerouted bool) {
-	if r.cfg.Switch == nil {
+	if r.sw() == nil {
 		return
 	}
 	ids, now := r.topo.ShortIDs(), r.members.standing(r.restarts.stopping())
 	if rerouted || ids != r.shortIDs || !now.equal(r.standing) {
 		r.shortIDs, r.standing = ids, now
-		r.cfg.Switch.Forwarder().SetRoutes(&frameRoutes{topology.NewRoutes(r.topo.Graph(), ids), now})
+		r.sw().Forwarder().SetRoutes(&frameRoutes{topology.NewRoutes(r.topo.Graph(), ids), now})
 	}
 }
 
@@ -221,7 +221,7 @@ func (r *routing) collect(now time.Time) {
 		names[i] = e.Name
 		r.members.noteRemoved(e)
 		r.vanished.add(e)
-		if sw := r.cfg.Switch; sw != nil {
+		if sw := r.sw(); sw != nil {
 			sw.Forwarder().ForgetPeer(e.Name)
 		}
 	}

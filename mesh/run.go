@@ -2,6 +2,7 @@ package mesh
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net"
@@ -21,6 +22,8 @@ import (
 // once, and returns nil immediately if Leave was called first. It opens the listener before it dials
 // any peer; if the port is in use, the error wraps [syscall.EADDRINUSE].
 //
+// Run also runs the router's [DataPlane], and fails if that fails.
+//
 // When Run returns, all connections are closed and all of the router's goroutines have exited. It
 // waits up to ten seconds for receivers that are still in a call. If a receiver stays blocked, the
 // error wraps [ErrReceiver] and names the channel, whose goroutine exits when the call returns.
@@ -28,6 +31,20 @@ func (r *Router) Run(ctx context.Context) error {
 	if r.running.Swap(true) {
 		return fmt.Errorf("mesh: %w", lifecycle.ErrRunBefore)
 	}
+
+	var plane DataPlane
+	<-r.loop.Do(func() { plane = r.plane })
+	if plane == nil {
+		return r.runMesh(ctx)
+	}
+
+	err := plane.Run(ctx, r.runMesh)
+	r.setResult(err)
+	return err
+}
+
+// runMesh is Run without the data plane.
+func (r *Router) runMesh(ctx context.Context) error {
 	serving, stop := context.WithCancel(ctx)
 	defer stop()
 	var left bool
@@ -46,6 +63,9 @@ func (r *Router) Run(ctx context.Context) error {
 		return err
 	}
 	r.serve(serving, listener, ctx.Err)
+	if cause := context.Cause(ctx); r.sw() != nil && !errors.Is(cause, context.Canceled) {
+		r.setResult(cause) // the data plane has failed, and the calls that wait for the router are about to ask why
+	}
 	close(r.stopped)
 	r.changed.Notify()
 	err = r.awaitReceivers()
@@ -95,10 +115,10 @@ func (r *Router) listen(ctx context.Context) (net.Listener, error) {
 // checkPort returns an error if the data plane needs the mesh to listen on a different port.
 func (r *Router) checkPort() error {
 	addr := r.Addr()
-	if r.cfg.Switch == nil || !addr.IsValid() {
+	if r.sw() == nil || !addr.IsValid() {
 		return nil
 	}
-	return r.cfg.Switch.CheckPort(addr.Port())
+	return r.sw().CheckPort(addr.Port())
 }
 
 // serve runs the loop, the channels and the connections until ctx is done. listener may be nil.
@@ -165,7 +185,7 @@ func (r *Router) tasks() []*loop.Task {
 	// Hosts that were started together must not all send their digests to a slow host in the same moment.
 	antiEntropy.Schedule(time.Now().Add(r.cfg.GossipInterval - rand.N(r.cfg.GossipInterval/2+1)))
 
-	if r.cfg.Leaf && r.cfg.Switch != nil {
+	if r.cfg.Leaf && r.sw() != nil {
 		r.routing.uplink.checking.Schedule(time.Now())
 	}
 

@@ -307,8 +307,8 @@ func (g *keyGuard) enforce(now time.Time) {
 				n.Fail(err)
 			}
 		}
-		if g.cfg.Switch != nil {
-			g.cfg.Switch.RenewSessions()
+		if g.sw() != nil {
+			g.sw().RenewSessions()
 		}
 	}
 	if len(g.changes) > 0 {

@@ -20,7 +20,6 @@ import (
 	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
-	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // withSparseMesh starts peers that all have the first two peers as targets, unless configure says
@@ -271,19 +270,23 @@ func (sessionOverlay) PrepareSession(overlay.SessionParams) (overlay.SessionLink
 
 // TestSparseNeedsDirectPaths: a peer that cannot open direct paths asks for connections instead.
 func TestSparseNeedsDirectPaths(t *testing.T) {
-	switchWith := func(o overlay.Overlay) *vswitch.Switch {
-		sw, err := vswitch.NewSwitch(vswitch.SwitchConfig{Self: name(1), Overlays: []overlay.Overlay{o}})
+	sparse := func(c Config, overlays ...overlay.Overlay) bool {
+		c.Name, c.Plaintext = name(1), true
+		r, err := New(c)
 		require.NoError(t, err)
-		return sw
+		for _, o := range overlays {
+			withOverlay(t, o)(r)
+		}
+		return r.routing.members.profile.Sparse
 	}
-	sparse := func(c Config) bool { c = c.withDefaults(); return c.profile().Sparse }
+
 	plain, listen := overlaytest.NewNetwork().Overlay(name(1), "test"), netip.AddrPortFrom(host(1), DefaultPort)
-	sessions := switchWith(sessionOverlay{plain})
-	require.True(t, sparse(Config{Listen: listen, Switch: sessions}))
-	require.False(t, sparse(Config{Listen: listen, Switch: switchWith(plain)}))
-	require.False(t, sparse(Config{Listen: listen, Switch: sessions, NoDiscovery: true}))
+	sessions := sessionOverlay{plain}
+	require.True(t, sparse(Config{Listen: listen}, sessions))
+	require.False(t, sparse(Config{Listen: listen}, plain))
+	require.False(t, sparse(Config{Listen: listen, NoDiscovery: true}, sessions))
 	require.True(t, sparse(Config{Listen: listen, NoDiscovery: true}), "it has no frames")
-	require.True(t, sparse(Config{Switch: sessions, NoDiscovery: true}), "nobody can dial it")
+	require.True(t, sparse(Config{NoDiscovery: true}, sessions), "nobody can dial it")
 }
 
 // TestAllHostsAreTargets: a list of all hosts yields the same graph, without a handshake for each pair.

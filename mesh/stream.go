@@ -201,7 +201,7 @@ func (noSessions) Unwrap() error { return errors.ErrUnsupported }
 
 // startSessions runs the sessions of the switch until ctx is done and the streams have been closed.
 func (c *core) startSessions(ctx context.Context, wg *sync.WaitGroup) {
-	if c.cfg.Switch == nil || c.cfg.NoDeltas {
+	if c.sw() == nil || c.cfg.NoDeltas {
 		return
 	}
 	l, err := c.streams.Listen(sessionService)
@@ -230,5 +230,5 @@ func (c *core) startSessions(ctx context.Context, wg *sync.WaitGroup) {
 		},
 		DisableKeepalive: func(conn net.Conn) { conn.(*stream.Conn).DisableKeepalive() },
 	}
-	wg.Go(func() { c.cfg.Switch.RunSessions(ctx, cfg) })
+	wg.Go(func() { c.sw().RunSessions(ctx, cfg) })
 }

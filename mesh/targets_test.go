@@ -15,9 +15,7 @@ import (
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/internal/dial"
 	"github.com/overweave/overweave/mesh/meshtest"
-	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
-	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 func host6(i int) netip.Addr {
@@ -272,11 +270,9 @@ func TestTrustedSubnets(t *testing.T) {
 			var fakes []*fakeOverlay
 			for i := range 2 {
 				f := &fakeOverlay{}
-				sw, err := vswitch.NewSwitch(vswitch.SwitchConfig{Self: name(i + 1), Overlays: []overlay.Overlay{f}})
-				require.NoError(t, err)
 				c := inMemory(n, i+1, 1)
-				c.Switch, c.Password, c.TrustedSubnets = sw, []byte("secret"), tt.subnets[i]
-				rs, fakes = append(rs, start(t, c)), append(fakes, f)
+				c.Password, c.TrustedSubnets = []byte("secret"), tt.subnets[i]
+				rs, fakes = append(rs, start(t, c, withOverlay(t, f))), append(fakes, f)
 			}
 			time.Sleep(10 * time.Second)
 			for i, r := range rs {

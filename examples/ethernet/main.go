@@ -27,9 +27,8 @@ import (
 	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/dataplane"
 	"github.com/overweave/overweave/mesh/peer"
-	"github.com/overweave/overweave/mesh/vswitch"
-	"github.com/overweave/overweave/sleeve"
 	"github.com/overweave/overweave/sleeve/port"
 )
 
@@ -78,23 +77,15 @@ func run(ctx context.Context, host string, peers []string) error {
 	}
 
 	listen := netip.AddrPortFrom(netip.IPv4Unspecified(), mesh.DefaultPort) // TCP for the mesh, and UDP for frames
-	socket, err := sleeve.Listen(listen)
-	if err != nil {
-		return err
-	}
-	udp, err := sleeve.New(sleeve.Config{Self: name, Socket: socket, Log: log})
-	if err != nil {
-		return err
-	}
 	tap, err := port.OpenTAP(port.TAPConfig{Name: device, MTU: mtu})
 	if err != nil {
 		return err
 	}
-	sw, err := vswitch.NewSwitch(vswitch.SwitchConfig{Self: name, Overlays: udp.Overlays(), Port: tap, Log: log})
+	router, err := mesh.New(mesh.Config{Name: name, Nickname: host, Listen: listen, Targets: peers, Password: password, Log: log})
 	if err != nil {
 		return err
 	}
-	router, err := mesh.New(mesh.Config{Name: name, Nickname: host, Listen: listen, Targets: peers, Password: password, Switch: sw, Log: log})
+	_, err = dataplane.Attach(dataplane.Config{Router: router, Host: dataplane.PortHost(tap), Carriers: []dataplane.Carrier{dataplane.Sleeve{}}, Log: log})
 	if err != nil {
 		return err
 	}
@@ -108,7 +99,7 @@ func run(ctx context.Context, host string, peers []string) error {
 	}
 
 	g, ctx := errgroup.WithContext(ctx) // ends all parts if one fails
-	for _, part := range []func(context.Context) error{udp.Run, sw.Run, router.Run, alloc.Run, names.Run} {
+	for _, part := range []func(context.Context) error{router.Run, alloc.Run, names.Run} {
 		g.Go(func() error { return part(ctx) })
 	}
 	g.Go(func() error {

@@ -58,7 +58,7 @@ type Attachment struct {
 	// Interface is the name of the container's end. The default is "ethwe".
 	Interface string
 	// MAC is the MAC address of a new interface. If it is nil, the kernel picks a random address.
-	// The default for a virtual machine is derived from [Config.Self] and Port.
+	// The default for a virtual machine is derived from the name in [Config.Peer] and Port.
 	MAC net.HardwareAddr
 	// Addresses are the interface's addresses, each with the prefix length of its subnet. IPv6
 	// addresses skip duplicate address detection, so they are usable when Attach returns.

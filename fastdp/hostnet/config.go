@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"net/netip"
 
 	"github.com/overweave/overweave/fastdp"
@@ -14,7 +15,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/host/gate"
 	"github.com/overweave/overweave/fastdp/internal/host/wiring"
 	"github.com/overweave/overweave/internal/kernel/device"
-	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/overlay"
 )
 
 // DefaultBridge is the default name of the bridge.
@@ -39,10 +40,11 @@ const (
 	ModeBridgedVXLAN Mode = "bridged_vxlan"
 )
 
-// Config configures a [Host]. Only Self is required.
+// Config configures a [Host]. Only Peer is required.
 type Config struct {
-	// Self is the name of this peer. It becomes the MAC address of the bridge.
-	Self peer.Name
+	// Peer is the result of mesh.Router.Local. The peer's name becomes the MAC address of the bridge. The port of
+	// the mesh defaults to 6783, and VXLAN uses the next UDP port. A program without a mesh sets only the name.
+	Peer overlay.Local
 	// Bridge is the name of the bridge, or of the datapath in ModeFastdp. The default is
 	// DefaultBridge. If another program created a bridge of this name, the Host adds ports to it but
 	// does not change its settings.
@@ -51,9 +53,8 @@ type Config struct {
 	// ModeBridge that the kernel supports.
 	Mode Mode
 	// CheckVXLAN, if not nil, is called before ModeBridgedVXLAN is used. If it returns an error, the
-	// Host uses ModeBridge and reports the error in [Status]. A program that encrypts frames should set
-	// it to ipsec.Probe, so that unencrypted tunnels of a previous run are removed at once if the kernel
-	// cannot encrypt.
+	// Host uses ModeBridge and reports the error in [Status]. It does the same if the peer has a password
+	// and the kernel cannot encrypt tunnels.
 	CheckVXLAN func() error
 	// MTU is the MTU of the containers' interfaces in bytes. The default is the MTU of an adopted
 	// bridge, or else 1376, which fits every overlay with encryption into packets of 1,460 bytes.
@@ -61,8 +62,7 @@ type Config struct {
 	// NoTAP connects the switch with a packet socket instead of a TAP device, which is slower. It
 	// makes ModeBridge the default, and has no effect in the other modes.
 	NoTAP bool
-	// NoMulticastSnooping turns the bridge's IGMP and MLD snooping off. Set it together with
-	// NoSnooping in the switch's configuration.
+	// NoMulticastSnooping turns the bridge's IGMP and MLD snooping off, and that of the switch.
 	NoMulticastSnooping bool
 	// MaxPortMACs limits the MAC addresses that the Linux bridge learns from one container. Frames from
 	// further addresses are dropped until entries age out; kernels before 5.18 only stop learning. The
@@ -108,13 +108,11 @@ type Config struct {
 	DockerBridge string
 	// AllowDockerBridge turns that protection off.
 	AllowDockerBridge bool
-	// PeerPort is the TCP and UDP port on which this host talks to its peers; the default is 6783.
-	// VXLAN uses the next UDP port.
-	PeerPort uint16
-	// GuardPeerPorts drops the packets that containers send to those ports of this host, or via this host to
-	// those ports of any machine outside the overlay. Set it if the mesh admits peers without a password,
-	// because a container could otherwise join as a peer. Traffic between containers is not affected.
-	GuardPeerPorts bool
+	// AllowWorkloadPeers lets containers reach the ports of the mesh although it admits peers without a password, so
+	// that they can join it as fully trusted peers. By default, such a host drops the packets that containers send
+	// to its own peer ports, or via this host to those ports of any machine outside the overlay. Traffic between
+	// containers is not affected.
+	AllowWorkloadPeers bool
 
 	// Attached lists containers that were attached before Open. The Host finds the ports that it
 	// created by itself, so you need this field only to adopt another program's ports and to restore
@@ -143,8 +141,10 @@ type Config struct {
 // kernel, so it needs no privileges and works on every system.
 func (c Config) Validate() error {
 	switch {
-	case !c.Self.IsValid():
-		return errors.New("hostnet: Config.Self is required")
+	case !c.Peer.Name.IsValid():
+		return errors.New("hostnet: missing Config.Peer; set it to the result of mesh.Router.Local")
+	case c.Peer.Listen.Port() == math.MaxUint16:
+		return errors.New("hostnet: the port of the mesh must be below 65535, because kernel tunnels use the next port")
 	case c.Mode != "" && c.Mode != ModeBridge && c.Mode != ModeBridgedFastdp && c.Mode != ModeFastdp && c.Mode != ModeBridgedVXLAN:
 		return fmt.Errorf("hostnet: unknown mode %q (valid: %s, %s, %s, %s)", c.Mode, ModeBridge, ModeBridgedFastdp, ModeBridgedVXLAN, ModeFastdp)
 	case c.Networks.IsValid() && !c.Networks.Addr().Is4():
@@ -167,13 +167,9 @@ func (c Config) Validate() error {
 
 // withDefaults validates c and fills in its defaults.
 func (c Config) withDefaults() (Config, error) {
-	if c.CheckVXLAN == nil {
-		c.CheckVXLAN = func() error { return nil }
-	}
 	c.RAGuard = c.RAGuard || (c.IPv6 && !c.NoRAGuard)
 	c.Bridge = cmp.Or(c.Bridge, DefaultBridge)
 	c.DockerBridge = cmp.Or(c.DockerBridge, defaultDockerBridge)
-	c.PeerPort = cmp.Or(c.PeerPort, fastdp.DefaultPort-1)
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	return c, c.Validate()
 }
@@ -190,11 +186,11 @@ func (c Config) forEngine() (host.Config, error) {
 		attached = append(attached, a.forEngine())
 	}
 
-	mac := c.Self.Bytes()
+	mac := c.Peer.Name.Bytes()
 	return host.Config{
 		Config: gate.Config{
 			Bridge:     c.Bridge,
-			PeerPort:   c.PeerPort,
+			PeerPort:   host.PeerPort(c.Peer),
 			RAGuard:    c.RAGuard,
 			NoRAGuard:  c.NoRAGuard,
 			SpoofGuard: c.SpoofGuard,
@@ -208,18 +204,18 @@ func (c Config) forEngine() (host.Config, error) {
 			Mode:        wiring.Mode(c.Mode),
 			MTU:         c.MTU,
 			NoTAP:       c.NoTAP,
-			CheckVXLAN:  c.CheckVXLAN,
+			CheckVXLAN:  host.CheckVXLAN(c.Peer, c.CheckVXLAN),
 			NoSnooping:  c.NoMulticastSnooping,
 			MaxPortMACs: c.MaxPortMACs,
 			Wiring:      state,
 			Save:        c.saveState,
 			Files:       c.Handover,
 		},
-		Self:              c.Self,
+		Peer:              c.Peer,
 		IPv6:              c.IPv6,
 		DockerBridge:      c.DockerBridge,
 		AllowDockerBridge: c.AllowDockerBridge,
-		GuardPeerPorts:    c.GuardPeerPorts,
+		GuardPeerPorts:    c.Peer.Open && !c.AllowWorkloadPeers,
 		NetworksExist:     c.NetworksExist,
 		Ranges:            c.AddressRanges,
 		Attached:          attached,

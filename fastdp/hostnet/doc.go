@@ -4,10 +4,10 @@
 // bridge, and one veth pair for each container. If the kernel has Open vSwitch or VXLAN, the Host
 // also prepares a datapath, so that package fastdp can forward frames without copying them to user space.
 //
-//	host, err := hostnet.Open(hostnet.Config{Self: name})
+//	host, err := hostnet.Open(hostnet.Config{Peer: router.Local()})
 //	defer host.Close()
-//	sw, err := vswitch.NewSwitch(vswitch.SwitchConfig{Self: name, Port: host.Port(), Overlays: overlays})
-//	go host.Run(ctx)
+//	_, err = dataplane.Attach(dataplane.Config{Router: router, Host: host, Carriers: carriers})
+//	go router.Run(ctx) // runs the host too
 //
 //	port := hostnet.PortName(hostnet.DefaultBridge, "web")
 //	mac, err := host.Attach(ctx, hostnet.Attachment{Port: port, NetNS: "/run/netns/web", Addresses: addrs})

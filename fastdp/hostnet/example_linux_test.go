@@ -10,13 +10,14 @@ import (
 	"syscall"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
 // This example attaches a process in its own network namespace, and detaches it again. It needs root.
 func Example() {
 	ctx := context.Background()
-	host, err := hostnet.Open(hostnet.Config{Self: peer.Random(), Mode: hostnet.ModeBridge})
+	host, err := hostnet.Open(hostnet.Config{Peer: overlay.Local{Name: peer.Random()}, Mode: hostnet.ModeBridge})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -46,7 +46,7 @@ func TestMain(m *testing.M) {
 func start(t *testing.T, c hostnet.Config, setup ...func(*hostnet.Host)) (h *hostnet.Host, stop func()) {
 	t.Helper()
 	labtest.Require(t)
-	c.Self = 0x020000000001
+	c.Peer.Name = 0x020000000001
 	if c.Mode == "" {
 		c.Mode = hostnet.ModeBridge
 	}

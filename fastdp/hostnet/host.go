@@ -9,11 +9,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/internal/host"
 	"github.com/overweave/overweave/fastdp/internal/host/firewall"
 	"github.com/overweave/overweave/fastdp/internal/host/wiring"
-	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/vswitch"
 )
 
@@ -43,23 +41,6 @@ func Open(c Config) (*Host, error) {
 	}
 	h, err := host.Open(config)
 	return (*Host)(h), err
-}
-
-// Port returns the port for [vswitch.SwitchConfig]. If its device is deleted, reads block until Run
-// has recreated the device.
-func (h *Host) Port() overlay.Port { return h.engine().Bridge().Port }
-
-// NewDatapath returns the kernel datapath for the Host's devices. In [ModeBridge] there is no
-// datapath, and the error wraps [errors.ErrUnsupported]; use only sleeve in that case. In the other
-// modes, call NewDatapath once before attaching containers, run the datapath, and list its overlays
-// first in [vswitch.SwitchConfig].
-//
-// c.Forwarder is required. NewDatapath overwrites the fields Self, Name, Bridge, Port, MTU,
-// UserPort and HostPort. If c.Protector is nil, it removes the tunnels and the IPsec state of an earlier encrypted
-// run, because that state would drop unencrypted frames. With an ipsec.Protector, the Host's firewall rules
-// also drop unencrypted tunnel packets, even if the IPsec policies are flushed while no program runs.
-func (h *Host) NewDatapath(c fastdp.Config) (*fastdp.Datapath, error) {
-	return h.engine().NewDatapath(c)
 }
 
 // Maintain adds a task that Run calls after its own repairs: whenever a network device or an address
@@ -96,7 +77,7 @@ func (h *Host) ObserveDevices(changed func(name string)) {
 // Otherwise the firewall and network policies of this host would treat the new owner's packets as part of
 // the old owner's connections. [Host.Attach] does the same for the addresses of local containers.
 //
-// Pass ObserveClaim to [vswitch.Forwarder.ObserveClaims]. It does not block; [Host.Run] does the work.
+// [Host.Configure] passes ObserveClaim to [vswitch.Forwarder.ObserveClaims]. It does not block; [Host.Run] does the work.
 func (h *Host) ObserveClaim(c vswitch.Claim) {
 	h.engine().ObserveClaim(c)
 }
@@ -129,7 +110,7 @@ type Status struct {
 	Port     string `json:"port"`               // how the switch is connected, such as "tap" or "packet socket"
 	Fallback string `json:"fallback,omitempty"` // why a faster mode or port is not used
 
-	Unguarded  string `json:"unguarded,omitempty"`  // why the address guard, the RA guard or Config.GuardPeerPorts has no effect
+	Unguarded  string `json:"unguarded,omitempty"`  // why the address guard, the RA guard or the guard of the peer ports has no effect
 	Unisolated string `json:"unisolated,omitempty"` // why Config.Networks has no effect
 	Unfiltered string `json:"unfiltered,omitempty"` // why the firewall cannot fully guard encrypted tunnels
 	Unbacked   string `json:"unbacked,omitempty"`   // why a protection would not survive a flush of nftables
@@ -155,7 +136,7 @@ type FirewallStatus struct {
 	Refused []netip.Addr `json:"refused,omitempty"`
 	// RefusedMembers is like Refused for the connections to the host itself that [Host.ExposeNetwork] would have allowed.
 	RefusedMembers []netip.Addr `json:"refusedMembers,omitempty"`
-	// GuardedPeerPort is Config.PeerPort while Config.GuardPeerPorts applies, and otherwise 0.
+	// GuardedPeerPort is the port of the mesh while containers are kept from it, and otherwise 0; see [Config.AllowWorkloadPeers].
 	GuardedPeerPort uint16 `json:"guardedPeerPort,omitempty"`
 	// Warnings describe errors, and rules or settings of other programs that may block traffic.
 	Warnings []string `json:"warnings,omitempty"`

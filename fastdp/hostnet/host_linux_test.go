@@ -23,6 +23,7 @@ import (
 	"github.com/overweave/overweave/internal/kernel/namespace"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/vswitch"
 )
 
@@ -104,10 +105,10 @@ func exists(name string) bool {
 
 func TestInvalidConfig(t *testing.T) {
 	for want, c := range map[string]hostnet.Config{
-		"Config.Self is required":     {},
-		`unknown mode "fast"`:         {Self: 1, Mode: "fast"},
-		"invalid MTU -1":              {Self: 1, MTU: -1},
-		"invalid network device name": {Self: 1, Bridge: "a b"},
+		"missing Config.Peer":         {},
+		`unknown mode "fast"`:         {Peer: overlay.Local{Name: 1}, Mode: "fast"},
+		"invalid MTU -1":              {Peer: overlay.Local{Name: 1}, MTU: -1},
+		"invalid network device name": {Peer: overlay.Local{Name: 1}, Bridge: "a b"},
 	} {
 		_, err := hostnet.Open(c)
 		require.ErrorContains(t, err, want)
@@ -117,7 +118,7 @@ func TestInvalidConfig(t *testing.T) {
 func TestLifecycle(t *testing.T) {
 	c := hostnet.Config{Bridge: "lifecycle"}
 	h, stop := start(t, c)
-	_, err := hostnet.Open(hostnet.Config{Self: 2, Bridge: c.Bridge})
+	_, err := hostnet.Open(hostnet.Config{Peer: overlay.Local{Name: 2}, Bridge: c.Bridge})
 	require.ErrorIs(t, err, hostnet.ErrInUse)
 	_, err = h.NewDatapath(fastdp.Config{})
 	require.ErrorIs(t, err, errors.ErrUnsupported)

@@ -9,9 +9,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/mesh/overlay"
 )
 
 func TestUnsupported(t *testing.T) {
-	_, err := hostnet.Open(hostnet.Config{Self: 1})
+	_, err := hostnet.Open(hostnet.Config{Peer: overlay.Local{Name: 1}})
 	require.ErrorIs(t, err, errors.ErrUnsupported)
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/overweave/overweave/internal/kernel/nft/nfttest"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/mesh/overlay"
 )
 
 // A service is a protocol and a port.
@@ -292,12 +293,12 @@ func TestPeerPortsAreGuarded(t *testing.T) {
 
 	// Each layer must be enough by itself.
 	t.Run("nftables alone", func(t *testing.T) {
-		r := newPeerRig(t, hostnet.Config{GuardPeerPorts: true, NoBackstop: true})
+		r := newPeerRig(t, hostnet.Config{Peer: overlay.Local{Open: true}, NoBackstop: true})
 		r.requireGuarded(otherServices, slices.Concat(r.toHosts(), r.disguised())...)
 		r.requireOpen(peerServices, r.legitimate()...)
 	})
 	t.Run("tc alone", func(t *testing.T) {
-		r := newPeerRig(t, hostnet.Config{GuardPeerPorts: true})
+		r := newPeerRig(t, hostnet.Config{Peer: overlay.Local{Open: true}})
 		require.Empty(t, r.host.Status().Unbacked)
 		r.stop()
 		flushRuleset(t)
@@ -337,8 +338,8 @@ func TestPeerGuardFollowsRestarts(t *testing.T) {
 	}
 
 	r.stop()
-	r.config.GuardPeerPorts = true
-	r.config.PeerPort = 7783
+	r.config.Peer.Open = true
+	r.config.Peer.Listen = netip.MustParseAddrPort("0.0.0.0:7783")
 	r.start()
 	for i, client := range clients {
 		_, err := client.Write([]byte("gossip"))
@@ -348,7 +349,7 @@ func TestPeerGuardFollowsRestarts(t *testing.T) {
 	}
 
 	r.stop()
-	r.config.PeerPort = 0
+	r.config.Peer.Listen = netip.AddrPort{}
 	r.start()
 	r.requireGuarded(otherServices, r.toHosts()...)
 
@@ -356,7 +357,7 @@ func TestPeerGuardFollowsRestarts(t *testing.T) {
 	r.stop()
 	nfttest.Reload(t, nil)
 
-	r.config.GuardPeerPorts = false
+	r.config.Peer.Open = false
 	r.start()
 	r.requireOpen(peerServices, r.toHosts()...)
 }
@@ -367,7 +368,7 @@ func TestPeerGuardSeesIndirectWays(t *testing.T) {
 	}
 	docker := addNetwork(t, "docker0", "172.17.0.1/16", "172.17.0.2/16")
 	gateway := addNetwork(t, "docker_gwbridge", "172.18.0.1/16", "172.18.0.2/16")
-	r := newPeerRig(t, hostnet.Config{GuardPeerPorts: true})
+	r := newPeerRig(t, hostnet.Config{Peer: overlay.Local{Open: true}})
 
 	// An attached container of Docker has a second interface.
 	for _, from := range []*lab.Namespace{docker, gateway} {
@@ -393,7 +394,7 @@ func TestPeerGuardPassesRepliesToThePeerPort(t *testing.T) {
 	if !labtest.RequireQuietKernel(t, lab.NFTables) {
 		return
 	}
-	r := newPeerRig(t, hostnet.Config{GuardPeerPorts: true})
+	r := newPeerRig(t, hostnet.Config{Peer: overlay.Local{Open: true}})
 	listen(t, r.web, ":80")
 
 	client := addNetwork(t, "client0", "198.51.100.1/24", "198.51.100.2/24")
@@ -416,7 +417,7 @@ func TestPeerGuardSparesABridgeToTheLAN(t *testing.T) {
 	listen(t, nil, "192.0.2.1:6783")
 	listen(t, nil, "192.0.2.1:80")
 
-	h, _ := start(t, hostnet.Config{Bridge: "br0", GuardPeerPorts: true})
+	h, _ := start(t, hostnet.Config{Bridge: "br0", Peer: overlay.Local{Open: true}})
 	container := attach(t, h, "web", "192.0.2.9/24")
 	eventually(t, "the container reaches the host", func() bool { return connects(container, "192.0.2.1:80") })
 	require.False(t, connects(container, "192.0.2.1:6783"))

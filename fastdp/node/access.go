@@ -103,8 +103,8 @@ func (b *builder) buildRules() error {
 			return n.dns.IsLocal(addr) || slices.ContainsFunc(n.workloadSubnets(), func(p netip.Prefix) bool { return p.Contains(addr) }) || n.hosts.Has(addr)
 		},
 		LeaveShortcut: func(ctx context.Context) {
-			if n.plane.Shortcut != nil {
-				n.plane.Shortcut.Refresh(context.WithoutCancel(ctx))
+			if n.tunnels.Shortcut != nil {
+				n.tunnels.Shortcut.Refresh(context.WithoutCancel(ctx))
 			}
 		},
 	}

@@ -16,11 +16,11 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/host/wiring"
 	"github.com/overweave/overweave/fastdp/node/internal/adopt"
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
-	"github.com/overweave/overweave/fastdp/node/internal/dataplane"
 	"github.com/overweave/overweave/fastdp/node/internal/extras"
 	"github.com/overweave/overweave/fastdp/node/internal/hostaddr"
 	"github.com/overweave/overweave/fastdp/node/internal/identity"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/uplinks"
 	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/internal/format/boltfile"
@@ -36,6 +36,8 @@ type builder struct {
 
 	bridgeLock   io.Closer // held until the host is opened, which takes the lock itself
 	sockets      *compose.Sockets
+	router       *mesh.Router
+	uplinks      *uplinks.Host
 	ipv6         bool
 	fresh        bool                   // there was no state file
 	imported     *nodeext.Import        // nil unless a new peer starts from another program's state
@@ -53,7 +55,7 @@ func (b *builder) build() error {
 	defer b.machine.CacheLinks(b.log)()
 	for _, step := range []func() error{
 		b.checkIPv6, b.openStore, b.lockBridge, b.openSockets, b.identify, b.switchAllocations, b.survey, b.checkSettings,
-		b.openRestrictions, b.openHost, b.buildEngines, b.buildRules, b.buildAttachments, b.buildConflicts, b.buildQuota, b.provideLeases, b.announceSettings,
+		b.buildRouter, b.openRestrictions, b.openHost, b.buildEngines, b.buildRules, b.buildAttachments, b.buildConflicts, b.buildQuota, b.provideLeases, b.announceSettings,
 		b.buildDeclared, b.setup, b.storeSettings,
 	} {
 		if err := step(); err != nil {
@@ -191,22 +193,19 @@ func (b *builder) survey() (err error) {
 func (b *builder) hostConfig() hostnet.Config {
 	s := &b.settings
 	c := s.Host
-	c.Self = b.identity.Name
-	c.PeerPort = s.Mesh.Listen.Port()
-	admitsStrangers := b.config.Password == "" || s.Mesh.MinSecurity == mesh.SecurityNone
-	c.GuardPeerPorts = admitsStrangers && !s.AllowWorkloadPeers
+	c.Peer = b.router.Local()
+	c.AllowWorkloadPeers = s.AllowWorkloadPeers
 	c.IPv6 = b.ipv6
 	c.Networks = s.IPAM.Universe
 	c.AddressRanges = b.addressRanges
 	c.Log = b.log
-	c.CheckVXLAN = func() error { return dataplane.CheckTunnels(b.config.Password != "", s.Overlays, b.options.Terms) }
+	c.CheckVXLAN = b.checkKernelOverlay
 	return c
 }
 
-// openHost opens the bridge and the kernel's datapath, and loads the host's own addresses.
+// openHost opens the bridge, and loads the host's own addresses.
 func (b *builder) openHost() (err error) {
 	s := &b.settings
-	encrypt := b.config.Password != ""
 	c := b.hostConfig()
 	c.NetworksExist = func() bool {
 		return b.engines == nil || b.engines.Networks == nil || len(b.engines.Networks.List()) > 0
@@ -229,22 +228,11 @@ func (b *builder) openHost() (err error) {
 	if b.host, err = b.machine.OpenHost(c); err != nil {
 		return err
 	}
+	b.onClose(b.host.Close)
 	if reason := b.host.Status().Fallback; reason != "" {
 		b.log.Info("fastest data path not in use", "reason", reason)
 	}
 
-	plane := dataplane.Config{Self: c.Self, Host: b.host, Encrypt: encrypt, Trusted: s.Mesh.TrustedSubnets, Datapath: s.Datapath, Log: b.log}
-	plane.ESP = b.machine.ESP
-	if !s.NoShortcut {
-		config := s.Shortcut
-		config.Subnets, config.Networks, config.Veto, config.Skip = b.workloadSubnets, b.networkSubnets, b.needsNetfilter, b.isRestricted
-		plane.Shortcut = &config
-	}
-	if b.plane, err = dataplane.Open(plane); err != nil {
-		return err
-	}
-	b.onClose(b.plane.Close)
-	b.plane.Fallback = cmp.Or(b.plane.Fallback, s.pacingNote(b.options.Terms))
 	b.hostAddrs, err = hostaddr.Open(hostaddr.Config{
 		Machine: b.machine, Bridge: c.Bridge, Adopted: b.host.Status().Adopted, Store: b.store,
 		Range: s.IPAM.Universe, IPv6: b.ipv6, Expose: s.Expose, Fresh: b.fresh, Imported: b.imported != nil, Terms: b.options.Terms,
@@ -253,10 +241,6 @@ func (b *builder) openHost() (err error) {
 	})
 	return err
 }
-
-// workloadSubnets and networkSubnets are for the shortcut, which is built before n.attachments exists.
-func (n *Node) workloadSubnets() []netip.Prefix { return n.attachments.Subnets() }
-func (n *Node) networkSubnets() []netip.Prefix  { return n.attachments.NetworkSubnets() }
 
 // buildAttachments restores the workloads, and then the firewall rules, which depend on them. The rules must
 // exist before a new workload is attached.

@@ -22,6 +22,7 @@ import (
 	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/dataplane"
 )
 
 // Config configures a [Node]. Dir is required, and so is either Password or Plaintext.
@@ -82,11 +83,14 @@ type Settings struct {
 	// Shortcut configures the eBPF programs that bypass the bridge, and NoShortcut turns them off.
 	Shortcut   shortcut.Config
 	NoShortcut bool
+	// Carriers adds the program's own overlays, in order of preference. Two hosts that both have one prefer it to
+	// the kernel's tunnels and to sleeve. The node runs them.
+	Carriers []dataplane.Carrier
 	// Overlays restricts the overlays that are offered to peers, by name. The default is all that are available.
 	Overlays []string
 	// AllowWorkloadPeers lets workloads reach the peer ports of the hosts, and so join the cluster as fully trusted
 	// peers. By default, a node that starts without a password, or with [mesh.SecurityNone], drops such packets; see
-	// [hostnet.Config.GuardPeerPorts]. Other nodes never drop them.
+	// [hostnet.Config.AllowWorkloadPeers]. Other nodes never drop them.
 	AllowWorkloadPeers bool
 	// PortMapping asks the NAT gateway to forward the UDP port to this host.
 	PortMapping bool
@@ -161,8 +165,8 @@ const (
 
 // wiredFields lists the fields of the engines' configurations that the node sets itself.
 var wiredFields = [][2]string{
-	{"Mesh", "UID ShortID Listener Password Plaintext IdentityKey Targets DefaultPort Switch ViaOverlay BackupSources Network Log"},
-	{"Host", "Self CheckVXLAN IPv6 AddressRanges Networks NetworksExist PeerPort GuardPeerPorts Attached State SaveState Handover Log"},
+	{"Mesh", "UID ShortID Listener Password Plaintext IdentityKey Targets DefaultPort ViaOverlay BackupSources Network Log"},
+	{"Host", "Peer CheckVXLAN IPv6 AddressRanges Networks NetworksExist AllowWorkloadPeers Attached State SaveState Handover Log"},
 	{"Datapath", "Self Forwarder Name Bridge Shortcut Port MTU UserPort HostPort Protector ProtectorErr Handover Log"},
 	{"Shortcut", "Subnets Networks Veto Skip Log"},
 	{"IPAM", "Bus Store Adopt Log"},

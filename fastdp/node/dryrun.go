@@ -9,16 +9,14 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/dns"
-	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/internal/host"
 	"github.com/overweave/overweave/fastdp/internal/host/wiring"
-	"github.com/overweave/overweave/fastdp/node/internal/dataplane"
 	"github.com/overweave/overweave/fastdp/node/internal/nameservice"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/ipam"
-	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/dataplane"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/sleeve"
 )
@@ -26,7 +24,7 @@ import (
 // dryRun makes the checks of [builder.build] while another program may still use the bridge and the ports.
 // It may create empty files, but it stores nothing in them and changes nothing in the kernel.
 func (b *builder) dryRun() error {
-	steps := []func() error{b.checkIPv6, b.openStore, b.lockBridge, b.previewIdentity, b.survey, b.checkSettings}
+	steps := []func() error{b.checkIPv6, b.openStore, b.lockBridge, b.previewIdentity, b.survey, b.checkSettings, b.previewRouter}
 	for _, step := range steps {
 		if err := step(); err != nil {
 			return err
@@ -61,6 +59,17 @@ func (b *builder) previewIdentity() (err error) {
 	return nil
 }
 
+// previewRouter builds the router on arbitrary ports.
+func (b *builder) previewRouter() (err error) {
+	if b.sockets, err = listenAnywhere(b.settings.Mesh.Listen.Addr()); err != nil {
+		return fmt.Errorf("listen for peers (%s): %w", b.options.Terms.Of(nodeext.TermListen), err)
+	}
+	b.onClose(b.sockets.Close)
+
+	b.settings.Mesh.Listen = b.sockets.Addr()
+	return b.newRouter(b.config.Peers)
+}
+
 // planHost returns the mode that openHost would choose.
 func (b *builder) planHost() (wiring.Mode, error) {
 	links, err := b.machine.ReadLinks()
@@ -74,7 +83,7 @@ func (b *builder) planHost() (wiring.Mode, error) {
 		Mode:       wiring.Mode(c.Mode),
 		MTU:        c.MTU,
 		NoTAP:      c.NoTAP,
-		CheckVXLAN: c.CheckVXLAN,
+		CheckVXLAN: host.CheckVXLAN(c.Peer, c.CheckVXLAN),
 		Wiring:     b.store.Wiring(),
 		InUse:      slices.ContainsFunc(b.found.Known, func(att workload.Record) bool { return links.Port(att.Port) }),
 	}, links)
@@ -90,22 +99,11 @@ func (b *builder) planHost() (wiring.Mode, error) {
 	return mode, c.Validate()
 }
 
-// idlePort is the port of a switch that never runs, and therefore only asks for the MTU.
-type idlePort struct{ overlay.Port }
-
-func (idlePort) MTU() int { return fastdp.DefaultMTU }
-
-// checkEngines builds the engines without files and on arbitrary ports, so that they validate their settings.
+// checkEngines builds the engines without files and devices, so that they validate their settings.
 func (b *builder) checkEngines(mode wiring.Mode) error {
 	s := &b.settings
-	sockets, err := listenAnywhere(s.Mesh.Listen.Addr())
-	if err != nil {
-		return fmt.Errorf("listen for peers (%s): %w", b.options.Terms.Of(nodeext.TermListen), err)
-	}
-	defer sockets.Close()
-
-	c := b.engineConfig(sockets, b.config.Peers)
-	c.Switch.Port = idlePort{}
+	c := b.engineConfig()
+	c.Plane = dataplane.Config{Relay: true, Only: s.Overlays}
 	c.IPAM = s.IPAM
 	if b.ipv6 {
 		c.IPAM6 = new(s.IPAM6)
@@ -121,9 +119,9 @@ func (b *builder) checkEngines(mode wiring.Mode) error {
 		}
 	}
 
-	// The kernel's overlays do not exist yet, so sleeve stands in for them.
-	if mode != wiring.ModeBridge && dataplane.CheckTunnels(false, s.Overlays, b.options.Terms) == nil {
-		c.Offer = nil
+	// The overlays of the kernel and of the program do not exist yet, so sleeve stands in for them.
+	if mode != wiring.ModeBridge && b.checkKernelOverlay() == nil || len(s.Carriers) > 0 {
+		c.Plane.Only = nil
 	}
 
 	engines, err := b.compose(c, string(mode))

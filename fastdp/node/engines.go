@@ -7,35 +7,42 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/overweave/overweave/fastdp/node/internal/dataplane"
 	"github.com/overweave/overweave/fastdp/node/internal/nameservice"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/targets"
+	"github.com/overweave/overweave/fastdp/node/internal/uplinks"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/internal/format/boltfile"
 	"github.com/overweave/overweave/ipam/network"
-	"github.com/overweave/overweave/mesh/vswitch"
+	"github.com/overweave/overweave/mesh/dataplane"
 )
+
+func (b *builder) buildRouter() (err error) {
+	if b.targets, err = targets.Open(b.store, b.config.Peers, b.options.Resume, b.options.LaunchID); err != nil {
+		return err
+	}
+	err = b.newRouter(b.targets.Current())
+	b.targets.Router = b.router
+	return err
+}
 
 func (b *builder) buildEngines() (err error) {
 	s := &b.settings
-	if b.targets, err = targets.Open(b.store, b.config.Peers, b.options.Resume, b.options.LaunchID); err != nil {
+	if err := b.targets.Save(); err != nil {
 		return err
 	}
 	b.dns = nameservice.New(nameservice.Config{
 		Disabled: s.NoDNS, Server: s.Resolver, Listen: s.ResolverAddr, Range: s.IPAM.Universe,
 		Bridge: s.Host.Bridge, DockerBridge: cmp.Or(s.Host.DockerBridge, "docker0"), Restarted: b.host.Status().Adopted,
-		Limit:   b.plane.Limit(),
+		Limit:   s.tunnelHold(),
 		Targets: b.targets.Current, Machine: b.machine, HostAddrs: b.hostAddrs, Store: b.store, Files: b.files, Terms: b.options.Terms, Log: b.log,
 	})
 
-	c := b.engineConfig(b.sockets, b.targets.Current())
+	c := b.engineConfig()
 	c.Names = b.dns.TableConfig()
-	c.Switch.Port = b.host.Port()
-	c.Switch.Forwarder = b.plane.Forwarder
-	c.Switch.Overlays = b.plane.Overlays()
+	c.Plane = b.planeConfig()
 
 	c.IPAM, c.IPAM6, err = b.allocatorConfigs()
 	if err != nil {
@@ -48,9 +55,8 @@ func (b *builder) buildEngines() (err error) {
 		return err
 	}
 	b.onClose(b.engines.Networks.Close)
-	b.targets.Router = b.engines.Router
+	b.usePlane()
 	b.pools = overlayip.Pools{V4: b.engines.IPAM, V6: b.engines.IPAM6, V6First: s.IPv6First, Terms: b.options.Terms}
-	b.plane.Forwarder.ObserveClaims(b.observeClaim)
 	if err := b.freeOrphans6(); err != nil {
 		return err
 	}
@@ -61,39 +67,45 @@ func (b *builder) buildEngines() (err error) {
 	return nil
 }
 
+// newRouter builds the router, from which the host and the other parts learn about the peer.
+func (b *builder) newRouter(targets []string) (err error) {
+	b.uplinks = &uplinks.Host{Bridge: b.settings.Host.Bridge}
+
+	c := b.settings.Mesh
+	c.Name = b.identity.Name
+	c.ShortID = b.store.ShortID()
+	c.IdentityKey = b.key
+	c.Password = []byte(b.config.Password)
+	c.Plaintext = b.config.Plaintext
+	c.Targets = targets
+	c.DefaultPort = c.Listen.Port()
+	c.ViaOverlay = b.uplinks.ViaOverlay
+	c.BackupSources = b.uplinks.BackupSources
+	c.Log = b.log
+
+	b.router, err = compose.NewRouter(b.sockets, c)
+	return err
+}
+
 // engineConfig returns the settings of the engines that do not depend on the host's devices.
-func (b *builder) engineConfig(sockets *compose.Sockets, targets []string) compose.Config {
+func (b *builder) engineConfig() compose.Config {
 	s := &b.settings
-	uplinks := &dataplane.Uplinks{Bridge: s.Host.Bridge}
-	c := compose.Config{
-		Self:        b.identity.Name,
-		Sockets:     sockets,
-		Uplinks:     uplinks,
+	return compose.Config{
+		Router:      b.router,
+		Sockets:     b.sockets,
+		Uplinks:     b.uplinks,
 		PortMapping: s.PortMapping,
 		UplinkRate:  s.UplinkRate,
 		PreferNear:  s.PreferNear,
-		Offer:       s.Overlays,
-		Mesh:        s.Mesh,
-		Switch:      vswitch.SwitchConfig{NoSnooping: s.Host.NoMulticastSnooping},
 		Log:         b.log,
 	}
-
-	c.Mesh.ShortID = b.store.ShortID()
-	c.Mesh.IdentityKey = b.key
-	c.Mesh.Password = []byte(b.config.Password)
-	c.Mesh.Plaintext = b.config.Plaintext
-	c.Mesh.Targets = targets
-	c.Mesh.DefaultPort = s.Mesh.Listen.Port()
-	c.Mesh.ViaOverlay = uplinks.ViaOverlay
-	c.Mesh.BackupSources = uplinks.BackupSources
-	return c
 }
 
 // compose builds the engines for a host in the given mode.
 func (b *builder) compose(c compose.Config, mode string) (*compose.Engines, error) {
 	engines, err := compose.Build(c)
-	if errors.Is(err, compose.ErrNoOverlay) {
-		return nil, fmt.Errorf("none of the overlays %s is available in mode %s", strings.Join(c.Offer, ", "), mode)
+	if errors.Is(err, dataplane.ErrNoOverlay) {
+		return nil, fmt.Errorf("none of the overlays %s is available in mode %s", strings.Join(c.Plane.Only, ", "), mode)
 	}
 	return engines, err
 }

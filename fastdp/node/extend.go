@@ -40,7 +40,7 @@ type Parts struct {
 func (n *Node) Parts() Parts {
 	e := n.engines
 	return Parts{
-		Router: e.Router, IdentityKey: n.key, Switch: e.Switch, Host: n.host.Public(), Shortcut: n.plane.Shortcut,
+		Router: e.Router, IdentityKey: n.key, Switch: e.Switch, Host: n.host.Public(), Shortcut: n.tunnels.Shortcut,
 		IPAM: e.IPAM, IPAM6: e.IPAM6, Networks: e.Networks, Names: n.dns.Table,
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/ed25519"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"slices"
@@ -16,7 +17,6 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/adopt"
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
 	"github.com/overweave/overweave/fastdp/node/internal/conflicts"
-	"github.com/overweave/overweave/fastdp/node/internal/dataplane"
 	"github.com/overweave/overweave/fastdp/node/internal/declared"
 	"github.com/overweave/overweave/fastdp/node/internal/hostaddr"
 	"github.com/overweave/overweave/fastdp/node/internal/hosts"
@@ -30,6 +30,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/targets"
 	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
+	"github.com/overweave/overweave/fastdp/tunnels"
 	"github.com/overweave/overweave/internal/base/group"
 	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/mesh"
@@ -46,7 +47,8 @@ type Node struct {
 	identity     identity.Identity
 	key          ed25519.PrivateKey
 	host         machine.Host
-	plane        *dataplane.Plane
+	tunnels      *tunnels.Engine
+	fallback     string // why the tunnels are not used, apart from the host's reasons
 	engines      *compose.Engines
 	pools        overlayip.Pools
 	targets      *targets.List
@@ -131,7 +133,7 @@ func Join(ctx context.Context, c Config) (*Node, error) {
 func (n *Node) start() {
 	enginesCtx, stopEngines := context.WithCancel(context.Background())
 	n.resume()
-	engines := n.startEngines(enginesCtx)
+	engines := group.New(enginesCtx)
 	ctx, stop := context.WithCancel(engines.Context())
 	n.close = sync.OnceValue(func() error {
 		if n.retired.Load() && n.checkOpen() == nil {
@@ -149,7 +151,8 @@ func (n *Node) start() {
 	n.mu.Lock()
 	n.serving = front.Context()
 	n.mu.Unlock()
-	front.Service("host state", n.host.Run)
+
+	n.startEngines(engines) // only now, because the router also runs the host's tasks
 	front.Service("underlay routes", n.hostAddrs.Run)
 	front.Service("workloads", n.attachments.Run)
 	front.Service("access rules", func(ctx context.Context) error { return n.rules.Run(ctx, n.deniedHook()) })
@@ -180,32 +183,26 @@ func (n *Node) start() {
 		stopEngines()
 		n.saveForRestart(state)
 		n.failure = errors.Join(err, engines.Wait())
+		if duplicate, ok := errors.AsType[*mesh.DuplicateError](n.failure); ok {
+			n.failure = fmt.Errorf("join the mesh: %w", duplicate) // without the data plane's remedy
+		}
 		if errors.Is(n.failure, mesh.ErrNameTaken) {
 			n.failure = n.identity.Yield(n.failure, len(n.found.Adopted)+len(n.found.Foreign) > 0, n.hostAddrs.RemoveAll)
 		}
 	}()
 }
 
-func (n *Node) startEngines(ctx context.Context) *group.Group {
-	g, e := group.New(ctx), n.engines
-	n.plane.Start(g.Service)
+func (n *Node) startEngines(g *group.Group) {
+	e := n.engines
 	g.Service("state file", n.store.Run)
-	g.Service("switch", e.Switch.Run)
 	e.Start(g.Task) // the mesh ends early after Leave
 	g.Task("settings", n.announced.Run)
 	g.Task("movable workloads", n.attachments.Directory.Run)
 	g.Task("addresses", n.hosts.Run)
-	g.Task("join the mesh", func(ctx context.Context) error {
-		if err := e.Router.WaitDuplicate(ctx); !errors.Is(err, mesh.ErrClosed) {
-			return err
-		}
-		return nil
-	})
 	g.Task("peers", func(ctx context.Context) error {
 		return targets.CheckStart(ctx, e.Router, n.supervised, func() bool { return len(n.workloadSubnets()) > 0 }) // a waiting request does not count
 	})
 	g.Service("short id", func(ctx context.Context) error { return n.identity.KeepShortID(ctx, e.Switch.Forwarder()) })
-	return g
 }
 
 var errNotRunning = errors.New("the node is not running yet; call this method after Join has returned")

@@ -120,7 +120,7 @@ func (b *builder) openRoutes() (err error) {
 	}
 	b.routes, err = routing.Open(routing.Config{
 		Self: b.identity.Name, Bridge: b.settings.Host.Bridge, Machine: b.machine, Store: b.store, Registry: b.engines.Networks,
-		Forwarder: b.plane.Forwarder, Pools: b.pools, HostAddrs: b.hostAddrs, Attachments: b.attachments,
+		Forwarder: b.engines.Switch.Forwarder(), Pools: b.pools, HostAddrs: b.hostAddrs, Attachments: b.attachments,
 		Restrictions: b.restrictions, Changed: b.routesChanged, Log: b.log,
 	})
 	return err

@@ -81,9 +81,9 @@ func (n *Node) Status() Status {
 		Peers: n.targets.Current(), IPv6Off: n.ipv6Off,
 		Mesh: e.Router.Status(), Switch: e.SwitchStatus(), NAT: e.Sleeve.NAT(),
 		PortMapping: statusOf(e.Mapper, (*portmap.Mapper).Status),
-		Datapath:    statusOf(n.plane.Datapath, (*fastdp.Datapath).Status),
-		Shortcut:    statusOf(n.plane.Shortcut, (*shortcut.Shortcut).Status),
-		Encryption:  statusOf(n.plane.Protector, (*ipsec.Protector).Status),
+		Datapath:    statusOf(n.tunnels.Datapath, (*fastdp.Datapath).Status),
+		Shortcut:    statusOf(n.tunnels.Shortcut, (*shortcut.Shortcut).Status),
+		Encryption:  statusOf(n.tunnels.Protector, (*ipsec.Protector).Status),
 		IPAM:        statusOf(e.IPAM, (*ipam.Allocator).Status),
 		IPAM6:       statusOf(e.IPAM6, (*ipam.BlockAllocator).Status),
 		Networks:    statusOf(e.Networks, (*network.Registry).Status),
@@ -140,7 +140,7 @@ func (n *Node) inspectHost(st *Status, attachments []workload.Record) (blocking,
 	blocking, warnings = firewall.Triage(n.host.FirewallTrouble(), needs)
 	st.Host.Firewall.Warnings = firewall.Texts(blocking)
 
-	st.Host.Fallback = cmp.Or(st.Host.Fallback, n.plane.Fallback)
+	st.Host.Fallback = cmp.Or(st.Host.Fallback, n.fallback)
 	st.Addresses, st.AddressTrouble = n.hostAddrs.Actual()
 	bridge, _ := n.machine.Lookup(st.Host.Bridge) // the host's faults report a missing bridge
 	st.BridgeMTU = bridge.MTU

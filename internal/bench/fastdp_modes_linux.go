@@ -13,6 +13,7 @@ import (
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // MTUs of containers over a path of 1500 bytes.
@@ -153,6 +154,7 @@ func setupFastDP(mtu int, bridged, encrypt bool) func(context.Context, *pair) er
 	return func(ctx context.Context, p *pair) error {
 		p.mtu = mtu
 		var configs [2]mesh.Config
+		var switches []*vswitch.Switch
 		for i := range configs {
 			n, err := p.openNode(ctx, i, encrypt)
 			if err != nil {
@@ -161,12 +163,13 @@ func setupFastDP(mtu int, bridged, encrypt bool) func(context.Context, *pair) er
 			if err := p.attachFastDP(ctx, i, n, bridged); err != nil {
 				return err
 			}
-			configs[i] = mesh.Config{Switch: n.sw, Plaintext: !encrypt}
+			switches = append(switches, n.sw)
+			configs[i] = mesh.Config{Plaintext: !encrypt}
 			if encrypt {
 				configs[i].Password = []byte(benchPassword)
 			}
 		}
-		_, err := streamPath{p.hosts[0], p.hosts[1], p.underlay[1]}.startRouters(context.WithoutCancel(ctx), &p.group, configs)
+		_, err := streamPath{p.hosts[0], p.hosts[1], p.underlay[1]}.startRouters(context.WithoutCancel(ctx), &p.group, configs, switches...)
 		return err
 	}
 }

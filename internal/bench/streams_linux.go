@@ -15,7 +15,9 @@ import (
 
 	"github.com/overweave/overweave/internal/bench/stats"
 	"github.com/overweave/overweave/internal/lab"
+	"github.com/overweave/overweave/internal/rig/bareplane"
 	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // A streamPath leads from a dialling host to an address of a listening host.
@@ -140,7 +142,8 @@ func (p streamPath) openMesh(ctx context.Context, g *group) (net.Listener, net.C
 }
 
 // startRouters runs a router at each end of the path. It completes their configurations so that the first dials the second.
-func (p streamPath) startRouters(ctx context.Context, g *group, c [2]mesh.Config) (routers [2]*mesh.Router, err error) {
+// There is a switch for each router, or none.
+func (p streamPath) startRouters(ctx context.Context, g *group, c [2]mesh.Config, switches ...*vswitch.Switch) (routers [2]*mesh.Router, err error) {
 	at := netip.AddrPortFrom(p.addr, mesh.DefaultPort).String()
 	c[0].Network, c[0].Targets = hostDialer{host: p.from}, []string{at}
 	if c[1].Listener, err = p.to.Listen("tcp", at); err != nil {
@@ -148,7 +151,11 @@ func (p streamPath) startRouters(ctx context.Context, g *group, c [2]mesh.Config
 	}
 	for i := range c {
 		c[i].Name, c[i].NoDiscovery = hostPeer(i), true
-		if routers[i], err = mesh.New(c[i]); err != nil {
+		routers[i], err = mesh.New(c[i])
+		if err == nil && len(switches) > 0 {
+			err = routers[i].SetDataPlane(bareplane.Of(switches[i]))
+		}
+		if err != nil {
 			return routers, errors.Join(err, c[1].Listener.Close())
 		}
 		g.run(ctx, routers[i].Run)

@@ -29,7 +29,7 @@ type SwitchStatus struct {
 }
 
 // Problem returns an error if the switch is not set up to forward local frames: Run was not called, Run
-// has failed, no mesh provides routes, or a [DatapathOverlay] has a different Forwarder.
+// has failed, or no mesh provides routes.
 func (s *Switch) Problem() error {
 	if err := s.run.Check(); err != nil {
 		return fmt.Errorf("overlay: switch: %w", err)
@@ -38,13 +38,7 @@ func (s *Switch) Problem() error {
 		return *err
 	}
 	if s.forwarder.Routes() == (table.NoRoutes{}) {
-		return errors.New("overlay: switch: no routes; set mesh.Config.Switch to this switch")
-	}
-	for _, name := range s.names {
-		if o, ok := s.overlays[name].(DatapathOverlay); ok && o.Forwarder() != s.forwarder {
-			return fmt.Errorf("overlay: switch: overlay %s has another Forwarder, so the kernel cannot forward frames; "+
-				"set SwitchConfig.Forwarder to the datapath's Forwarder", name)
-		}
+		return errors.New("overlay: switch: no routes; give the switch to a router, as dataplane.Attach does")
 	}
 	return nil
 }

@@ -84,6 +84,13 @@ func (c *SwitchConfig) check() error {
 	case c.Forwarder != nil && c.Forwarder.Self() != c.Self:
 		return fmt.Errorf("SwitchConfig.Forwarder belongs to %s, not to %s", c.Forwarder.Self(), c.Self)
 	}
+
+	for _, o := range c.Overlays {
+		if kernel, ok := o.(DatapathOverlay); ok && kernel.Forwarder() != c.Forwarder {
+			return fmt.Errorf("overlay %s has another Forwarder, so the kernel could not forward frames; "+
+				"give the datapath and the switch the same Forwarder, such as dataplane.Setup.Forwarder", o.Name())
+		}
+	}
 	return nil
 }
 
@@ -135,7 +142,8 @@ func (s *Switch) Offer() string { return strings.Join(s.names, " ") }
 func (s *Switch) CheckPort(mesh uint16) error {
 	for _, name := range s.names {
 		if o, ok := s.overlays[name].(overlay.PortedOverlay); ok && o.MeshPort() != 0 && o.MeshPort() != mesh {
-			return fmt.Errorf("overlay %s needs the mesh to listen on TCP port %d, not %d: peers that connect to this one cannot reach it",
+			return fmt.Errorf("overlay %s needs the mesh to listen on TCP port %d, not %d: peers that connect to this one cannot reach it; "+
+				"take the port from Router.Local",
 				name, o.MeshPort(), mesh)
 		}
 	}
@@ -143,7 +151,7 @@ func (s *Switch) CheckPort(mesh uint16) error {
 }
 
 // CheckEncryption returns an error if an overlay is unsafe in a mesh with a password, because it listens
-// for frames that are not authenticated. A mesh.Router reports the error in its status.
+// for frames that are not authenticated. A mesh.Router refuses such a switch.
 func (s *Switch) CheckEncryption() error {
 	for _, name := range s.names {
 		if o, ok := s.overlays[name].(overlay.GuardedOverlay); ok {

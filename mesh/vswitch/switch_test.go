@@ -288,7 +288,7 @@ func TestSwitchRunEnds(t *testing.T) {
 		done := make(chan error, 1)
 		go func() { done <- sw.Run(ctx) }()
 		synctest.Wait()
-		require.ErrorContains(t, sw.Problem(), "set mesh.Config.Switch")
+		require.ErrorContains(t, sw.Problem(), "give the switch to a router")
 		sw.Forwarder().SetRoutes(starRoutes())
 		require.NoError(t, sw.Problem())
 		cancel()

@@ -29,7 +29,7 @@ func (n *Node) Close() error {
 	n.closing.Do(func() {
 		n.leave()
 		n.stop()
-		n.err = n.parts.Wait()
+		n.err = n.explain(n.parts.Wait())
 		if n.store != nil {
 			n.err = errors.Join(n.err, n.store.Close())
 		}
@@ -46,8 +46,8 @@ func (n *Node) leave() {
 		n.networks.SetBackends(nil)
 	}
 	_ = n.port.Drain(ctx) // best effort
-	n.stopPort()
-	<-n.noPort
+	cancel()              // the TCP connections have drained, so the switch need not wait for the peers
+	n.sw.Drain(ctx)
 	n.names.UnregisterAll()
 	ctx, cancelRest := context.WithTimeout(context.Background(), farewell) // Drain may have used up the first timeout
 	defer cancelRest()

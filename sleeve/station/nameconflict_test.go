@@ -120,7 +120,7 @@ func TestDialSharesItsTime(t *testing.T) {
 		require.NoError(t, err)
 		for _, n := range servers {
 			if n.Addr() == addrs[0] {
-				n.stopPort()
+				n.sw.Drain(t.Context())
 			}
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)

@@ -20,6 +20,7 @@ import (
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/dataplane"
 	"github.com/overweave/overweave/mesh/keyring"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/vswitch"
@@ -52,13 +53,11 @@ type Node struct {
 	hostname    atomic.Pointer[string] // including the domain; nil until the station has a name
 	nameChanged chan struct{}          // signals that an entry for hostname was added or removed
 
-	parts    *errgroup.Group
-	done     <-chan struct{}    // closed when the engines must stop
-	stop     context.CancelFunc // stops all engines
-	stopPort context.CancelFunc // stops the switch and the port
-	noPort   chan struct{}      // closed when the switch and the port have stopped
-	closing  sync.Once
-	err      error // the result of Close
+	parts   *errgroup.Group
+	done    <-chan struct{}    // closed when the engines must stop
+	stop    context.CancelFunc // stops all engines
+	closing sync.Once
+	err     error // the result of Close
 }
 
 // Join joins or creates a network, and returns once the station has an address and a name. The
@@ -169,15 +168,19 @@ func (n *Node) compose(s *compose.Sockets, found bool) error {
 	if err != nil {
 		return err
 	}
+	n.router, err = compose.NewRouter(s, mesh.Config{
+		Name: n.peer, Nickname: cmp.Or(c.Hostname, machineLabel()), Targets: c.Peers, IdentityKey: key, Leaf: c.Leaf,
+		Password: []byte(c.Password), Passwords: toBytes(c.MorePasswords), MinSecurity: c.MinSecurity,
+		Plaintext: c.Plaintext, AllowWeakPassword: c.AllowWeakPassword, Log: c.Log,
+	})
+	if err != nil {
+		return err
+	}
+
 	config := compose.Config{
-		Self: n.peer, Sockets: s, Uplinks: new(defaultRoutes), PortMapping: c.PortMapping, Log: c.Log,
+		Router: n.router, Sockets: s, Uplinks: new(defaultRoutes), PortMapping: c.PortMapping, Log: c.Log,
 		UplinkRate: c.UplinkRate, PreferNear: c.PreferNear,
-		Switch: vswitch.SwitchConfig{Port: n.port},
-		Mesh: mesh.Config{
-			Nickname: cmp.Or(c.Hostname, machineLabel()), Targets: c.Peers, IdentityKey: key, Leaf: c.Leaf,
-			Password: []byte(c.Password), Passwords: toBytes(c.MorePasswords), MinSecurity: c.MinSecurity,
-			Plaintext: c.Plaintext, AllowWeakPassword: c.AllowWeakPassword,
-		},
+		Plane:    dataplane.Config{Host: dataplane.PortHost(n.port)},
 		IPAM:     ipam.Config{Bootstrap: ipam.Observer(), NoSpares: true},
 		Names:    dns.Config{Domain: c.Domain, Hold: -1, OnName: n.onName},
 		Networks: network.Config{OnRoutes: n.applyRoutes},
@@ -201,7 +204,7 @@ func (n *Node) compose(s *compose.Sockets, found bool) error {
 	if err != nil {
 		return err
 	}
-	n.engines, n.sw, n.router, n.names = e, e.Switch, e.Router, e.Names
+	n.engines, n.sw, n.names = e, e.Switch, e.Names
 	n.ipam, n.ipam6, n.networks = e.IPAM, e.IPAM6, e.Networks
 	n.orders, err = c.newManager(n.router, key)
 	if err != nil {
@@ -218,26 +221,19 @@ func (n *Node) run() context.Context {
 	n.done = ctx.Done()
 	n.engines.Start(func(_ string, run func(context.Context) error) { n.parts.Go(func() error { return run(ctx) }) })
 	n.parts.Go(func() error { return n.orders.Run(ctx) })
-	n.parts.Go(func() error { return n.failIfDuplicate(ctx) })
-	portCtx, stopPort := context.WithCancel(ctx)
-	n.stopPort, n.noPort = stopPort, make(chan struct{})
-	n.parts.Go(func() error {
-		defer close(n.noPort)
-		return n.sw.Run(portCtx)
-	})
 	return ctx
 }
 
-// failIfDuplicate makes the node fail if it turns out to be a copy of another running peer.
-func (n *Node) failIfDuplicate(ctx context.Context) error {
-	err := n.router.WaitDuplicate(ctx)
+// explain adds the remedy to the failure of a station that is a copy of another running peer.
+func (n *Node) explain(err error) error {
+	duplicate, ok := errors.AsType[*mesh.DuplicateError](err)
 	switch {
-	case !errors.Is(err, mesh.ErrNameTaken):
-		return nil
+	case !ok:
+		return err
 	case n.cfg.Dir != "":
-		return fmt.Errorf("%w; if %s was copied from that peer, delete it", err, n.cfg.Dir)
+		return fmt.Errorf("%w; if %s was copied from that peer, delete it", duplicate, n.cfg.Dir)
 	}
-	return err
+	return duplicate
 }
 
 // enter waits for a peer, and gets an address and a name.

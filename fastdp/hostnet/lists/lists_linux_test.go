@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/fastdp/hostnet/lists"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/mesh/overlay"
 )
 
 // A Host configures the namespace of its process, so the tests do not run in parallel.
@@ -73,7 +74,7 @@ func newSite(t *testing.T) *site {
 
 func (s *site) open(t *testing.T) {
 	var err error
-	s.Host, err = hostnet.Open(hostnet.Config{Self: 0x020000000001, Mode: hostnet.ModeBridge})
+	s.Host, err = hostnet.Open(hostnet.Config{Peer: overlay.Local{Name: 0x020000000001}, Mode: hostnet.ModeBridge})
 	require.NoError(t, err)
 }
 

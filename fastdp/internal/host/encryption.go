@@ -36,6 +36,11 @@ func (h *Host) setEncryption(c fastdp.Config) (err error) {
 	case observedProtector:
 		return h.guardTunnels(p, append(guarded, c.Port))
 	case nil:
+		if h.cfg.Peer.Encrypted { // the flows of a previous run without a password would otherwise be adopted
+			if err := wiring.RemoveTunnels(c.Name); err != nil {
+				return err
+			}
+		}
 		if err := prereq.CheckXFRMABI(); err != nil && len(guarded) > 0 {
 			h.cfg.Log.Warn("IPsec state of a previous run not removed; it blocks kernel tunnels until the host reboots", "err", err)
 		}

@@ -4,7 +4,7 @@ import "github.com/overweave/overweave/fastdp/internal/host/guest"
 
 // OpenGuests creates the parts that let virtual machines move between hosts. Call it once, before Run.
 func (h *Host) OpenGuests() (*guest.Ports, *guest.Gateways) {
-	ports := &guest.Ports{Uplink: h.bridge.Uplink(), Peer: h.cfg.Self.Bytes()}
+	ports := &guest.Ports{Uplink: h.bridge.Uplink(), Peer: h.cfg.Peer.Name.Bytes()}
 	h.ObserveDevices(ports.DeviceChanged)
 
 	h.routingMu.Lock()

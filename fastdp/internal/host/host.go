@@ -9,7 +9,6 @@
 package host
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,7 +18,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/internal/host/dhcp"
 	"github.com/overweave/overweave/fastdp/internal/host/firewall"
 	"github.com/overweave/overweave/fastdp/internal/host/gate"
@@ -28,7 +26,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/host/wiring"
 	"github.com/overweave/overweave/internal/base/lifecycle"
 	"github.com/overweave/overweave/internal/kernel/repair"
-	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/overlay"
 )
 
 // Config configures a [Host]. Its fields have the same meaning as in hostnet.Config, but no defaults.
@@ -36,7 +34,7 @@ type Config struct {
 	gate.Config               // Open adds the MTU and everything that concerns the ports
 	Wiring      wiring.Config // Open adds Ports and InUse
 
-	Self              peer.Name
+	Peer              overlay.Local
 	IPv6              bool
 	DockerBridge      string
 	AllowDockerBridge bool
@@ -78,12 +76,15 @@ type Host struct {
 	reused     chan netip.Addr        // see ObserveClaim
 	probeMACs  MACPool
 	dhcp       *dhcp.Server
+	esp        espState
 
 	gateways *guest.Gateways // nil before OpenGuests; guarded by routingMu
 
 	run       lifecycle.Run
 	firstRule sync.Once // creates the firewall rules before the first container is attached
 	closed    atomic.Bool
+
+	hasDatapath atomic.Bool // NewDatapath has succeeded
 }
 
 // Open creates the bridge and the switch's port, or adopts them from a previous run. If it fails, it
@@ -158,36 +159,6 @@ func (h *Host) keep(records []record, links wiring.Links) (err error) {
 	return nil
 }
 
-// NewDatapath returns the kernel datapath for the Host's devices.
-func (h *Host) NewDatapath(c fastdp.Config) (*fastdp.Datapath, error) {
-	b := &h.bridge
-	if b.Datapath == "" {
-		return nil, fmt.Errorf("hostnet: no datapath in mode %s: %w", b.Mode, errors.ErrUnsupported)
-	}
-	c.Self, c.Name, c.Port, c.MTU = h.cfg.Self, b.Datapath, h.cfg.PeerPort+1, b.MTU
-	c.UserPort, c.HostPort, c.Log = b.TAP(), b.Mode == wiring.ModeDirect, cmp.Or(c.Log, h.cfg.Log)
-	c.Bridge = ""
-	if b.Mode == wiring.ModeVXLAN {
-		c.Bridge = b.Name
-	}
-	c.Handover = cmp.Or(c.Handover, h.cfg.Wiring.Files)
-	d, err := fastdp.New(c)
-	if err != nil {
-		return nil, err
-	}
-	switch err = h.setEncryption(c); {
-	case err != nil:
-	case b.Mode == wiring.ModeDirect:
-		err = h.ports.useDatapath(d)
-	case b.Mode == wiring.ModeBridged:
-		err = d.AddPort(context.Background(), b.DatapathPair()) // does not block before the datapath runs
-	}
-	if err != nil {
-		return nil, err
-	}
-	return d, nil
-}
-
 // Maintain adds a task that Run calls after its own repairs. It must be called before Run.
 func (h *Host) Maintain(name string, task func(context.Context) (repairs []string, err error)) {
 	h.maintained = append(h.maintained, h.reconciler.Loop.Add(name, task))
@@ -227,7 +198,7 @@ func (h *Host) Close() error {
 	h.observers.close()
 	h.dhcp.Close()
 	h.reconciler.StopCaching()
-	return errors.Join(h.closeIsolation(), h.bridge.Close(), h.lock.Close())
+	return errors.Join(h.closeIsolation(), h.bridge.Close(), h.closeESP(), h.lock.Close())
 }
 
 // Bridge returns the bridge. The caller must not change it.

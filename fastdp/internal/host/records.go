@@ -92,7 +92,7 @@ func (h *Host) nextRecord(a Attachment, before record) (_ record, err error) {
 			link.MAC = current
 		}
 	case link.MAC == nil && link.TAP:
-		link.MAC = netmac.Guest(h.cfg.Self.String(), link.HostName)
+		link.MAC = netmac.Guest(h.cfg.Peer.Name.String(), link.HostName)
 	}
 	if link.MAC == nil && guarded {
 		link.MAC = randomMAC()

@@ -22,7 +22,7 @@ const (
 // ObserveClaim makes Run delete the conntrack entries of an address that has a new owner on another host.
 func (h *Host) ObserveClaim(c vswitch.Claim) {
 	// Some MAC addresses are derived from the IP address, so a move to another host counts as well.
-	if c.Peer == h.cfg.Self || c.PreviousMAC == (overlay.MAC{}) || c.PreviousMAC == c.MAC && c.PreviousPeer == c.Peer {
+	if c.Peer == h.cfg.Peer.Name || c.PreviousMAC == (overlay.MAC{}) || c.PreviousMAC == c.MAC && c.PreviousPeer == c.Peer {
 		return
 	}
 	select {

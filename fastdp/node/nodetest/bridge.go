@@ -16,6 +16,7 @@ import (
 	"github.com/overweave/overweave/fastdp/hostnet/hostnettest"
 	"github.com/overweave/overweave/fastdp/internal/host/dhcp"
 	"github.com/overweave/overweave/fastdp/internal/host/firewall"
+	"github.com/overweave/overweave/fastdp/ipsec"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/shortcut"
@@ -73,7 +74,7 @@ func (k nodeKernel) validate(c hostnet.Config) error {
 		}
 	}
 	dc := k.settings.Datapath
-	dc.Self, dc.Forwarder, dc.MTU = c.Self, vswitch.NewForwarder(c.Self), min(c.MTU, maxTAPMTU)
+	dc.Self, dc.Forwarder, dc.MTU = c.Peer.Name, vswitch.NewForwarder(c.Peer.Name), min(c.MTU, maxTAPMTU)
 	_, err := fastdp.New(dc)
 	return err
 }
@@ -85,7 +86,7 @@ func (k nodeKernel) OpenHost(c hostnet.Config) (machine.Host, error) {
 	if err := k.validate(c); err != nil {
 		return nil, err
 	}
-	adopted, mac := k.bridge.Name != "", c.Self.Bytes()
+	adopted, mac := k.bridge.Name != "", c.Peer.Name.Bytes()
 	k.bridge = device.Link{Name: c.Bridge, Kind: "bridge", MAC: mac[:], MTU: c.MTU, Up: true}
 	clear(k.suspended) // a real Host brings up all ports unless they are suspended again
 	k.running, k.fake.Networks = true, c.Networks
@@ -209,6 +210,9 @@ func (b *bridge) ObserveClaim(vswitch.Claim)       {}
 func (b *bridge) Wake()                            { b.kernel.deviceChanged("") }
 func (b *bridge) RevertOnClose()                   {} // the fake kernel has no devices that depend on the mode
 func (b *bridge) WakeTasks()                       { chans.Wake(b.kernel.changed) }
+
+func (*bridge) Configure(overlay.Local, *vswitch.SwitchConfig) error { return nil }
+func (*bridge) OpenESP() (ipsec.Kernel, error)                       { return nil, errors.ErrUnsupported }
 
 func (b *bridge) NewDatapath(fastdp.Config) (*fastdp.Datapath, error) {
 	return nil, errors.ErrUnsupported

@@ -59,7 +59,7 @@ var refused = map[string]struct {
 	"gossip.NewMap":          {func() error { return failure(gossip.NewMap(gossip.MapConfig{})) }, "gossip: MapConfig.Bus is required"},
 	"gossip.NewState":        {func() error { return failure(gossip.NewState(nil, "", gossip.Set(nil), nil, nil)) }, "gossip: state: bus is required"},
 	"gossip.OpenTopic":       {func() error { return failure(gossip.OpenTopic(nil, "", nil)) }, "gossip: topic: bus is required"},
-	"hostnet.Open":           {func() error { return failure(hostnet.Open(hostnet.Config{})) }, "hostnet: Config.Self is required"},
+	"hostnet.Open":           {func() error { return failure(hostnet.Open(hostnet.Config{})) }, "hostnet: missing Config.Peer"},
 	"ipam.New":               {func() error { return failure(ipam.New(ipam.Config{})) }, "ipam: Config.Universe is required"},
 	"ipam.NewBlockAllocator": {func() error { return failure(ipam.NewBlockAllocator(ipam.BlockConfig{})) }, "ipam: BlockConfig.Bus is required"},
 	"ipam.OpenStore":         {func() error { return failure(ipam.OpenStore("")) }, "ipam: open store"},

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/internal/rig/bareplane"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/meshtest"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -41,8 +42,9 @@ func plainMesh(t *testing.T, withSealed bool, trusted ...netip.Prefix) mesh.Stat
 		sw := must(vswitch.NewSwitch(vswitch.SwitchConfig{Self: name, Overlays: overlays}))
 		router = must(mesh.New(mesh.Config{
 			Name: name, Network: network.Host(addr), Listen: netip.AddrPortFrom(addr, mesh.DefaultPort), Targets: []string{"10.0.0.1"},
-			Switch: sw, Password: []byte("nY4kq0Zs7TfB2mWc9hXe"), TrustedSubnets: trusted,
+			Password: []byte("nY4kq0Zs7TfB2mWc9hXe"), TrustedSubnets: trusted,
 		}))
+		require.NoError(t, router.SetDataPlane(bareplane.Of(sw)))
 		go sw.Run(t.Context())
 		go router.Run(t.Context())
 	}

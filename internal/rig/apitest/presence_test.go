@@ -13,6 +13,7 @@ import (
 
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/fastdp"
+	"github.com/overweave/overweave/internal/rig/bareplane"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
@@ -90,17 +91,18 @@ func (u underlay) start(t *testing.T, name peer.Name) *wiredHost {
 	require.NoError(t, datapath.AddPort(t.Context(), "workload"))
 
 	udp := must(sleeve.New(sleeve.Config{Self: name, Socket: must(u.udp.Listen(config.Listen))}))
-	config.Switch = must(vswitch.NewSwitch(vswitch.SwitchConfig{
+	sw := must(vswitch.NewSwitch(vswitch.SwitchConfig{
 		Self: name, Forwarder: forwarder, Overlays: slices.Concat(datapath.Overlays(), udp.Overlays()),
 	}))
 	h.router = must(mesh.New(config))
+	require.NoError(t, h.router.SetDataPlane(bareplane.Of(sw)))
 
 	h.addrs = must(ipam.New(ipam.Config{
 		Bus: h.router, Universe: netip.MustParsePrefix("10.32.0.0/12"), Bootstrap: ipam.Seed(1, 2, 3), Store: new(ipam.MemStore),
 	}))
 	h.names = must(dns.New(dns.Config{Bus: h.router, Hold: time.Hour}))
 
-	h.stop = runParts(t, datapath.Run, udp.Run, config.Switch.Run, h.router.Run, h.addrs.Run, h.names.Run)
+	h.stop = runParts(t, datapath.Run, udp.Run, sw.Run, h.router.Run, h.addrs.Run, h.names.Run)
 	return h
 }
 

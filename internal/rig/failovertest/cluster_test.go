@@ -15,6 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/internal/rig/bareplane"
 	"github.com/overweave/overweave/internal/rig/udpsim"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/meshtest"
@@ -120,12 +121,13 @@ func (c *cluster) startWith(n int, spec hostSpec) {
 		public = netip.AddrPortFrom(netip.AddrFrom4([4]byte{203, 0, 113, byte(n)}), 7000)
 	}
 	h.router, err = mesh.New(mesh.Config{
-		Name: name, Listen: netip.AddrPortFrom(uplink(0, n), 6783), Network: c.tcp.Host(uplink(0, n)), Switch: h.sw,
+		Name: name, Listen: netip.AddrPortFrom(uplink(0, n), 6783), Network: c.tcp.Host(uplink(0, n)),
 		Password: []byte(c.password), NoDeltas: spec.legacy, Log: slog.New(slog.NewTextHandler(c, &slog.HandlerOptions{Level: slog.LevelDebug})),
 		Advertise:   public,
 		MinSecurity: mesh.SecurityLegacy, // some tests add a legacy host
 	})
 	require.NoError(c.t, err)
+	require.NoError(c.t, h.router.SetDataPlane(bareplane.Of(h.sw)))
 	h.router.Presence() // runs the tracker, as on a node
 	for _, other := range spec.targets {
 		target := uplink(0, other).String()

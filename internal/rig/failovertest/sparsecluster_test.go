@@ -18,6 +18,7 @@ import (
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/ipsec"
 	"github.com/overweave/overweave/fastdp/ipsec/ipsectest"
+	"github.com/overweave/overweave/internal/rig/bareplane"
 	"github.com/overweave/overweave/internal/rig/odptap"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -151,10 +152,11 @@ func (h *sparseHost) start() {
 		password = nil
 	}
 	h.router, err = mesh.New(mesh.Config{
-		Name: h.name, Listen: netip.AddrPortFrom(h.addr, mesh.DefaultPort), Network: h.c.tcp.Host(h.addr), Switch: h.sw,
+		Name: h.name, Listen: netip.AddrPortFrom(h.addr, mesh.DefaultPort), Network: h.c.tcp.Host(h.addr),
 		Password: password, FullMesh: 4, ConnLimit: 4,
 	})
 	require.NoError(t, err)
+	require.NoError(t, h.router.SetDataPlane(bareplane.Of(h.sw)))
 	groups, err = gossip.NewState(h.router, vswitch.MulticastChannel, nil, vswitch.ParseMemberships, forwarder.SetMemberships)
 	require.NoError(t, err)
 	require.NoError(t, h.router.Connect(false, uplink(0, 1+int(h.addr.As4()[3])%len(h.c.hosts)).String()))

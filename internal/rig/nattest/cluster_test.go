@@ -13,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/internal/rig/bareplane"
 	"github.com/overweave/overweave/internal/rig/udpsim"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -130,7 +131,7 @@ func (c *cluster) start(h *Host, port overlay.Port, options ...func(*mesh.Config
 	m.sw, err = vswitch.NewSwitch(vswitch.SwitchConfig{Self: m.name, Overlays: overlays, Port: port})
 	require.NoError(c.t, err)
 	cfg := mesh.Config{
-		Name: m.name, Listen: netip.AddrPortFrom(netip.IPv6Unspecified(), mesh.DefaultPort), Network: m.tcp, Switch: m.sw,
+		Name: m.name, Listen: netip.AddrPortFrom(netip.IPv6Unspecified(), mesh.DefaultPort), Network: m.tcp,
 		Password: []byte(c.password), Plaintext: c.password == "",
 		MinSecurity: mesh.SecurityLegacy, // some tests add a peer without extensions
 	}
@@ -139,6 +140,7 @@ func (c *cluster) start(h *Host, port overlay.Port, options ...func(*mesh.Config
 	}
 	m.router, err = mesh.New(cfg)
 	require.NoError(c.t, err)
+	require.NoError(c.t, m.router.SetDataPlane(bareplane.Of(m.sw)))
 	m.router.Presence() // runs the tracker, as on a node
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup

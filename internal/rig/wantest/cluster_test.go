@@ -21,6 +21,7 @@ import (
 	"github.com/overweave/overweave/internal/rig/udpsim"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/dataplane"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
@@ -124,9 +125,9 @@ func (c *cluster) startOn(machine *udpsim.Host, number int, l layout) {
 	}, ":6783")
 	require.NoError(c.t, err)
 
+	router := mesh.Config{Name: h.name, Password: []byte("a password for the simulation"), FullMesh: l.fullMesh, Leaf: slices.Contains(l.leaves, number)}
 	config := compose.Config{
-		Self: h.name, Sockets: sockets, Switch: vswitch.SwitchConfig{Port: h.port},
-		Mesh: mesh.Config{Password: []byte("a password for the simulation"), FullMesh: l.fullMesh, Leaf: slices.Contains(l.leaves, number)},
+		Sockets: sockets, Plane: dataplane.Config{Host: dataplane.PortHost(h.port)},
 		IPAM: ipam.Config{Universe: netip.MustParsePrefix("10.32.0.0/12"), Bootstrap: ipam.Seed(nameOf(2))},
 	}
 	if *logs {
@@ -134,10 +135,12 @@ func (c *cluster) startOn(machine *udpsim.Host, number int, l layout) {
 	}
 	for _, target := range c.hosts[2:min(4, len(c.hosts))] {
 		if target != nil && l.targets == nil {
-			config.Mesh.Targets = append(config.Mesh.Targets, target.addr.String())
+			router.Targets = append(router.Targets, target.addr.String())
 		}
 	}
-	config.Mesh.NoDiscovery = l.targets != nil && !l.discover
+	router.NoDiscovery, router.Log = l.targets != nil && !l.discover, config.Log
+	config.Router, err = compose.NewRouter(sockets, router)
+	require.NoError(c.t, err)
 	h.Engines, err = compose.Build(config)
 	require.NoError(c.t, err)
 
@@ -161,7 +164,6 @@ func (c *cluster) run(h *host) {
 	var running sync.WaitGroup
 	start := func(_ string, run func(context.Context) error) { running.Go(func() { _ = run(ctx) }) }
 	h.Start(start)
-	start("switch", h.Switch.Run)
 	running.Go(func() { h.serve(ctx) })
 
 	h.stop = func() { cancel(); running.Wait() }

@@ -32,6 +32,9 @@ type sizeHistory struct {
 	large    bool      // the size exceeds Config.FullMesh
 }
 
+// KeepFullMesh turns Config.FullMesh off. It must be called before Start.
+func (p *Planner) KeepFullMesh() { p.cfg.FullMesh = -1 }
+
 // Observe follows the size of the mesh. It must be called before the results of Sparse or GrowingUntil
 // are used for a changed topology.
 func (p *Planner) Observe(now time.Time) {

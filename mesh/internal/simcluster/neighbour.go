@@ -9,8 +9,8 @@ import (
 	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/dataplane"
 	"github.com/overweave/overweave/mesh/overlay"
-	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // A neighbour is a host that runs the same engines as a daemon, but has no bridge and no files.
@@ -34,11 +34,16 @@ func (c *cluster) startNeighbour(h *host) error {
 	if err != nil {
 		return err
 	}
+	router, err := compose.NewRouter(sockets, mesh.Config{
+		Name: h.name, UID: h.uid, ShortID: h.shortID, Nickname: h.nickname(), Password: []byte(c.password), Plaintext: c.password == "",
+	})
+	if err != nil {
+		return err
+	}
 	engines, err := compose.Build(compose.Config{
-		Self: h.name, Sockets: sockets, Log: slog.New(slog.DiscardHandler),
-		Switch: vswitch.SwitchConfig{Overlays: []overlay.Overlay{idleOverlay{}}},
-		Mesh:   mesh.Config{UID: h.uid, ShortID: h.shortID, Nickname: h.nickname(), Password: []byte(c.password), Plaintext: c.password == ""},
-		IPAM:   ipam.Config{Universe: c.universe, Bootstrap: c.state.seeds, Store: &h.real.store},
+		Router: router, Sockets: sockets, Log: slog.New(slog.DiscardHandler),
+		Plane: dataplane.Config{Relay: true, Carriers: []dataplane.Carrier{idleOverlay{}}},
+		IPAM:  ipam.Config{Universe: c.universe, Bootstrap: c.state.seeds, Store: &h.real.store},
 	})
 	if err != nil {
 		return err
@@ -56,7 +61,6 @@ func (c *cluster) startNeighbour(h *host) error {
 		})
 	}
 	engines.Start(start)
-	start("switch", engines.Switch.Run)
 	h.real.Engines, h.real.conns = engines, nil
 	h.real.stop = func() {
 		cancel()
@@ -69,6 +73,15 @@ func (c *cluster) startNeighbour(h *host) error {
 // idleOverlay links real hosts to simulated hosts. It discards frames, but its links count as
 // established, so that the daemon has to compute routes for frames to the whole cluster.
 type idleOverlay struct{}
+
+func (idleOverlay) Encrypts() bool                                   { return true }
+func (o idleOverlay) Open(dataplane.Setup) (dataplane.Engine, error) { return o, nil }
+func (o idleOverlay) Overlays() []overlay.Overlay                    { return []overlay.Overlay{o} }
+
+func (idleOverlay) Run(ctx context.Context) error {
+	<-ctx.Done()
+	return nil
+}
 
 func (idleOverlay) Name() string { return "idle" }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/internal/rig/bareplane"
 	"github.com/overweave/overweave/internal/rig/weavetest"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
@@ -144,9 +145,10 @@ func (h *weaveHost) runWeaveNet() {
 	router, err := mesh.New(mesh.Config{
 		Name: h.name, Listen: netip.AddrPortFrom(netip.IPv4Unspecified(), mesh.DefaultPort), Targets: h.peers, NoDeltas: true,
 		Password: []byte(h.password), Plaintext: h.password == "", MinSecurity: mesh.SecurityLegacy,
-		Switch: sw, Network: labNetwork{h.Host},
+		Network: labNetwork{h.Host},
 	})
 	require.NoError(h.t, err)
+	require.NoError(h.t, router.SetDataPlane(bareplane.Of(sw)))
 	addresses, err := ipam.New(ipam.Config{Bus: router, Universe: weaveRange, Store: store})
 	require.NoError(h.t, err)
 	engines := []func(context.Context) error{frames.Run, sw.Run, router.Run, addresses.Run}

@@ -15,7 +15,6 @@ import (
 
 	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/dns/screen"
-	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/allow/acl"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/internal/host/dhcp"
@@ -23,12 +22,10 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/host/gate"
 	"github.com/overweave/overweave/fastdp/internal/host/nsrules"
 	"github.com/overweave/overweave/fastdp/internal/host/wiring"
-	"github.com/overweave/overweave/fastdp/ipsec"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/simulated"
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/internal/kernel/namespace"
-	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/vswitch"
 )
 
@@ -37,12 +34,11 @@ var ErrUnsupported = workload.ErrUnsupported
 
 // Host is the part of [hostnet.Host] that a node uses, and of the engine behind it.
 type Host interface {
-	hostnet.Attacher
+	hostnet.Wiring
 	Prepare(context.Context, hostnet.Attachment) (net.HardwareAddr, error)
 	TrackAddresses() (changes func() (map[string][]netip.Prefix, error))
 	ObserveDevices(changed func(name string))
 
-	Expose(hostnet.Exposure) error
 	AddWorkload(netip.Addr)
 	JoinNetwork(ctx context.Context, network netip.Prefix, addrs []netip.Prefix) (port, iface string, err error)
 	ExposeNetwork(ctx context.Context, network netip.Prefix, addrs []netip.Prefix) (port, iface string, err error)
@@ -60,19 +56,14 @@ type Host interface {
 	DHCP() *dhcp.Server    // nil on a simulated machine
 	Public() *hostnet.Host // nil on a simulated machine
 
-	Port() overlay.Port
-	NewDatapath(fastdp.Config) (*fastdp.Datapath, error)
 	ObserveClaim(vswitch.Claim)
 
 	Maintain(name string, task func(context.Context) (repairs []string, err error))
 	Wake()
 	WakeTasks()
-	Run(context.Context) error
-	Status() hostnet.Status
 	FirewallTrouble() []firewall.Trouble // the firewall warnings of Status, with their subjects
 	// RevertOnClose makes Close undo a change of mode. It is for a start that fails.
 	RevertOnClose()
-	Close() error
 }
 
 // Rules is the part of [nsrules.Engine] that a node uses.
@@ -102,7 +93,6 @@ type Machine struct {
 	Kernel
 	Rules    Rules
 	Underlay *simulated.Host // nil on the real machine
-	ESP      ipsec.Kernel    // nil on the real machine
 	Root     string          // the root of the file system that holds the machine's IDs
 	Entropy  string          // random text for the name of a new node; empty if tests need the same name in every run
 	// NoNFTables is the cause and the remedy if the kernel has no nftables at all, and otherwise nil.

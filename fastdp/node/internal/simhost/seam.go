@@ -8,6 +8,7 @@ import (
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/internal/host/guest"
 	"github.com/overweave/overweave/fastdp/internal/netdev"
+	"github.com/overweave/overweave/fastdp/ipsec"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/internal/compose/simulated"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -18,7 +19,6 @@ import (
 func (p *process) adapt(m *machine.Machine) {
 	h := p.kernel.host
 	m.Kernel = nodeKernel{m.Kernel, p}
-	m.ESP = p.kernel.esp
 	m.Underlay = &simulated.Host{
 		Name:      h.Name,
 		Addr:      h.addr,
@@ -39,7 +39,7 @@ func (k nodeKernel) OpenHost(c hostnet.Config) (machine.Host, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &nodeHost{Host: host, process: k.process, self: c.Self, tap: tap{k.process.newHandle()}}, nil
+	return &nodeHost{Host: host, process: k.process, self: c.Peer.Name, tap: tap{k.process.newHandle()}}, nil
 }
 
 func (k nodeKernel) RemovePair(port string) error {
@@ -56,6 +56,8 @@ type nodeHost struct {
 }
 
 func (h *nodeHost) Port() overlay.Port { return h.tap }
+
+func (h *nodeHost) OpenESP() (ipsec.Kernel, error) { return h.process.kernel.esp, nil }
 
 func (h *nodeHost) OpenGuests() machine.Guests { return nodeGuests{h.Host.OpenGuests(), h.process} }
 

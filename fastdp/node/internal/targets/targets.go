@@ -41,8 +41,11 @@ func Open(s *store.Store, peers []string, resume bool, launchID string) (*List, 
 		}
 	}
 	l := &List{store: s, targetsRecord: targetsRecord{Given: given, Launch: launchID, Now: last.Now}}
-	return l, s.Set(store.KeyTargets, l.stored())
+	return l, nil
 }
+
+// Save stores the list that Open has chosen. It must precede all changes.
+func (l *List) Save() error { return l.store.Set(store.KeyTargets, l.stored()) }
 
 // targetsRecord is the state of the list.
 type targetsRecord struct {

@@ -33,8 +33,9 @@ func TestStoredAlternateAddresses(t *testing.T) {
 	defer s.Close()
 
 	given := []string{"10.0.0.2|10.1.0.2", "db@10.0.0.3|10.1.0.3+192.0.2.3"}
-	_, err = Open(s, given, false, "")
+	list, err := Open(s, given, false, "")
 	require.NoError(t, err)
+	require.NoError(t, list.Save())
 	resumed, err := Open(s, nil, true, "")
 	require.NoError(t, err)
 	require.Equal(t, given, resumed.Current())
@@ -56,8 +57,9 @@ func TestStoredAlternateAddresses(t *testing.T) {
 	require.Equal(t, released.Full.Now, resumed.Current())
 
 	// The second record of release 0.9 does not override a later change.
-	_, err = Open(s, []string{"10.0.0.6"}, false, "")
+	list, err = Open(s, []string{"10.0.0.6"}, false, "")
 	require.NoError(t, err)
+	require.NoError(t, list.Save())
 	resumed, err = Open(s, nil, true, "")
 	require.NoError(t, err)
 	require.Equal(t, []string{"10.0.0.6"}, resumed.Current())

@@ -14,10 +14,9 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/events"
 	"github.com/overweave/overweave/examples/weaver/internal/topology"
 	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/dataplane"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/rpc"
-	"github.com/overweave/overweave/mesh/vswitch"
-	"github.com/overweave/overweave/sleeve"
 )
 
 // Config configures an [Observer].
@@ -34,8 +33,6 @@ type Config struct {
 
 // Observer is a peer that only queries other peers. It implements ui.Source.
 type Observer struct {
-	sleeve    *sleeve.Overlay
-	sw        *vswitch.Switch
 	router    *mesh.Router
 	rpc       *daemonrpc.Service
 	collector *topology.Collector
@@ -45,26 +42,25 @@ type Observer struct {
 // New returns an observer with a random name. It connects to the given peers only.
 func New(c Config) (*Observer, error) {
 	name := peer.StationName(peer.Random()) // the other peers do not expect a station back
-	socket, err := sleeve.Listen(mesh.Config{}.Listen)
-	if err != nil {
-		return nil, err
-	}
 	o := &Observer{}
-	if o.sleeve, err = sleeve.New(sleeve.Config{Self: name, Socket: socket, Log: c.Log}); err != nil {
-		return nil, err
-	}
-	if o.sw, err = vswitch.NewSwitch(vswitch.SwitchConfig{Self: name, Overlays: o.sleeve.Overlays(), Log: c.Log}); err != nil {
-		return nil, err
-	}
+
+	var err error
 	host, _ := os.Hostname()
 	o.router, err = mesh.New(mesh.Config{
 		Name: name, Nickname: "ui on " + cmp.Or(host, "a machine without a name"), Password: c.Password, MinSecurity: c.MinSecurity,
 		Plaintext: c.Plaintext, AllowWeakPassword: c.AllowWeakPassword,
-		Targets: c.Peers, NoDiscovery: true, Switch: o.sw, Log: c.Log,
+		Targets: c.Peers, NoDiscovery: true, Log: c.Log,
 	})
 	if err != nil {
 		return nil, err
 	}
+
+	// Weave Net closes its connections to a peer without a data plane.
+	plane := dataplane.Config{Router: o.router, Relay: true, Carriers: []dataplane.Carrier{dataplane.Sleeve{}}, Log: c.Log}
+	if _, err := dataplane.Attach(plane); err != nil {
+		return nil, err
+	}
+
 	if o.rpc, err = daemonrpc.New(o.router); err != nil {
 		return nil, err
 	}
@@ -89,7 +85,7 @@ func (o *Observer) state() events.State {
 // Run runs the peer until ctx is canceled.
 func (o *Observer) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	for _, run := range []func(context.Context) error{o.sleeve.Run, o.sw.Run, o.router.Run, o.rpc.Run, o.events.Run} {
+	for _, run := range []func(context.Context) error{o.router.Run, o.rpc.Run, o.events.Run} {
 		g.Go(func() error { return run(ctx) })
 	}
 	return g.Wait()

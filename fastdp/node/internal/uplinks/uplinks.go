@@ -1,4 +1,5 @@
-package dataplane
+// Package uplinks finds the addresses and routes through which a host reaches the underlay.
+package uplinks
 
 import (
 	"net/netip"
@@ -16,8 +17,8 @@ import (
 // outage, and listing the devices of a host with many containers takes milliseconds.
 const uplinksMaxAge = 5 * time.Second
 
-// Uplinks implements sleeve.Uplinks for this host.
-type Uplinks struct {
+// Host implements sleeve.Uplinks for this host.
+type Host struct {
 	Bridge string // the overlay's own device
 
 	mu     sync.Mutex
@@ -28,12 +29,12 @@ type Uplinks struct {
 }
 
 var (
-	_ sleeve.RoutedUplinks = (*Uplinks)(nil)
-	_ sleeve.VPNUplinks    = (*Uplinks)(nil)
+	_ sleeve.RoutedUplinks = (*Host)(nil)
+	_ sleeve.VPNUplinks    = (*Host)(nil)
 )
 
 // Addrs implements sleeve.Uplinks.
-func (u *Uplinks) Addrs() []netip.Addr {
+func (u *Host) Addrs() []netip.Addr {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if time.Since(u.listed) >= uplinksMaxAge {
@@ -47,13 +48,13 @@ func (u *Uplinks) Addrs() []netip.Addr {
 
 // ViaOverlay reports whether the route to an address leads into the overlay network, as it does for
 // another site's LAN behind a gateway on the overlay.
-func (u *Uplinks) ViaOverlay(addr netip.Addr) bool {
+func (u *Host) ViaOverlay(addr netip.Addr) bool {
 	l := u.deviceTo(addr)
 	return l != nil && l.Attrs().Name == u.Bridge
 }
 
 // VPN returns the name of the device through which packets to addr leave if it is a tunnel, and otherwise "".
-func (u *Uplinks) VPN(addr netip.Addr) string {
+func (u *Host) VPN(addr netip.Addr) string {
 	if l := u.deviceTo(addr); l != nil && isVPN(l) {
 		return l.Attrs().Name
 	}
@@ -66,7 +67,7 @@ func isVPN(l netlink.Link) bool {
 }
 
 // deviceTo returns the device through which packets to addr leave, or nil if there is no route.
-func (u *Uplinks) deviceTo(addr netip.Addr) netlink.Link {
+func (u *Host) deviceTo(addr netip.Addr) netlink.Link {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if time.Since(u.routed) >= uplinksMaxAge {

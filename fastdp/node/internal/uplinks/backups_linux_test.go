@@ -1,4 +1,4 @@
-package dataplane
+package uplinks
 
 import (
 	"fmt"
@@ -24,7 +24,7 @@ func TestBackupSources(t *testing.T) {
 	}
 	sources := func(to string) (list string) {
 		require.NoError(t, h.Do(func() error {
-			list = fmt.Sprint((&Uplinks{Bridge: "weave"}).BackupSources(netip.MustParseAddr(to)))
+			list = fmt.Sprint((&Host{Bridge: "weave"}).BackupSources(netip.MustParseAddr(to)))
 			return nil
 		}))
 		return list

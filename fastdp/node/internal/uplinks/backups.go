@@ -1,4 +1,4 @@
-package dataplane
+package uplinks
 
 import (
 	"net"
@@ -19,7 +19,7 @@ type firstHop struct {
 
 // BackupSources implements mesh.Config.BackupSources. An address counts only if a routing rule gives its packets
 // another first hop. The packets of all other addresses would take the failed uplink too.
-func (u *Uplinks) BackupSources(to netip.Addr) (sources []netip.Addr) {
+func (u *Host) BackupSources(to netip.Addr) (sources []netip.Addr) {
 	// Without a route, the preferred hop is zero, and every uplink with a rule is a backup.
 	preferred, routed := lookUpHop(netip.Addr{}, to)
 	if routed && !u.isUplink(preferred) {
@@ -43,7 +43,7 @@ func (u *Uplinks) BackupSources(to netip.Addr) (sources []netip.Addr) {
 
 // isUplink reports whether a hop leads to a router of the underlay. No uplink can stand in for the LAN of
 // a peer, and a connection must neither enter nor bypass a VPN against the routing table.
-func (u *Uplinks) isUplink(hop firstHop) bool {
+func (u *Host) isUplink(hop firstHop) bool {
 	l, err := netlink.LinkByIndex(hop.device)
 	if err != nil || l.Attrs().Name == u.Bridge || isVPN(l) {
 		return false

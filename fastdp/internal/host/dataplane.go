@@ -1,0 +1,97 @@
+package host
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/overweave/overweave/fastdp"
+	"github.com/overweave/overweave/fastdp/internal/host/wiring"
+	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
+)
+
+// PeerPort returns the port on which a peer talks to other peers. Its tunnels use the next port.
+func PeerPort(local overlay.Local) uint16 { return cmp.Or(local.Listen.Port(), fastdp.DefaultPort-1) }
+
+// CheckPlane returns an error unless a host that was opened for one peer suits the data plane of another.
+// hasDatapath says whether NewDatapath has succeeded.
+func CheckPlane(opened, plane overlay.Local, mode wiring.Mode, hasDatapath bool) error {
+	const remedy = "set hostnet.Config.Peer to the result of Router.Local"
+
+	switch {
+	case opened.Name != plane.Name:
+		return fmt.Errorf("hostnet: the host belongs to peer %s, not to %s; %s", opened.Name, plane.Name, remedy)
+	case PeerPort(opened) != PeerPort(plane):
+		return fmt.Errorf("hostnet: the host expects the mesh on port %d, not %d; %s", PeerPort(opened), PeerPort(plane), remedy)
+	case opened.Encrypted != plane.Encrypted || opened.Open != plane.Open:
+		return fmt.Errorf("hostnet: the host and the mesh disagree about the need for a password; %s", remedy)
+	case mode != wiring.ModeBridge && !hasDatapath:
+		return fmt.Errorf("hostnet: mode %s needs a kernel datapath; add tunnels.Carrier{} to the carriers, or set Config.Mode to ModeBridge", mode)
+	}
+	return nil
+}
+
+// CheckProtection returns an error if a datapath would accept plaintext although its peer has a password. Open
+// vSwitch accepts only the frames of a link, and encrypted connections get no link without a Protector.
+func CheckProtection(local overlay.Local, c fastdp.Config) error {
+	if !local.Encrypted || c.Protector != nil || c.Bridge == "" {
+		return nil
+	}
+
+	err := fmt.Errorf("hostnet: UDP port %d would accept unencrypted VXLAN packets although the mesh has a password; "+
+		"use tunnels.Carrier on a kernel with ESP, or set Config.Mode to ModeBridge", c.Port)
+	return errors.Join(err, c.ProtectorErr)
+}
+
+// Configure adapts a switch to the Host.
+func (h *Host) Configure(local overlay.Local, c *vswitch.SwitchConfig) error {
+	if err := CheckPlane(h.cfg.Peer, local, h.bridge.Mode, h.hasDatapath.Load()); err != nil {
+		return err
+	}
+
+	c.NoSnooping = h.cfg.Wiring.NoSnooping
+	if c.Forwarder != nil {
+		c.Forwarder.ObserveClaims(h.ObserveClaim)
+	}
+	return nil
+}
+
+// NewDatapath returns the kernel datapath for the Host's devices.
+func (h *Host) NewDatapath(c fastdp.Config) (*fastdp.Datapath, error) {
+	b := &h.bridge
+	if b.Datapath == "" {
+		return nil, fmt.Errorf("hostnet: no datapath in mode %s: %w", b.Mode, errors.ErrUnsupported)
+	}
+
+	c.Self, c.Name, c.Port, c.MTU = h.cfg.Peer.Name, b.Datapath, h.cfg.PeerPort+1, b.MTU
+	c.UserPort, c.HostPort, c.Log = b.TAP(), b.Mode == wiring.ModeDirect, cmp.Or(c.Log, h.cfg.Log)
+	c.Bridge = ""
+	if b.Mode == wiring.ModeVXLAN {
+		c.Bridge = b.Name
+	}
+	c.Handover = cmp.Or(c.Handover, h.cfg.Wiring.Files)
+	if err := CheckProtection(h.cfg.Peer, c); err != nil {
+		return nil, err
+	}
+
+	d, err := fastdp.New(c)
+	if err != nil {
+		return nil, err
+	}
+	switch err = h.setEncryption(c); {
+	case err != nil:
+	case b.Mode == wiring.ModeDirect:
+		err = h.ports.useDatapath(d)
+	case b.Mode == wiring.ModeBridged:
+		err = d.AddPort(context.Background(), b.DatapathPair()) // does not block before the datapath runs
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	h.esp.remember(c.Protector)
+	h.hasDatapath.Store(true)
+	return d, nil
+}
