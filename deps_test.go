@@ -39,7 +39,7 @@ const (
 	switching = frames + " mesh/vswitch mesh/presence"
 
 	// plane is a router with a data plane in user space.
-	plane = "mesh mesh/dataplane mesh/overlay/tcp sleeve crypto/... " + bus + " " + switching
+	plane = "mesh mesh/dataplane mesh/record mesh/overlay/tcp sleeve crypto/... " + bus + " " + switching
 
 	curves   = "golang.org/x/crypto github.com/gtank/ristretto255 filippo.io/edwards25519"
 	netlink  = "github.com/mdlayher/netlink github.com/mdlayher/genetlink golang.org/x/sys"
@@ -64,8 +64,9 @@ type budget struct {
 // budgets keeps the parts independent and cheap to import. The first match applies.
 var budgets = []budget{
 	// Plain data, for clients on every operating system.
-	{"mesh/peer mesh/metrics fastdp/allow fastdp/hostnet/traffic fastdp/node/problem", "", ""},
+	{"mesh/peer mesh/record mesh/metrics fastdp/allow fastdp/hostnet/traffic fastdp/node/problem", "", ""},
 	{"mesh/presence", "mesh/peer", ""},
+	{"mesh/record/recordtest", "mesh/record", ""},
 	{"fastdp/allow/acl", "fastdp/allow", ""},
 	{"fastdp/snapshot", frames + " odp", netlink},
 
@@ -81,7 +82,8 @@ var budgets = []budget{
 	{"mesh/vswitch", switching, ""},
 	{"mesh/dataplane", plane, btree + " golang.org/x/sys " + curves},
 	{"mesh/keyring", bus + " mesh/rpc crypto/...", btree + " " + curves + " " + xtext},
-	{"mesh/...", "mesh crypto/... " + bus + " " + switching, btree + " golang.org/x/sys " + curves},
+	{"mesh/state", bus + " mesh/presence mesh/record mesh/rpc ipam dns fastdp/handover", btree + " " + bbolt + " golang.org/x/sys"},
+	{"mesh/...", "mesh mesh/record crypto/... " + bus + " " + switching, btree + " golang.org/x/sys " + curves},
 
 	// ipam and dns run over any bus, and know nothing of each other.
 	{"ipam/...", bus + " mesh/presence mesh/rpc ipam", btree + " " + bbolt},

@@ -1,50 +1,123 @@
 package mesh
 
 import (
-	"fmt"
+	"context"
+	"time"
 
+	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/format/addressbook"
 	"github.com/overweave/overweave/mesh/internal/dial"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/record"
 )
 
-// AddressBook returns the names and addresses of the members that this peer knows, including the members that it
-// has lost. Store the result from time to time, and pass it to [Router.RestoreAddressBook] in the next run.
-// The hosts of a site then find each other even if they boot while their targets are unreachable.
-//
-// The result holds no keys. It needs about 100 bytes for each member, and stays the same while the mesh does.
-func (r *Router) AddressBook() []byte {
-	var b addressbook.Book
-	<-r.loop.Do(func() { b = r.planner.AddressBook() })
-	return b.Encode()
+// The address book lists the names and addresses of the members that this peer knows, including the members
+// that it has lost. With the book of the previous run, the hosts of a site find each other even if they boot while
+// their targets are unreachable.
+
+// The book is stored soon after the first connection, because a new host may lose power at any time,
+// and then ever more rarely. A host that joins later has this host in its own book.
+const (
+	firstBookSave = time.Second
+	lastBookSave  = 10 * time.Minute
+)
+
+// storedBook is the state of the address book in Config.Store. It belongs to the loop.
+type storedBook struct {
+	loaded      *addressbook.Book // from the previous run; nil if there is no book, or after restoreAddressBook
+	final       *addressbook.Book // see freezeAddressBook; nil until then
+	replaceable bool              // the stored book may be overwritten
 }
 
-// RestoreAddressBook adds the members that [Router.AddressBook] returned in a previous run. Call it before
-// [Router.Run]. The router dials them, nearest first, unless its targets lead to most of them within a few seconds.
-// [gossip.Map.WaitSync] waits about half a minute for their data, so a restarted peer without targets does not
-// take an empty map for the real map.
-//
-// RestoreAddressBook ignores the book of another peer. It also ignores the book if all targets have been
-// replaced, because the peer may now belong to another mesh. It fails only if the book is malformed.
-func (r *Router) RestoreAddressBook(data []byte) error {
-	b, err := addressbook.Parse(data)
-	if err != nil {
-		return fmt.Errorf("mesh: restore address book: %w", err)
+func (r *Router) loadAddressBook() {
+	r.records.load(record.AddressBook, func(data []byte) error {
+		b, err := addressbook.Parse(data)
+		if err == nil {
+			r.book.loaded = &b
+		}
+		return err
+	})
+}
+
+// restoreAddressBook passes the loaded book to the planner, once. New does not call it, because the program may
+// add targets until the book is needed. It must be called on the loop.
+func (r *Router) restoreAddressBook() {
+	b := r.book.loaded
+	if b == nil {
+		return
+	}
+	r.book.loaded = nil
+
+	// If all targets have been replaced, the peer may now belong to another mesh.
+	targets := r.planner.ConfiguredAddresses()
+	if b.Owner == r.cfg.Name && sameMesh(b.Targets, targets) {
+		r.planner.RestoreAddressBook(*b)
+		r.book.replaceable = true
+	}
+}
+
+// keepAddressBook stores the address book from time to time, until ctx is done.
+func (r *Router) keepAddressBook(ctx context.Context) {
+	var restored bool
+	<-r.loop.Do(func() { restored = r.book.replaceable })
+
+	// Without a member there is nothing to store, and the short pauses would be used up in vain.
+	for !restored {
+		changed := r.changed.Next()
+		if r.view.Load().graph.Reachable() > 0 {
+			break
+		}
+
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
 	}
 
+	pause := backoff.Delay{Min: firstBookSave, Max: lastBookSave}
+	for backoff.Sleep(ctx, pause.Next()) == nil {
+		r.saveAddressBook()
+	}
+}
+
+// freezeAddressBook takes the last copy of the book before a stopping router loses its first connection. Afterwards the
+// planner no longer knows which members were neighbours. It must be called on the loop.
+func (c *core) freezeAddressBook() {
+	if c.cfg.Store != nil && c.book.final == nil && c.departing() {
+		c.book.final = new(c.planner.AddressBook())
+	}
+}
+
+// saveAddressBook starts to store the address book if it has changed.
+func (r *Router) saveAddressBook() {
+	var b addressbook.Book
+	var replaceable bool
 	<-r.loop.Do(func() {
-		if b.Owner == r.cfg.Name && sameMesh(b.Targets, r.planner.ConfiguredAddresses()) {
-			r.planner.RestoreAddressBook(b)
+		if r.book.final != nil {
+			b = *r.book.final
+		} else {
+			b = r.planner.AddressBook()
 		}
+
+		// New targets may only be mistyped, so a book that was ignored stays until they have led to a peer.
+		r.book.replaceable = r.book.replaceable || len(b.Members) > 0
+		replaceable = r.book.replaceable
 	})
-	return nil
+
+	if replaceable {
+		r.records.save(record.AddressBook, b.Encode())
+	}
 }
 
 // ForgetPeers removes absent peers from the address book, so that their addresses are not dialled any more. Use it
 // for peers that are gone for good, but could not call [Router.Leave]. It changes no targets, and a peer that
 // returns is remembered again.
 func (r *Router) ForgetPeers(names ...peer.Name) {
-	<-r.loop.Do(func() { r.planner.ForgetPeers(names) })
+	<-r.loop.Do(func() {
+		r.restoreAddressBook()
+		r.planner.ForgetPeers(names)
+	})
 }
 
 var _ dial.Health = (*membership)(nil)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/meshtest"
+	"github.com/overweave/overweave/mesh/record"
 )
 
 // A seededMesh has three peers. Peer 1 is the seed, which is the only target of peers 2 and 3. Peer 3 holds data.
@@ -44,11 +45,7 @@ func (s *seededMesh) boot(i int, book []byte) *running {
 		s.configure(i, &c)
 	}
 
-	s.rs[i] = start(s.t, c, func(r *Router) {
-		if book != nil {
-			require.NoError(s.t, r.RestoreAddressBook(book))
-		}
-	})
+	s.rs[i] = start(s.t, withRecord(c, record.AddressBook, book))
 	return s.rs[i]
 }
 
@@ -56,10 +53,8 @@ func (s *seededMesh) boot(i int, book []byte) *running {
 func (s *seededMesh) shutDown(peers ...int) map[int][]byte {
 	books := map[int][]byte{}
 	for _, i := range peers {
-		books[i] = s.rs[i].AddressBook()
-	}
-	for _, i := range peers {
 		s.rs[i].stop()
+		books[i] = s.rs[i].stored(record.AddressBook)
 	}
 	return books
 }

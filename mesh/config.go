@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/mesh/internal/transport"
 	"github.com/overweave/overweave/mesh/internal/wire"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/record"
 )
 
 const (
@@ -32,19 +33,23 @@ const (
 	defaultGossipInterval = 30 * time.Second
 )
 
-// Config configures a [Router]. Name is required, and so is either Password or Plaintext. [New] makes a copy
-// of the Config.
+// Config configures a [Router]. Either Name or Store is required, and so is either Password or Plaintext.
+// [New] makes a copy of the Config.
 type Config struct {
-	// Name identifies this peer and must be unique in the mesh.
+	// Name identifies this peer and must be unique in the mesh. If it is zero, the router uses the name
+	// in Store, which is random at the first start. [Router.Self] returns it.
 	Name peer.Name
+	// Store keeps the router's state from one run to the next; see package mesh/state. With a Store, a
+	// restarted peer has the same name, identity key and short ID. It also remembers the addresses of the
+	// other members, and dials them if its targets are unreachable. A different Name replaces the stored
+	// name, and gets a new identity key.
+	//
+	// [New] fails if it cannot load or save the identity. All other records are written in the
+	// background, and their errors are only logged. Keep the Store open until [Router.Run] has returned.
+	Store record.Store
 	// UID distinguishes this process from earlier processes with the same name. If it is zero, a random
 	// UID is used.
 	UID peer.UID
-	// ShortID is the 12-bit ID that stands for this peer in the kernel data plane. Pass the ID from
-	// before a restart, so that kernel flows that contain it stay valid. If it is zero, a random ID
-	// is used. The router switches to another ID if this ID is already taken when the peer joins,
-	// or if a peer with a lower name claims it later. [Router.Status] reports the current ID.
-	ShortID peer.ShortID
 	// Nickname is a name for humans, such as the host name. It may be empty, and is limited to 255
 	// bytes.
 	Nickname string
@@ -91,8 +96,8 @@ type Config struct {
 	// is no password.
 	MinSecurity Security
 	// IdentityKey authenticates this peer in a [SecurityPAKE] handshake. Other peers can revoke the
-	// peer by the public key; see [Router.SetRevoked]. If it is nil, the router generates a key
-	// that lasts until it stops.
+	// peer by the public key; see [Router.SetRevoked]. If it is nil, the router generates a key, which
+	// it keeps in Store. Without a Store, that key lasts until the router stops.
 	IdentityKey ed25519.PrivateKey
 	// Admit decides whether a peer may connect to this peer, in either direction. It is called for each
 	// connection after the password has been checked, and before any gossip is exchanged. addr is the remote
@@ -183,9 +188,6 @@ func (c Config) withDefaults() Config {
 	if c.UID == 0 {
 		c.UID = peer.NewUID()
 	}
-	if c.ShortID == 0 {
-		c.ShortID = peer.RandomShortID()
-	}
 	if c.Listener != nil && !c.Listen.IsValid() {
 		c.Listen = transport.AddrPortOf(c.Listener.Addr())
 	}
@@ -230,9 +232,6 @@ func (c *Config) validate() error {
 	var errs []error
 	if !c.Name.IsValid() {
 		errs = append(errs, c.checkName())
-	}
-	if c.ShortID > peer.MaxShortID {
-		errs = append(errs, fmt.Errorf("%w %d", peer.ErrInvalidShortID, c.ShortID))
 	}
 	if len(c.Nickname) > topology.MaxNickname {
 		errs = append(errs, fmt.Errorf("nickname is %d bytes long, limit %d", len(c.Nickname), topology.MaxNickname))
@@ -280,7 +279,7 @@ func (c *Config) validate() error {
 // checkName returns an error for an invalid name.
 func (c *Config) checkName() error {
 	if c.Name == 0 {
-		return fmt.Errorf("Config.Name is required: %w", peer.ErrInvalidName)
+		return fmt.Errorf("Config.Name is required, unless Config.Store is set: %w", peer.ErrInvalidName)
 	}
 	return fmt.Errorf("Config.Name: %w: %#x has more than 48 bits", peer.ErrInvalidName, uint64(c.Name))
 }

@@ -171,6 +171,7 @@ func (t *connTable) remove(n *neighbour, cause error) {
 	if t.neighbours[name] != n {
 		return
 	}
+	t.freezeAddressBook()
 	delete(t.neighbours, name)
 	t.planner.Disconnected(name, n.fastFailover && n.failure != nil && !reason.ClosedByRemote(cause))
 	t.topo.Release(name)

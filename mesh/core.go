@@ -40,6 +40,7 @@ type core struct {
 	streams  *stream.Mux
 	keys     *keyGuard
 	presence *presenceFeed
+	records  *recorder
 
 	dataSwitch atomic.Pointer[vswitch.Switch] // see sw
 
@@ -57,6 +58,7 @@ type core struct {
 	neighbours map[peer.Name]*neighbour
 	refused    map[peer.Name]netip.Addr // where revoked peers were last seen
 	vanished   vanishedFilters
+	book       storedBook
 	startedAt  time.Time          // when Run set up the router
 	stop       context.CancelFunc // makes Run return; nil before Run
 	closing    func() bool        // reports whether all connections are being closed; nil until Run has set up the router
@@ -67,7 +69,9 @@ func newCore(cfg Config) *core {
 	c := &core{cfg: cfg, loop: loop.New(), stopped: make(chan struct{}), neighbours: map[peer.Name]*neighbour{}}
 	c.refused = map[peer.Name]netip.Addr{}
 	c.vanished = vanishedFilters{}
-	self := &topology.Entry{Name: cfg.Name, UID: cfg.UID, Nickname: cfg.Nickname, ShortID: cfg.ShortID, HasShortID: true}
+	c.records = newRecorder(cfg)
+	shortID := cmp.Or(c.records.loadShortID(), peer.RandomShortID())
+	self := &topology.Entry{Name: cfg.Name, UID: cfg.UID, Nickname: cfg.Nickname, ShortID: shortID, HasShortID: true}
 	if !cfg.NoDeltas {
 		self.Details = cfg.profile().Encode()
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/meshtest"
+	"github.com/overweave/overweave/mesh/record"
 )
 
 // A cloud is a set of private networks that all use the same addresses. Machine i has the address host(i) in the
@@ -389,7 +390,7 @@ func TestPublicAddressGetsOnlyThePAKE(t *testing.T) {
 					case "discovered": // the hub still lists the address, because it has not noticed the loss
 						c.Cut(hub.public(), host(2))
 					case "restart", "password removed":
-						state = ra.AddressBook()
+						state = ra.addressBook()
 						ra.stop()
 					}
 					rb.stop()
@@ -406,7 +407,7 @@ func TestPublicAddressGetsOnlyThePAKE(t *testing.T) {
 
 					switch how {
 					case "restart":
-						start(t, config, func(r *Router) { require.NoError(t, r.RestoreAddressBook(state)) })
+						start(t, withRecord(config, record.AddressBook, state))
 					case "password removed":
 						config.Password = nil
 						start(t, config)
@@ -495,10 +496,10 @@ func TestAddressBookSurvivesHostTargets(t *testing.T) {
 		start(t, passive)
 		time.Sleep(time.Minute)
 
-		book := ra.AddressBook()
+		book := ra.addressBook()
 		ra.stop()
 		rgone.stop()
-		ra = start(t, a.config(gone), func(r *Router) { require.NoError(t, r.RestoreAddressBook(book)) })
+		ra = start(t, withRecord(a.config(gone), record.AddressBook, book))
 		time.Sleep(time.Minute)
 		require.Len(t, ra.Peers(), 2)
 	})

@@ -18,6 +18,7 @@ import (
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/meshtest"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/record"
 )
 
 // A company is a simulated mesh whose hosts all dial host 1. Its last hosts are in offices.
@@ -102,11 +103,7 @@ func (co *company) boot(i int, book []byte) {
 		co.configure(i, &c)
 	}
 
-	co.routers[i] = start(co.t, c, func(r *Router) {
-		if book != nil {
-			require.NoError(co.t, r.RestoreAddressBook(book))
-		}
-	})
+	co.routers[i] = start(co.t, withRecord(c, record.AddressBook, book))
 }
 
 // open starts all hosts, and lets the mesh settle.
@@ -122,8 +119,8 @@ func (co *company) open() {
 func (co *company) shutDown(hosts []int) map[int][]byte {
 	books := map[int][]byte{}
 	for _, i := range hosts {
-		books[i] = co.routers[i].AddressBook()
 		co.routers[i].stop()
+		books[i] = co.routers[i].stored(record.AddressBook)
 	}
 	return books
 }
@@ -351,7 +348,7 @@ func TestScaleDownEndsTheSearch(t *testing.T) {
 		require.Equal(t, []netip.Addr{co.addrs[1]}, co.dialsAfterBoot(2, book, time.Hour), "a restart dials only the target")
 
 		time.Sleep(7 * 24 * time.Hour)
-		require.NotContains(t, string(co.routers[2].AddressBook()), name(3).String())
+		require.NotContains(t, string(co.routers[2].addressBook()), name(3).String())
 	})
 }
 
@@ -443,7 +440,7 @@ func TestAddressBookOfAnotherMesh(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		co := newCompany(t, 3)
 		co.open()
-		require.Equal(t, co.routers[3].AddressBook(), co.routers[3].AddressBook())
+		require.Equal(t, co.routers[3].addressBook(), co.routers[3].addressBook())
 		book := co.shutDown([]int{3})[3]
 
 		for change, configure := range map[string]func(int, *Config){
@@ -453,7 +450,6 @@ func TestAddressBookOfAnotherMesh(t *testing.T) {
 			co.configure = configure
 			co.Cut(co.addrs[1], co.addrs[3])
 			require.NotContains(t, co.dialsAfterBoot(3, book, time.Minute), co.addrs[2], change)
-			require.Error(t, co.routers[3].RestoreAddressBook(book[1:]))
 			co.routers[3].stop()
 		}
 	})

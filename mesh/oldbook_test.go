@@ -12,9 +12,10 @@ import (
 	"github.com/overweave/overweave/internal/format/addressbook"
 	"github.com/overweave/overweave/mesh/meshtest"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/record"
 )
 
-// Router.AddressBook of release 0.9 has returned the file in testdata, on a simulated clock. Never change it.
+// A router of release 0.9 has written the file in testdata, on a simulated clock. Never change it.
 func TestAddressBookOfRelease09(t *testing.T) {
 	stored, err := os.ReadFile("testdata/addressbook-0.9.json")
 	require.NoError(t, err)
@@ -45,7 +46,7 @@ func TestAddressBookOfRelease09(t *testing.T) {
 
 		owner := config(prefix+2, at("10.0.0.2:6783"))
 		owner.Targets = []string{"10.0.0.1"}
-		r := start(t, owner, func(r *Router) { require.NoError(t, r.RestoreAddressBook(stored)) })
+		r := start(t, withRecord(owner, record.AddressBook, stored))
 
 		time.Sleep(time.Minute)
 		require.Len(t, r.Peers(), 2)

@@ -7,12 +7,14 @@ import (
 	"slices"
 	"time"
 
+	"github.com/overweave/overweave/internal/base/bootid"
 	"github.com/overweave/overweave/internal/link/paths"
 	"github.com/overweave/overweave/mesh/internal/loop"
 	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/internal/wire"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/record"
 	"github.com/overweave/overweave/mesh/vswitch"
 )
 
@@ -25,17 +27,22 @@ const (
 )
 
 // PrepareRestart announces that this peer is about to stop and may return. Call it just before you cancel
-// the context of [Router.Run], and pass the result to [Router.Resume] in the next run. It takes four round
-// trips, and one second at most.
+// the context of [Router.Run], and call [Router.Resume] in the next run. It takes four round trips and a
+// write to [Config.Store], and little more than a second at most.
 //
 // The other peers route around this peer, hold their frames for it, and reconnect as soon as it listens
 // again; see [vswitch.Forwarder.Expect]. PrepareRestart then closes the switch's port without losing a
 // frame; see [vswitch.Switch.Drain]. If this peer does not return, the others treat it like any peer that
 // has stopped. Weave Net peers do not receive the announcement.
 //
-// The result holds the addresses of the neighbours and the FDB, but no keys. It is nil if the router is not
-// running or has no switch.
-func (r *Router) PrepareRestart(ctx context.Context) (state []byte) {
+// PrepareRestart stores the addresses of the neighbours and the FDB. If the store is slow, Run waits for that write
+// instead. The result reports whether the stop was announced. PrepareRestart does nothing if the router is not
+// running, has no switch, or has no store from which the next run could resume.
+func (r *Router) PrepareRestart(ctx context.Context) (announced bool) {
+	if r.cfg.Store == nil {
+		return false
+	}
+
 	var confirmed chan struct{}
 	var saved resumeState
 	<-r.loop.Do(func() {
@@ -44,7 +51,7 @@ func (r *Router) PrepareRestart(ctx context.Context) (state []byte) {
 		}
 	})
 	if confirmed == nil {
-		return nil
+		return false
 	}
 	select {
 	case <-confirmed:
@@ -54,7 +61,10 @@ func (r *Router) PrepareRestart(ctx context.Context) (state []byte) {
 	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
 	r.sw().Drain(ctx)
-	return saved.encode(r.sw().Forwarder().MACs())
+
+	saved.Boot = bootid.Read("")
+	r.records.saveBriefly(record.Restart, saved.encode(r.sw().Forwarder().MACs()))
+	return true
 }
 
 // Restarting reports whether the current instance of a peer has announced its stop, or has closed its connection

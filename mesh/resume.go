@@ -3,13 +3,14 @@ package mesh
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
+	"github.com/overweave/overweave/internal/base/bootid"
 	"github.com/overweave/overweave/mesh/internal/dial"
 	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/record"
 	"github.com/overweave/overweave/mesh/vswitch"
 )
 
@@ -30,6 +31,7 @@ type resumeState struct {
 	Targets    []string           `json:"targets"`
 	Neighbours []dial.Former      `json:"neighbours"`
 	MACs       []vswitch.MACEntry `json:"macs"`
+	Boot       string             `json:"boot,omitempty"` // empty if it is unknown, and in the state of release 0.9
 }
 
 // resumeState returns the state without the FDB. It must be called on the loop.
@@ -74,24 +76,41 @@ func parseResumeState(data []byte) (s resumeState, err error) {
 	return s, nil
 }
 
-// Resume continues from the state that [Router.PrepareRestart] returned in the previous run. Call it before
-// [Router.Run] and [vswitch.Switch.Run]. The router then reconnects to its former neighbours at once, and the
-// switch holds the frames from its port until their paths work.
+// Resume continues from the state that [Router.PrepareRestart] has left in [Config.Store], and deletes that state.
+// Call it before [Router.Run] and [vswitch.Switch.Run]. The router then reconnects to its former neighbours at
+// once, and the switch holds the frames from its port until their paths work.
 //
-// Resume ignores state that is older than a minute or belongs to another peer. It also ignores the state if
-// all targets have been replaced, because the peer may now belong to another mesh. It fails only if the
-// state is malformed.
-func (r *Router) Resume(state []byte) error {
-	s, err := parseResumeState(state)
-	if err != nil {
-		return fmt.Errorf("mesh: resume: %w", err)
-	}
-	<-r.loop.Do(func() {
-		if age := time.Since(s.Stopped); age >= 0 && age < maxResumeAge && s.Name == r.cfg.Name && sameMesh(s.Targets, r.planner.ConfiguredAddresses()) {
-			r.resume(s)
+// Resume ignores state that is damaged, is older than a minute, or belongs to another peer or to another boot of
+// the machine. It also ignores the state if all targets have been replaced, because the peer may now belong to
+// another mesh.
+func (r *Router) Resume() {
+	r.records.load(record.Restart, func(data []byte) error {
+		// If this run crashes, the next run must not restore an FDB whose addresses may have moved by then.
+		r.records.saveBriefly(record.Restart, nil)
+
+		s, err := parseResumeState(data)
+		if err != nil || !s.isRecent() {
+			return err
 		}
+
+		<-r.loop.Do(func() {
+			if s.Name == r.cfg.Name && sameMesh(s.Targets, r.planner.ConfiguredAddresses()) {
+				r.restoreAddressBook()
+				r.resume(s)
+			}
+		})
+		return nil
 	})
-	return nil
+}
+
+// isRecent reports whether the state was saved a short time ago, and in this boot.
+func (s resumeState) isRecent() bool {
+	if s.Boot != "" && s.Boot != bootid.Read("") {
+		return false
+	}
+
+	age := time.Since(s.Stopped)
+	return age >= 0 && age < maxResumeAge
 }
 
 // sameMesh reports whether two lists of targets have a target in common, or are both empty.

@@ -8,8 +8,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/internal/base/bootid"
 	"github.com/overweave/overweave/mesh/internal/dial"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/record"
 	"github.com/overweave/overweave/mesh/vswitch"
 )
 
@@ -28,16 +30,21 @@ func TestResumeIgnoresForeignState(t *testing.T) {
 		"current":         {func(*resumeState) {}, true},
 		"old":             {func(s *resumeState) { s.Stopped = s.Stopped.Add(-maxResumeAge) }, false},
 		"from the future": {func(s *resumeState) { s.Stopped = s.Stopped.Add(time.Second) }, false},
+		"this boot":       {func(s *resumeState) { s.Boot = bootid.Read("") }, true},
+		"another boot":    {func(s *resumeState) { s.Boot = "other" }, false},
+		"damaged":         {func(s *resumeState) { s.Neighbours[0].Addr = netip.AddrPort{} }, false},
 		"another peer":    {func(s *resumeState) { s.Name = 3 }, false},
 		"another mesh":    {func(s *resumeState) { s.Targets = []string{"192.0.2.9"} }, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r, err := New(Config{Name: 1, Plaintext: true, Targets: []string{"192.0.2.2"}})
-				require.NoError(t, err)
 				s := sampleResumeState()
 				c.change(&s)
-				require.NoError(t, r.Resume(s.encode(nil)))
+				r, err := New(withRecord(Config{Name: 1, Plaintext: true, Targets: []string{"192.0.2.2"}}, record.Restart, s.encode(nil)))
+				require.NoError(t, err)
+
+				r.Resume()
+				require.Nil(t, r.stored(record.Restart))
 				require.Equal(t, c.used, len(r.planner.Expected()) == 1)
 			})
 		})

@@ -16,6 +16,7 @@ import (
 	"github.com/overweave/overweave/mesh/internal/transport"
 	"github.com/overweave/overweave/mesh/internal/wire"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/record"
 )
 
 // A Router is one peer of a mesh. It is safe for concurrent use.
@@ -33,8 +34,14 @@ type Router struct {
 	runErr  error
 }
 
-// New validates c and returns a router. Nothing happens until [Router.Run] is called.
+// New validates c and returns a router. It loads the records in [Config.Store], and saves a new identity there
+// unless c is invalid. Nothing else happens until [Router.Run] is called.
 func New(c Config) (*Router, error) {
+	newIdentity, err := c.loadIdentity()
+	if err != nil {
+		return nil, err
+	}
+
 	c = c.withDefaults()
 	if err := c.validate(); err != nil {
 		return nil, err
@@ -73,6 +80,14 @@ func New(c Config) (*Router, error) {
 	}
 	if err := co.planner.Connect(true, c.Targets); err != nil {
 		return nil, fmt.Errorf("mesh: %w", err)
+	}
+	r.loadAddressBook()
+
+	// This step is the last, so that a refused configuration leaves the store unchanged.
+	if newIdentity != nil {
+		if err := c.Store.Save(record.Identity, newIdentity); err != nil {
+			return nil, fmt.Errorf("mesh: save record %q: %w", record.Identity, err)
+		}
 	}
 	return r, nil
 }

@@ -26,7 +26,8 @@ import (
 //
 // When Run returns, all connections are closed and all of the router's goroutines have exited. It
 // waits up to ten seconds for receivers that are still in a call. If a receiver stays blocked, the
-// error wraps [ErrReceiver] and names the channel, whose goroutine exits when the call returns.
+// error wraps [ErrReceiver] and names the channel, whose goroutine exits when the call returns. Run
+// also waits until [Config.Store] has saved the last changes.
 func (r *Router) Run(ctx context.Context) error {
 	if r.running.Swap(true) {
 		return fmt.Errorf("mesh: %w", lifecycle.ErrRunBefore)
@@ -62,12 +63,15 @@ func (r *Router) runMesh(ctx context.Context) error {
 		close(r.stopped)
 		return err
 	}
+	<-r.loop.Do(r.restoreAddressBook)
+	finishRecords := r.keepRecords(serving)
 	r.serve(serving, listener, ctx.Err)
 	if cause := context.Cause(ctx); r.sw() != nil && !errors.Is(cause, context.Canceled) {
 		r.setResult(cause) // the data plane has failed, and the calls that wait for the router are about to ask why
 	}
 	close(r.stopped)
 	r.changed.Notify()
+	finishRecords()
 	err = r.awaitReceivers()
 	r.setResult(err)
 	return err

@@ -10,11 +10,11 @@ import (
 	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/meshtest"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/record"
 )
 
 func startWithShortID(t *testing.T, c Config, id peer.ShortID) *running {
-	c.ShortID = id
-	r := start(t, c)
+	r := start(t, withRecord(c, record.ShortID, []byte(id.String())))
 	time.Sleep(10 * time.Second)
 	return r
 }

@@ -50,8 +50,8 @@ func (r *Router) WaitPeers(ctx context.Context, n int) error {
 
 // WaitSync blocks until this peer has joined the mesh and [Router.Peers] lists all of its peers. It
 // implements [gossip.SyncBus], and may be called before [Router.Run]. The first peer of a mesh, which has
-// no targets, waits only for Run. If it has restored an address book, it also looks for the members of
-// that book for two seconds. Later calls return immediately, unless the router has stopped.
+// no targets, waits only for Run. If [Config.Store] lists members of the previous run, it also looks
+// for them for two seconds. Later calls return immediately, unless the router has stopped.
 //
 // WaitSync fails for the same reasons as [Router.WaitPeers]. To wait for replicated state as well, call
 // [gossip.Map.WaitSync] or [gossip.State.WaitSync] instead.

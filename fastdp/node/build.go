@@ -144,8 +144,7 @@ func (b *builder) identify() (err error) {
 		return err
 	}
 	b.log.Info("starting", "peer", b.identity.Name, "nickname", b.settings.Mesh.Nickname)
-	b.key, err = b.store.IdentityKey(b.identity.Name)
-	return err
+	return nil
 }
 
 // switchAllocations gives the allocators' files the contents that belong to the chosen name.

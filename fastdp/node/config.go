@@ -165,7 +165,7 @@ const (
 
 // wiredFields lists the fields of the engines' configurations that the node sets itself.
 var wiredFields = [][2]string{
-	{"Mesh", "UID ShortID Listener Password Plaintext IdentityKey Targets DefaultPort ViaOverlay BackupSources Network Log"},
+	{"Mesh", "UID Store Listener Password Plaintext IdentityKey Targets DefaultPort ViaOverlay BackupSources Network Log"},
 	{"Host", "Peer CheckVXLAN IPv6 AddressRanges Networks NetworksExist AllowWorkloadPeers Attached State SaveState Handover Log"},
 	{"Datapath", "Self Forwarder Name Bridge Shortcut Port MTU UserPort HostPort Protector ProtectorErr Handover Log"},
 	{"Shortcut", "Subnets Networks Veto Skip Log"},

@@ -67,7 +67,7 @@ func (b *builder) previewRouter() (err error) {
 	b.onClose(b.sockets.Close)
 
 	b.settings.Mesh.Listen = b.sockets.Addr()
-	return b.newRouter(b.config.Peers)
+	return b.newRouter(b.config.Peers, nil)
 }
 
 // planHost returns the mode that openHost would choose.

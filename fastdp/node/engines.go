@@ -17,13 +17,14 @@ import (
 	"github.com/overweave/overweave/internal/format/boltfile"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh/dataplane"
+	"github.com/overweave/overweave/mesh/record"
 )
 
 func (b *builder) buildRouter() (err error) {
 	if b.targets, err = targets.Open(b.store, b.config.Peers, b.options.Resume, b.options.LaunchID); err != nil {
 		return err
 	}
-	err = b.newRouter(b.targets.Current())
+	err = b.newRouter(b.targets.Current(), routerRecords{b.Node})
 	b.targets.Router = b.router
 	return err
 }
@@ -68,13 +69,12 @@ func (b *builder) buildEngines() (err error) {
 }
 
 // newRouter builds the router, from which the host and the other parts learn about the peer.
-func (b *builder) newRouter(targets []string) (err error) {
+func (b *builder) newRouter(targets []string, records record.Store) (err error) {
 	b.uplinks = &uplinks.Host{Bridge: b.settings.Host.Bridge}
 
 	c := b.settings.Mesh
 	c.Name = b.identity.Name
-	c.ShortID = b.store.ShortID()
-	c.IdentityKey = b.key
+	c.Store = records
 	c.Password = []byte(b.config.Password)
 	c.Plaintext = b.config.Plaintext
 	c.Targets = targets

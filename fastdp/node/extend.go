@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -25,22 +24,21 @@ import (
 // Parts are the engines of a node. They offer the features for which [Node] has no method. The node runs and
 // closes them. Do not use them to change the addresses, names or interfaces of workloads.
 type Parts struct {
-	Router      *mesh.Router
-	IdentityKey ed25519.PrivateKey // the key of Router, for package mesh/keyring
-	Switch      *vswitch.Switch
-	Host        *hostnet.Host        // nil in package nodetest
-	Shortcut    *shortcut.Shortcut   // nil if it is not used
-	IPAM        *ipam.Allocator      // nil without IPv4
-	IPAM6       *ipam.BlockAllocator // nil without IPv6
-	Networks    *network.Registry    // creates and lists networks and services; nil without IPv4
-	Names       *dns.Table           // nil with Settings.NoDNS
+	Router   *mesh.Router
+	Switch   *vswitch.Switch
+	Host     *hostnet.Host        // nil in package nodetest
+	Shortcut *shortcut.Shortcut   // nil if it is not used
+	IPAM     *ipam.Allocator      // nil without IPv4
+	IPAM6    *ipam.BlockAllocator // nil without IPv6
+	Networks *network.Registry    // creates and lists networks and services; nil without IPv4
+	Names    *dns.Table           // nil with Settings.NoDNS
 }
 
 // Parts returns the node's engines.
 func (n *Node) Parts() Parts {
 	e := n.engines
 	return Parts{
-		Router: e.Router, IdentityKey: n.key, Switch: e.Switch, Host: n.host.Public(), Shortcut: n.tunnels.Shortcut,
+		Router: e.Router, Switch: e.Switch, Host: n.host.Public(), Shortcut: n.tunnels.Shortcut,
 		IPAM: e.IPAM, IPAM6: e.IPAM6, Networks: e.Networks, Names: n.dns.Table,
 	}
 }

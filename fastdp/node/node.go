@@ -3,7 +3,6 @@ package node
 import (
 	"cmp"
 	"context"
-	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -45,7 +44,6 @@ type Node struct {
 	store        *store.Store
 	files        *handover.Store // nil without Config.Handover
 	identity     identity.Identity
-	key          ed25519.PrivateKey
 	host         machine.Host
 	tunnels      *tunnels.Engine
 	fallback     string // why the tunnels are not used, apart from the host's reasons
@@ -132,7 +130,7 @@ func Join(ctx context.Context, c Config) (*Node, error) {
 // because they use the engines.
 func (n *Node) start() {
 	enginesCtx, stopEngines := context.WithCancel(context.Background())
-	n.resume()
+	n.engines.Router.Resume()
 	engines := group.New(enginesCtx)
 	ctx, stop := context.WithCancel(engines.Context())
 	n.close = sync.OnceValue(func() error {
@@ -168,7 +166,6 @@ func (n *Node) start() {
 	front.Task("handover", n.dropUnclaimed)
 	front.Task("leftover interfaces", n.settleLeftovers)
 	front.Service("host address", func(ctx context.Context) error { return keeper.Run(ctx, former) })
-	front.Task("address book", func(ctx context.Context) error { return n.targets.KeepAddressBook(ctx, n.log) })
 	go func() {
 		defer close(n.done)
 		err := front.Wait()
@@ -176,12 +173,11 @@ func (n *Node) start() {
 		stop()
 		n.mu.Unlock()
 		n.requests.Wait()
-		state := n.prepareStop()
-		if n.settings.Ephemeral && state != nil && err == nil {
+		announced := n.prepareStop()
+		if n.settings.Ephemeral && announced && err == nil {
 			n.leaveAsEphemeral(enginesCtx)
 		}
 		stopEngines()
-		n.saveForRestart(state)
 		n.failure = errors.Join(err, engines.Wait())
 		if duplicate, ok := errors.AsType[*mesh.DuplicateError](n.failure); ok {
 			n.failure = fmt.Errorf("join the mesh: %w", duplicate) // without the data plane's remedy
@@ -202,7 +198,6 @@ func (n *Node) startEngines(g *group.Group) {
 	g.Task("peers", func(ctx context.Context) error {
 		return targets.CheckStart(ctx, e.Router, n.supervised, func() bool { return len(n.workloadSubnets()) > 0 }) // a waiting request does not count
 	})
-	g.Service("short id", func(ctx context.Context) error { return n.identity.KeepShortID(ctx, e.Switch.Forwarder()) })
 }
 
 var errNotRunning = errors.New("the node is not running yet; call this method after Join has returned")

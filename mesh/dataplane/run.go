@@ -79,7 +79,7 @@ func (p *Plane) Drain(ctx context.Context) (announced bool) {
 	p.drain.once.Do(func() {
 		p.host.stop()
 		if ctx.Err() == nil && p.router.Local().Stored {
-			p.drain.announced = p.router.PrepareRestart(ctx) != nil
+			p.drain.announced = p.router.PrepareRestart(ctx)
 		}
 	})
 	return p.drain.announced

@@ -1,6 +1,7 @@
 package nodetest_test
 
 import (
+	"encoding/json"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -9,6 +10,8 @@ import (
 
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/fastdp/node/nodetest"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/ipam/network"
@@ -78,6 +81,18 @@ func TestSiteOfLeavesWorksAfterOfflineBoot(t *testing.T) {
 	})
 }
 
+// stopForAddressBook stops a node, and returns the address book that it has stored.
+func (c *cluster) stopForAddressBook(host string) string {
+	require.NoError(c.t, c.nodes[host].Close())
+	s, err := store.Open(nodeext.Prefix(c.Host(host).Dir() + "/"))
+	require.NoError(c.t, err)
+	defer s.Close()
+
+	var stored struct{ Book json.RawMessage }
+	require.True(c.t, s.Get(store.KeyFormerPeers, &stored))
+	return string(stored.Book)
+}
+
 // Only an operator can tell that a host is gone. After a reclaim, it may still be running behind a partition.
 func TestReclaimedHostStaysInAddressBooks(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
@@ -87,7 +102,7 @@ func TestReclaimedHostStaysInAddressBooks(t *testing.T) {
 		time.Sleep(15 * time.Minute)
 
 		require.Len(t, c.nodes["a"].Status().IPAM.Peers, 2, "the ranges have been reclaimed")
-		require.Contains(t, string(c.nodes["a"].Parts().Router.AddressBook()), absent.String())
+		require.Contains(t, c.stopForAddressBook("a"), absent.String())
 	})
 }
 
@@ -97,13 +112,12 @@ func TestRemovedHostLeavesAllAddressBooks(t *testing.T) {
 		removed := c.nodes["c"].Parts().Router.Self().Name
 		c.Host("c").Crash()
 		time.Sleep(time.Minute)
-		require.Contains(t, string(c.nodes["b"].Parts().Router.AddressBook()), removed.String())
 
 		_, err := c.nodes["a"].Parts().IPAM.TakeOver(t.Context(), removed)
 		require.NoError(t, err)
 		time.Sleep(time.Minute)
 		for _, host := range []string{"a", "b"} {
-			require.NotContains(t, string(c.nodes[host].Parts().Router.AddressBook()), removed.String())
+			require.NotContains(t, c.stopForAddressBook(host), removed.String())
 		}
 	})
 }

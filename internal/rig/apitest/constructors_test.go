@@ -33,6 +33,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/rpc"
+	"github.com/overweave/overweave/mesh/state"
 	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/sleeve"
 	"github.com/overweave/overweave/sleeve/port"
@@ -76,6 +77,7 @@ var refused = map[string]struct {
 	"portmap.New":            {func() error { return failure(portmap.New(portmap.Config{})) }, "portmap: Config.Port is required"},
 	"rpc.New":                {func() error { return failure(rpc.New(rpc.Config{})) }, "rpc: Config.Bus is required"},
 	"shortcut.New":           {func() error { return failure(shortcut.New(shortcut.Config{})) }, "shortcut: Config.Subnets is required"},
+	"state.Open":             {func() error { return failure(state.Open(state.Config{})) }, "state: Config.Dir is required"},
 	"sleeve.New":             {func() error { return failure(sleeve.New(sleeve.Config{})) }, "sleeve: Config.Self is required"},
 }
 

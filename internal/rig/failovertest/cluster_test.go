@@ -2,6 +2,7 @@ package failovertest
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"log/slog"
@@ -23,6 +24,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/overlay/tcp"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/record"
 	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/sleeve"
 )
@@ -48,6 +50,7 @@ type cluster struct {
 
 // clusterHost is one host.
 type clusterHost struct {
+	store record.Store
 	*udpsim.Host
 	port   *overlaytest.Port
 	sw     *vswitch.Switch
@@ -100,7 +103,7 @@ type hostSpec struct {
 	port    overlay.Port
 	targets []int
 	legacy  bool
-	resume  []byte // from the previous run, or nil
+	resume  record.Store // of the previous run, or nil
 }
 
 func (c *cluster) startWith(n int, spec hostSpec) {
@@ -120,10 +123,12 @@ func (c *cluster) startWith(n int, spec hostSpec) {
 	if c.advertise {
 		public = netip.AddrPortFrom(netip.AddrFrom4([4]byte{203, 0, 113, byte(n)}), 7000)
 	}
+	h.store = cmp.Or[record.Store](spec.resume, new(record.MemStore))
 	h.router, err = mesh.New(mesh.Config{
 		Name: name, Listen: netip.AddrPortFrom(uplink(0, n), 6783), Network: c.tcp.Host(uplink(0, n)),
 		Password: []byte(c.password), NoDeltas: spec.legacy, Log: slog.New(slog.NewTextHandler(c, &slog.HandlerOptions{Level: slog.LevelDebug})),
 		Advertise:   public,
+		Store:       h.store,
 		MinSecurity: mesh.SecurityLegacy, // some tests add a legacy host
 	})
 	require.NoError(c.t, err)
@@ -136,9 +141,7 @@ func (c *cluster) startWith(n int, spec hostSpec) {
 		}
 		require.NoError(c.t, h.router.Connect(false, target))
 	}
-	if spec.resume != nil {
-		require.NoError(c.t, h.router.Resume(spec.resume))
-	}
+	h.router.Resume()
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	for _, run := range []func(context.Context) error{o.Run, h.sw.Run, h.router.Run} {

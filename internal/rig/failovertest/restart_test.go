@@ -18,6 +18,7 @@ import (
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
+	"github.com/overweave/overweave/mesh/record"
 	"github.com/overweave/overweave/mesh/vswitch"
 )
 
@@ -123,7 +124,7 @@ func newRestartCluster(t *testing.T, l layout) *restartCluster {
 }
 
 // launch starts a daemon. The first host has no targets, and every other host lists all hosts.
-func (c *restartCluster) launch(n int, state []byte) {
+func (c *restartCluster) launch(n int, state record.Store) {
 	kept := c.ports[n]
 	spec := hostSpec{port: &keptPort{Port: kept.Port, queue: kept.queue, closed: make(chan struct{})}, resume: state}
 	for other := 1; other <= len(c.ports) && n != 1; other++ {
@@ -193,9 +194,10 @@ func (c *restartCluster) silence() {
 }
 
 // stop stops a daemon in order, and returns the state for its next run.
-func (c *restartCluster) stop(h *clusterHost) []byte {
+func (c *restartCluster) stop(h *clusterHost) record.Store {
 	defer h.stop()
-	return h.router.PrepareRestart(c.t.Context())
+	h.router.PrepareRestart(c.t.Context())
+	return h.store
 }
 
 // restart restarts some daemons, each after a random delay of less than spread.
@@ -331,7 +333,8 @@ func TestAnnouncedShutdown(t *testing.T) {
 func TestRestartHoldsBroadcastsFromThePort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, false)
-		state := c.hosts[1].router.PrepareRestart(t.Context())
+		state := c.hosts[1].store
+		require.True(t, c.hosts[1].router.PrepareRestart(t.Context()))
 		c.hosts[1].stop()
 		port, frame := overlaytest.NewPort("test"), append(bytes.Repeat([]byte{0xff}, 6), numbered(1, 0, 1)[6:]...)
 		require.NoError(t, port.Inject(frame))
@@ -351,7 +354,8 @@ func TestRestartBesideWeaveNetPeer(t *testing.T) {
 		c := newCluster(t, 3, false, 2)
 		p := c.ping(20*time.Millisecond, 84)
 		began := time.Now()
-		state := c.hosts[1].router.PrepareRestart(t.Context())
+		state := c.hosts[1].store
+		require.True(t, c.hosts[1].router.PrepareRestart(t.Context()))
 		require.Less(t, time.Since(began), 20*time.Millisecond)
 		require.Zero(t, c.hosts[2].router.Status().UnknownTags)
 		c.hosts[1].stop()

@@ -25,6 +25,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/record"
 	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/sleeve"
 )
@@ -126,6 +127,7 @@ func (c *cluster) startOn(machine *udpsim.Host, number int, l layout) {
 	require.NoError(c.t, err)
 
 	router := mesh.Config{Name: h.name, Password: []byte("a password for the simulation"), FullMesh: l.fullMesh, Leaf: slices.Contains(l.leaves, number)}
+	router.Store = new(record.MemStore) // so that it can announce its stop
 	config := compose.Config{
 		Sockets: sockets, Plane: dataplane.Config{Host: dataplane.PortHost(h.port)},
 		IPAM: ipam.Config{Universe: netip.MustParsePrefix("10.32.0.0/12"), Bootstrap: ipam.Seed(nameOf(2))},

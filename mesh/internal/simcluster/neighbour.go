@@ -11,6 +11,7 @@ import (
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/dataplane"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/record"
 )
 
 // A neighbour is a host that runs the same engines as a daemon, but has no bridge and no files.
@@ -30,12 +31,17 @@ func (n *neighbour) feed() *conn {
 }
 
 func (c *cluster) startNeighbour(h *host) error {
+	records := new(record.MemStore)
+	if err := records.Save(record.ShortID, []byte(h.shortID.String())); err != nil {
+		return err
+	}
+
 	sockets, err := compose.Listen(nil, h.addr().String())
 	if err != nil {
 		return err
 	}
 	router, err := compose.NewRouter(sockets, mesh.Config{
-		Name: h.name, UID: h.uid, ShortID: h.shortID, Nickname: h.nickname(), Password: []byte(c.password), Plaintext: c.password == "",
+		Name: h.name, UID: h.uid, Store: records, Nickname: h.nickname(), Password: []byte(c.password), Plaintext: c.password == "",
 	})
 	if err != nil {
 		return err

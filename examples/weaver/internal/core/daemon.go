@@ -92,7 +92,7 @@ func (d Daemon) Ext() nodeext.Node { return d.Services.Ext }
 func (d Daemon) Router() Router { return d.Services.Router }
 
 // IdentityKey returns the router's key.
-func (d Daemon) IdentityKey() ed25519.PrivateKey { return d.Services.IdentityKey }
+func (d Daemon) IdentityKey() ed25519.PrivateKey { return d.Services.Router.IdentityKey() }
 
 // Switch returns the switch.
 func (d Daemon) Switch() *vswitch.Switch { return d.Services.Switch }

@@ -1,14 +1,16 @@
 package oldstate
 
 import (
+	"encoding/json"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
-	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/internal/format/addressbook"
 )
 
@@ -20,30 +22,47 @@ func (d *description) add(format string, args ...any) {
 	d.lines = append(d.lines, fmt.Sprintf(format, args...)+"\n")
 }
 
-// describe returns what a node knows, sorted by line.
-func describe(t *testing.T, release string, n *node.Node) string {
+// describe returns what a host's node knows, sorted by line. It closes the node.
+func (s sample) describe(release, host string, n *node.Node) string {
 	var d description
 	status := n.Status()
 
 	// The first two releases had no identity keys, so their hosts get random keys.
 	if release != "0.1" && release != "0.2" {
-		d.add("identity key %x", n.Parts().IdentityKey.Public())
+		d.add("identity key %x", n.Parts().Router.IdentityKey().Public())
 	}
 
-	d.addIdentity(t, n, status)
+	d.add("identity %s, short ID %d", status.Mesh.Name, status.Mesh.ShortID)
 	d.addAddresses(n, status)
 	d.addNetworks(n, status)
 	d.addWorkloads(n)
+
+	require.NoError(s.t, n.Close())
+	d.addKnownPeers(s.addressBook(host))
 
 	slices.Sort(d.lines)
 	return strings.Join(d.lines, "")
 }
 
-func (d *description) addIdentity(t *testing.T, n *node.Node, status node.Status) {
-	d.add("identity %s, short ID %d", status.Mesh.Name, status.Mesh.ShortID)
+// addressBook returns the book that a host's router has stored when it stopped.
+func (s sample) addressBook(host string) addressbook.Book {
+	var stored struct{ Book json.RawMessage }
+	c := node.Config{Dir: filepath.Join(s.dir, host)}
+	c.Ext = nodeext.Options{Inspect: func(state nodeext.State) error {
+		state.Get("peers", &stored)
+		return nil
+	}}
+	require.NoError(s.t, s.hosts.Host(host).Reset(s.t.Context(), c))
+	if stored.Book == nil { // release 0.1 stored no peers
+		return addressbook.Book{}
+	}
 
-	book, err := addressbook.Parse(n.Parts().Router.AddressBook())
-	require.NoError(t, err)
+	book, err := addressbook.Parse(stored.Book)
+	require.NoError(s.t, err)
+	return book
+}
+
+func (d *description) addKnownPeers(book addressbook.Book) {
 	for _, m := range book.Members {
 		d.add("known peer %s at %s", m.Name, m.Addr)
 	}

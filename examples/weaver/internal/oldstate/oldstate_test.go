@@ -54,8 +54,7 @@ func testRelease(t *testing.T, release string) {
 		var text strings.Builder
 		for _, host := range []string{"h1", "h2"} {
 			n := s.start(host)
-			fmt.Fprintf(&text, "# %s\n%s", host, describe(t, release, n))
-			require.NoError(t, n.Close())
+			fmt.Fprintf(&text, "# %s\n%s", host, s.describe(release, host, n))
 		}
 		requireDescription(t, release, text.String())
 	}

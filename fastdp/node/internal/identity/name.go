@@ -3,15 +3,12 @@ package identity
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"os"
 	"slices"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
-	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/mesh/peer"
-	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // The files in which Linux stores the identity of a host. The first readable file of each group is used. The paths
@@ -54,24 +51,4 @@ func firstFile(paths []string) []byte {
 		}
 	}
 	return nil
-}
-
-// KeepShortID stores the short ID that the mesh assigns to this peer, until ctx is canceled. The kernels of all hosts
-// use that ID to forward frames, so the next run must have the same ID.
-func (id *Identity) KeepShortID(ctx context.Context, f *vswitch.Forwarder) error {
-	changed := make(chan struct{}, 1)
-	stop := f.Watch(func(vswitch.Change) { chans.Wake(changed) })
-	defer stop()
-	for {
-		if short, ok := f.Routes().ShortID(id.Name); ok {
-			if err := id.Store.SetShortID(short); err != nil {
-				id.Log.Warn("short id not stored", "err", err)
-			}
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return nil
-		}
-	}
 }

@@ -53,7 +53,7 @@ func startAs(t *testing.T, s *Store, name peer.Name) error {
 	}
 
 	allocateAs(t, s)
-	_, err := s.IdentityKey(name)
+	_, err := identityKey(s, name)
 	return err
 }
 
@@ -84,7 +84,7 @@ func requireGuest(t *testing.T, s *Store) {
 func TestSetAsideSurvivesCrashAtEachWrite(t *testing.T) {
 	for allowed, finished := 0, false; !finished; allowed++ {
 		s := openWithGuest(t)
-		key, err := s.IdentityKey(1)
+		key, err := identityKey(s, 1)
 		require.NoError(t, err)
 
 		writes := 0
@@ -101,7 +101,7 @@ func TestSetAsideSurvivesCrashAtEachWrite(t *testing.T) {
 		require.NoError(t, startAs(t, s, 1))
 		requireGuest(t, s)
 
-		restored, err := s.IdentityKey(1)
+		restored, err := identityKey(s, 1)
 		require.NoError(t, err)
 		require.Equal(t, key, restored)
 	}

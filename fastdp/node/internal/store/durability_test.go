@@ -39,7 +39,7 @@ func TestFailedWriteIsReportedAndCanBeRepeated(t *testing.T) {
 	writes := []func() error{
 		func() error { return s.PutNames(dbName) },
 		func() error { return archive.Add([]byte("1")) },
-		func() error { _, err := s.IdentityKey(1); return err },
+		func() error { _, err := identityKey(s, 1); return err },
 	}
 
 	for _, write := range writes {
@@ -76,7 +76,7 @@ func TestRecordThatChangesDuringFlushIsWrittenAgain(t *testing.T) {
 
 func TestCloneKeepsNothingOfItsOriginal(t *testing.T) {
 	s, _ := openWithDisk(t)
-	original, err := s.IdentityKey(1)
+	original, err := identityKey(s, 1)
 	require.NoError(t, err)
 	require.NoError(t, s.PutNames(dbName))
 	s.PutAttachmentLater(workload.Record{ID: "db", Phase: workload.Running})
@@ -87,7 +87,7 @@ func TestCloneKeepsNothingOfItsOriginal(t *testing.T) {
 	require.NoError(t, err)
 	require.Empty(t, attachments)
 
-	key, err := s.IdentityKey(2)
+	key, err := identityKey(s, 2)
 	require.NoError(t, err)
 	require.NotEqual(t, original, key)
 

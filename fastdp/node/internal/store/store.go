@@ -190,9 +190,6 @@ func (s *Store) ShortID() (id peer.ShortID) {
 	return id
 }
 
-// SetShortID stores the short ID.
-func (s *Store) SetShortID(id peer.ShortID) error { return s.put(keyShortID, id.String()) }
-
 // Wiring returns the devices and rules that previous runs have created on this host.
 func (s *Store) Wiring() (w wiring.Wiring) {
 	s.Get(keyWiring, &w)

@@ -1,25 +1,14 @@
 package targets
 
 import (
-	"bytes"
-	"context"
 	"encoding/json"
-	"log/slog"
 	"net/netip"
 	"slices"
-	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/store"
-	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/format/addressbook"
 	"github.com/overweave/overweave/internal/format/hosttarget"
-)
-
-// The address book is stored soon after the first connection, because a new host may lose power at any time,
-// and then ever more rarely. A host that joins later has this host in its own book.
-const (
-	firstSave = time.Second
-	lastSave  = 10 * time.Minute
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 // bookRecord is the stored form of the router's address book.
@@ -43,67 +32,28 @@ func HasFormerPeers(s *store.Store) bool {
 	return slices.ContainsFunc(book.Members, func(m addressbook.Member) bool { return m.Neighbour && m.Addr.IsValid() })
 }
 
-// RestoreAddressBook passes the stored members to the router, which must not be running yet. Without them, a host
-// that boots while its configured peers are unreachable would stay alone.
-func (l *List) RestoreAddressBook() error {
+// LoadAddressBook returns the router's record of the address book, or nil. self is the name of this peer.
+func (l *List) LoadAddressBook(self peer.Name) ([]byte, error) {
 	var last bookRecord
 	l.store.Get(store.KeyFormerPeers, &last)
-	if last.Book != nil {
-		return l.Router.RestoreAddressBook(last.Book)
-	}
-	if len(last.Addresses) == 0 {
-		return nil
+	if last.Book != nil || len(last.Addresses) == 0 {
+		return last.Book, nil
 	}
 
-	book := addressbook.Book{Owner: l.Router.Self().Name, Targets: last.Targets}
+	book := addressbook.Book{Owner: self, Targets: last.Targets}
 	for _, text := range last.Addresses {
 		addr, err := netip.ParseAddrPort(text)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		book.Unnamed = append(book.Unnamed, addr)
 	}
-	return l.Router.RestoreAddressBook(book.Encode())
+
+	// The router saves only a book that differs from the loaded book. The newline makes it replace the old record.
+	return append(book.Encode(), '\n'), nil
 }
 
-// KeepAddressBook stores the router's address book whenever it has changed, and once more when ctx is done.
-func (l *List) KeepAddressBook(ctx context.Context, log *slog.Logger) error {
-	var last bookRecord
-	l.store.Get(store.KeyFormerPeers, &last)
-
-	// The router has ignored a record with other targets. They may only be mistyped, so the record stays until
-	// they have led to a peer.
-	isCurrent := last.Book != nil && slices.Equal(last.Targets, hosttarget.Addresses(l.Current()))
-	if !isCurrent && !l.awaitMember(ctx) {
-		return nil
-	}
-
-	pause := backoff.Delay{Min: firstSave, Max: lastSave}
-	for running := true; running; {
-		running = backoff.Sleep(ctx, pause.Next()) == nil
-
-		book := l.Router.AddressBook()
-		if bytes.Equal(book, last.Book) {
-			continue
-		}
-
-		record := bookRecord{Book: book, Targets: hosttarget.Addresses(l.Current())}
-		if err := l.store.Set(store.KeyFormerPeers, record); err != nil {
-			log.Warn("peer addresses not stored", "err", err)
-			continue
-		}
-		last = record
-	}
-	return nil
-}
-
-// awaitMember reports whether the router has found a peer by the time that ctx is done.
-func (l *List) awaitMember(ctx context.Context) bool {
-	if l.Router.WaitPeers(ctx, 1) == nil {
-		return true
-	}
-
-	// The first peer may have connected just before the stop.
-	book, _ := addressbook.Parse(l.Router.AddressBook()) // the router has just encoded it
-	return len(book.Members) > 0
+// SaveAddressBook stores the router's record of the address book.
+func (l *List) SaveAddressBook(book []byte) error {
+	return l.store.Set(store.KeyFormerPeers, bookRecord{Book: book, Targets: hosttarget.Addresses(l.Current())})
 }

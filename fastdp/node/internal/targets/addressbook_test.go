@@ -3,7 +3,6 @@ package targets
 import (
 	"context"
 	"encoding/json"
-	"log/slog"
 	"net/netip"
 	"sync"
 	"testing"
@@ -17,7 +16,25 @@ import (
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/meshtest"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/record"
 )
+
+// bookOnly is a record.Store that keeps only the address book of peer 1.
+type bookOnly struct{ *List }
+
+func (s bookOnly) Load(key record.Key) ([]byte, error) {
+	if key != record.AddressBook {
+		return nil, nil
+	}
+	return s.LoadAddressBook(1)
+}
+
+func (s bookOnly) Save(key record.Key, data []byte) error {
+	if key != record.AddressBook {
+		return nil
+	}
+	return s.SaveAddressBook(data)
+}
 
 // A host whose target is gone boots into this version with the record of release 0.8.
 func TestRecordOfRelease08(t *testing.T) {
@@ -29,10 +46,11 @@ func TestRecordOfRelease08(t *testing.T) {
 		require.True(t, HasFormerPeers(s))
 
 		network := meshtest.NewNetwork(time.Millisecond)
-		newRouter := func(number byte, targets ...string) *mesh.Router {
+		newRouter := func(number byte, records record.Store, targets ...string) *mesh.Router {
 			addr := netip.AddrFrom4([4]byte{192, 0, 2, number})
 			r, err := mesh.New(mesh.Config{
 				Name: peer.Name(number), Network: network.Host(addr), Listen: netip.AddrPortFrom(addr, mesh.DefaultPort), Targets: targets,
+				Store: records,
 			})
 			require.NoError(t, err)
 			return r
@@ -40,26 +58,24 @@ func TestRecordOfRelease08(t *testing.T) {
 
 		list, err := Open(s, []string{"192.0.2.9"}, false, "")
 		require.NoError(t, err)
-		list.Router = newRouter(1, list.Current()...)
-		require.NoError(t, list.RestoreAddressBook())
-		neighbour := newRouter(2)
+		list.Router = newRouter(1, bookOnly{list}, list.Current()...)
+		neighbour := newRouter(2, nil)
 
 		ctx, stop := context.WithCancel(t.Context())
 		var running sync.WaitGroup
 		running.Go(func() { _ = neighbour.Run(ctx) })
 		running.Go(func() { _ = list.Router.Run(ctx) })
-		running.Go(func() { _ = list.KeepAddressBook(ctx, slog.New(slog.DiscardHandler)) })
 		defer running.Wait()
 		defer stop()
 
 		time.Sleep(time.Minute)
 		require.Len(t, list.Router.Peers(), 2)
 
-		var record bookRecord
-		require.True(t, s.Get(store.KeyFormerPeers, &record))
-		require.Contains(t, string(record.Book), peer.Name(2).String())
-		require.Equal(t, []string{"192.0.2.9"}, record.Targets)
-		require.Empty(t, record.Addresses)
+		var last bookRecord
+		require.True(t, s.Get(store.KeyFormerPeers, &last))
+		require.Contains(t, string(last.Book), peer.Name(2).String())
+		require.Equal(t, []string{"192.0.2.9"}, last.Targets)
+		require.Empty(t, last.Addresses)
 		require.True(t, HasFormerPeers(s))
 
 		// A new launch forgets the peers.
