@@ -103,6 +103,7 @@ var budgets = []budget{
 	{"fastdp/handover", "", "golang.org/x/sys"},
 	{"fastdp", switching + " odp fastdp/handover fastdp/snapshot", kernel},
 	{"fastdp/balancer fastdp/flowlog/...", frames + " odp fastdp/flowlog fastdp/snapshot", kernel}, // they work with every overlay
+	{"fastdp/hostnet/hostnettest", switching + " odp/... sleeve/port fastdp/... !fastdp/node/...", kernel},
 	{"fastdp/...", switching + " odp sleeve/port fastdp/... !fastdp/node/...", kernel},
 }
 

@@ -25,6 +25,7 @@ func TestExportsNameNoInternalType(t *testing.T) {
 func TestNoHiddenFields(t *testing.T) {
 	require.Equal(t, []string{
 		"fastdp.Config.kernelField",
+		"fastdp/hostnet/hostnettest.Machine.machineField",
 		"fastdp/node.Config.machineField",
 		"odp/odptest.Kernel.tapField",
 	}, readSurface(t).hiddenFields())

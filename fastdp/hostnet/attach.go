@@ -103,6 +103,9 @@ type Attachment struct {
 	Protect func() error
 }
 
+// Validate returns the error with which [Host.Attach] would refuse a on any host. It does not touch the kernel.
+func (a Attachment) Validate() error { return a.forEngine().Link.Check() }
+
 // forEngine sorts the fields by the part of the engine that uses them.
 func (a Attachment) forEngine() host.Attachment {
 	return host.Attachment{
@@ -136,7 +139,7 @@ func (a Attachment) forEngine() host.Attachment {
 func PortName(bridge, id string) string { return wiring.PortName(cmp.Or(bridge, DefaultBridge), id) }
 
 // Attacher is the part of [Host] that manages containers. Accept an Attacher in your own code to test
-// it with hostnettest.Fake. Implementations are safe for concurrent use, but calls for the same port
+// it with package hostnettest. Implementations are safe for concurrent use, but calls for the same port
 // or the same namespace must not overlap.
 type Attacher interface {
 	// Attach connects a container and returns its MAC address; see [Host.Attach].

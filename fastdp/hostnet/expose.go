@@ -7,6 +7,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/internal/host"
 	"github.com/overweave/overweave/fastdp/internal/host/firewall"
+	"github.com/overweave/overweave/internal/kernel/device"
 )
 
 // Exposure describes the host's own presence on the overlay: its addresses there, and how it routes
@@ -41,6 +42,11 @@ type Exposure struct {
 	Workloads []netip.Addr
 }
 
+// Validate returns the error with which [Host.Expose] would refuse e on any host. It does not touch the kernel.
+func (e Exposure) Validate() error {
+	return errors.Join(device.CheckAddresses(e.Addresses...), checkRoutes(e.Routes), e.Restrictions.check())
+}
+
 // Expose gives the host addresses on the overlay, replacing the Exposure of the previous call. The
 // zero Exposure takes the host off the overlay. A call that changes nothing is cheap. If Expose fails,
 // Run keeps trying to apply e. Firewall errors are not returned; they appear in [Status].
@@ -48,7 +54,7 @@ type Exposure struct {
 // The Host does not store e. After a restart, call Expose before Run and Attach, or the firewall
 // rules of the previous run are removed until you do.
 func (h *Host) Expose(e Exposure) error {
-	if err := errors.Join(checkRoutes(e.Routes), e.Restrictions.check()); err != nil {
+	if err := e.Validate(); err != nil {
 		return err
 	}
 

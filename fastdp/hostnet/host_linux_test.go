@@ -1,14 +1,12 @@
 package hostnet_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
-	"slices"
 	"syscall"
 	"testing"
 
@@ -17,78 +15,11 @@ import (
 
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/hostnet"
-	"github.com/overweave/overweave/fastdp/hostnet/hostnettest"
-	"github.com/overweave/overweave/fastdp/internal/host/wiring"
 	"github.com/overweave/overweave/internal/kernel/device"
-	"github.com/overweave/overweave/internal/kernel/namespace"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/overlay"
-	"github.com/overweave/overweave/mesh/vswitch"
 )
-
-func TestConformance(t *testing.T) {
-	hostnettest.TestAttacher(t, func(t *testing.T) hostnettest.Subject {
-		h, _ := start(t, hostnet.Config{Networks: allNetworks})
-		s := subject(t, h)
-		if h.Status().Unisolated == "" {
-			s.Networks = allNetworks
-		}
-		return s
-	})
-}
-
-func TestConformanceWithDatapath(t *testing.T) {
-	if !labtest.RequireQuietKernel(t, lab.OpenVSwitch) {
-		return
-	}
-	labtest.RequireTAP(t)
-
-	// A Host that had containers leaves its datapath, and the next test in this guest may need the name for a bridge.
-	t.Cleanup(func() {
-		links, err := wiring.ReadLinks()
-		require.NoError(t, err)
-		require.NoError(t, wiring.Reset(hostnet.DefaultBridge, links, wiring.Wiring{}, func(wiring.Wiring) error { return nil }))
-	})
-
-	hostnettest.TestAttacher(t, func(t *testing.T) hostnettest.Subject {
-		ctx, cancel := context.WithCancel(context.Background())
-		done := make(chan error)
-		h, _ := start(t, hostnet.Config{Mode: hostnet.ModeFastdp}, func(h *hostnet.Host) {
-			d, err := h.NewDatapath(fastdp.Config{Forwarder: vswitch.NewForwarder(0x020000000001)})
-			require.NoError(t, err)
-			go func() { done <- d.Run(ctx) }()
-			eventually(t, "the datapath runs", func() bool { return d.Status().Running })
-		})
-		t.Cleanup(func() { cancel(); require.NoError(t, <-done) })
-		return subject(t, h)
-	})
-}
-
-func subject(t *testing.T, h *hostnet.Host) hostnettest.Subject {
-	return hostnettest.Subject{
-		Attacher: h,
-		TAP:      h.Status().Port != "packet socket",
-		NewNetNS: func() (string, func()) {
-			l := labtest.New(t)
-			ns, err := l.Host("container")
-			require.NoError(t, err)
-			t.Cleanup(func() { removePorts(t, ns.Path()) })
-			return ns.Path(), func() {
-				ports, err := device.Ports(ns.Path())
-				require.NoError(t, errors.Join(err, l.Close()))
-				eventually(t, "the kernel destroys the namespace", func() bool { return !slices.ContainsFunc(ports, exists) })
-			}
-		},
-		Addresses: func(netns, iface string) (addrs []netip.Prefix, exists bool) {
-			ns, err := namespace.Open(netns)
-			require.NoError(t, err)
-			defer ns.Close()
-			err = ns.Do(func() (err error) { addrs, err = device.Addresses(iface); return err })
-			return addrs, !errors.Is(err, device.ErrNoDevice)
-		},
-	}
-}
 
 // removePorts deletes a namespace's veth pairs at once, so that the next test can reuse their names.
 func removePorts(t *testing.T, netns string) {

@@ -1,263 +1,186 @@
 package hostnettest
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
 	"slices"
-	"sync"
+	"strings"
 	"testing"
+	"time"
 
+	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/vswitch"
 )
 
-// Subject is an implementation under test, with the means to observe it.
+// Subject is a machine under test, with the means to observe it. It must not have the default bridge at first.
 type Subject struct {
-	// Attacher has no containers at first.
-	Attacher hostnet.Attacher
+	// Open is like [hostnet.Open].
+	Open func(hostnet.Config) (hostnet.Wiring, error)
+	// Mode is the mode in which the suite opens its hosts. It is required.
+	Mode hostnet.Mode
 	// NewNetNS creates an empty namespace. destroy returns when the namespace's interfaces are gone.
 	NewNetNS func() (netns string, destroy func())
-	// Addresses returns the IPv4 addresses of an interface, and whether the interface exists.
-	Addresses func(netns, iface string) (addrs []netip.Prefix, exists bool)
-	// Networks is the Attacher's range for named networks, which must be at least a /22. If it is zero, the
-	// suite skips the tests of [hostnet.Attachment.Network].
-	Networks netip.Prefix
-	// TAP turns on the tests of [hostnet.Attachment.TAP].
-	TAP bool
+	// AddTAP is like [Machine.AddTAP]. If it is nil, the suite skips the tests of virtual machines.
+	AddTAP func(name string)
+	// Devices and Routes are like the methods of [Machine].
+	Devices func(netns string) []Device
+	Routes  func(netns string) []Route
 }
 
-// TestAttacher checks that an implementation behaves as [hostnet.Attacher] documents. It calls open
-// once for each subtest.
-func TestAttacher(t *testing.T, open func(*testing.T) Subject) {
+// TestWiring checks that the hosts of a machine accept and refuse the same requests as [hostnet.Host] on Linux,
+// with the same effects. It calls newSubject once for each subtest, and removes the subtest's devices afterwards.
+func TestWiring(t *testing.T, newSubject func(*testing.T) Subject) {
 	for _, test := range []struct {
 		name string
-		run  func(suite)
+		run  func(*suite)
 	}{
-		{"AttachAndDetach", suite.attachAndDetach},
-		{"AttachAgain", suite.attachAgain},
-		{"TwoInterfaces", suite.twoInterfaces},
-		{"Conflicts", suite.conflicts},
-		{"FailureLeavesNothing", suite.failureLeavesNothing},
-		{"ContainerExits", suite.containerExits},
-		{"Networks", suite.networks},
-		{"TAP", suite.tap},
-		{"Concurrent", suite.concurrent},
+		{"AttachAndDetach", (*suite).attachAndDetach},
+		{"AttachAgain", (*suite).attachAgain},
+		{"TwoInterfaces", (*suite).twoInterfaces},
+		{"Conflicts", (*suite).conflicts},
+		{"ContainerExits", (*suite).containerExits},
+		{"Networks", (*suite).networks},
+		{"TAP", (*suite).tap},
+		{"ExistingTAP", (*suite).existingTAP},
+		{"Concurrent", (*suite).concurrent},
+
+		{"RefusedAttach", (*suite).refusedAttach},
+		{"OddAttach", (*suite).oddAttach},
+		{"RefusedDetach", (*suite).refusedDetach},
+		{"SmallMTU", (*suite).smallMTU},
+
+		{"RefusedOpen", (*suite).refusedOpen},
+		{"Expose", (*suite).expose},
+		{"Restart", (*suite).restart},
+		{"AfterClose", (*suite).afterClose},
+		{"DataPlane", (*suite).dataPlane},
 	} {
-		t.Run(test.name, func(t *testing.T) { test.run(suite{t, open(t)}) })
+		t.Run(test.name, func(t *testing.T) {
+			s := &suite{T: t, Subject: newSubject(t)}
+			t.Cleanup(s.cleanUp)
+			s.open(hostnet.Config{})
+			test.run(s)
+		})
 	}
 }
 
 var (
-	first  = netip.MustParsePrefix("10.32.0.1/12")
-	second = netip.MustParsePrefix("10.32.0.2/12")
+	self        = overlay.Local{Name: 0x020000000001}
+	allNetworks = netip.MustParsePrefix("10.64.0.0/12")
+	first       = netip.MustParsePrefix("10.32.0.1/12")
+	second      = netip.MustParsePrefix("10.32.0.2/12")
 )
 
+// A suite is the state of one subtest.
 type suite struct {
 	*testing.T
 	Subject
+
+	host         hostnet.Wiring // nil while no host is open
+	stopDatapath func()         // nil unless the host's datapath runs
 }
 
-func (s suite) attachAndDetach() {
-	netns, _ := s.NewNetNS()
-	want := net.HardwareAddr{2, 0, 0, 0, 0, 7}
-	if mac := s.attach(hostnet.Attachment{Port: "port1", NetNS: netns, MAC: want, Addresses: []netip.Prefix{first}}); !bytes.Equal(mac, want) {
-		s.Errorf("MAC address = %s, want %s", mac, want)
+// config adds the peer and the mode to c, unless c has them.
+func (s *suite) config(c hostnet.Config) hostnet.Config {
+	if c.Peer.Name == 0 {
+		c.Peer.Name = self.Name
 	}
-	s.wantPorts("port1")
-	s.wantAddresses(netns, "ethwe", first)
-	for range 2 {
-		s.detach("port1")
-		s.wantPorts()
-		s.wantNoInterface(netns, "ethwe")
+	if c.Mode == "" {
+		c.Mode = s.Mode
 	}
+	return c
 }
 
-func (s suite) attachAgain() {
-	netns, _ := s.NewNetNS()
-	a := hostnet.Attachment{Port: "port1", NetNS: netns, Addresses: []netip.Prefix{first}, Gateway: second.Addr().Next()}
-	mac := s.attach(a)
-	s.attach(a)
-	a.Addresses = []netip.Prefix{second}
-	if again := s.attach(a); !bytes.Equal(again, mac) {
-		s.Errorf("MAC address changed from %s to %s", mac, again)
-	}
-	s.wantPorts("port1")
-	s.wantAddresses(netns, "ethwe", first, second)
-}
-
-func (s suite) twoInterfaces() {
-	netns, _ := s.NewNetNS()
-	s.attach(hostnet.Attachment{Port: "port2", NetNS: netns, Interface: "eth1", Addresses: []netip.Prefix{second}})
-	s.attach(hostnet.Attachment{Port: "port1", NetNS: netns, Addresses: []netip.Prefix{first}})
-	s.wantPorts("port1", "port2")
-	s.detach("port1")
-	s.wantAddresses(netns, "eth1", second)
-}
-
-func (s suite) conflicts() {
-	netns, _ := s.NewNetNS()
-	other, _ := s.NewNetNS()
-	s.attach(hostnet.Attachment{Port: "port1", NetNS: netns, Addresses: []netip.Prefix{first}, Gateway: second.Addr()})
-	s.refuse(s.Context(), hostnet.Attachment{Port: "port2", NetNS: netns}, hostnet.ErrAttached)
-	s.refuse(s.Context(), hostnet.Attachment{Port: "port1", NetNS: other}, hostnet.ErrAttached)
-	s.refuse(s.Context(), hostnet.Attachment{Port: "port1", NetNS: netns, Interface: "eth1"}, hostnet.ErrAttached)
-
-	// A second default route is refused, and the address of that call is removed again.
-	s.refuse(s.Context(), hostnet.Attachment{Port: "port1", NetNS: netns, Addresses: []netip.Prefix{second}, Gateway: second.Addr().Next()}, nil)
-	s.wantPorts("port1")
-	s.wantAddresses(netns, "ethwe", first)
-	s.wantNoInterface(other, "ethwe")
-
-	s.attach(hostnet.Attachment{
-		Port: "port2", NetNS: netns, Interface: "eth1", Addresses: []netip.Prefix{second}, Gateway: second.Addr().Next(), FallbackRoute: true,
-	})
-}
-
-func (s suite) failureLeavesNothing() {
-	netns, _ := s.NewNetNS()
-	s.refuse(s.Context(), hostnet.Attachment{Port: "port1", NetNS: "no-such-namespace"}, hostnet.ErrNoNetNS)
-	s.refuse(s.Context(), hostnet.Attachment{Port: "port1"}, hostnet.ErrNoNetNS)
-	for _, a := range []hostnet.Attachment{
-		{},
-		{Port: "a-name-that-is-too-long"},
-		{Port: "port1", Interface: "a/b"},
-		{Port: "port:1"},
-		{Port: "default"},
-		{Port: "port1", MAC: net.HardwareAddr{1, 0, 0, 0, 0, 1}},
-		{Port: "port1", MAC: net.HardwareAddr{2, 0}},
-		{Port: "port1", Addresses: []netip.Prefix{{}}},
-		{Port: "port1", Addresses: []netip.Prefix{netip.MustParsePrefix("ff02::1/64")}},
-	} {
-		a.NetNS = netns
-		s.refuse(s.Context(), a, nil)
-	}
-	cancelled, cancel := context.WithCancel(s.Context())
-	cancel()
-	s.refuse(cancelled, hostnet.Attachment{Port: "port1", NetNS: netns}, context.Canceled)
-	s.wantPorts()
-	s.wantNoInterface(netns, "ethwe")
-}
-
-func (s suite) containerExits() {
-	netns, destroy := s.NewNetNS()
-	s.attach(hostnet.Attachment{Port: "port1", NetNS: netns, Addresses: []netip.Prefix{first}})
-	destroy()
-	s.wantPorts()
-
-	restarted, _ := s.NewNetNS()
-	s.attach(hostnet.Attachment{Port: "port1", NetNS: restarted, Addresses: []netip.Prefix{second}})
-	s.wantPorts("port1")
-	s.wantAddresses(restarted, "ethwe", second)
-}
-
-func (s suite) networks() {
-	if !s.Networks.IsValid() {
-		s.Skip("Subject.Networks is not set")
-	}
-	// member returns the attachment of a host in one of the first /24 subnets of the range.
-	netns, _ := s.NewNetNS()
-	member := func(subnet, host byte) hostnet.Attachment {
-		ip := s.Networks.Masked().Addr().As4()
-		ip[2], ip[3] = ip[2]+subnet, host
-		addr := netip.PrefixFrom(netip.AddrFrom4(ip), 24)
-		return hostnet.Attachment{Port: "port1", NetNS: netns, Addresses: []netip.Prefix{addr}, Network: addr.Masked()}
-	}
-	a := member(1, 1)
-	mac := s.attach(a)
-	if again := s.attach(member(1, 2)); !bytes.Equal(again, mac) {
-		s.Errorf("MAC address changed from %s to %s", mac, again)
-	}
-	outsider := hostnet.Attachment{Port: "port1", NetNS: netns}
-	s.refuse(s.Context(), member(2, 1), hostnet.ErrAttached)
-	s.refuse(s.Context(), outsider, hostnet.ErrAttached)
-	s.detach("port1")
-
-	for _, spoil := range []func(*hostnet.Attachment){
-		func(a *hostnet.Attachment) { a.Addresses = nil },
-		func(a *hostnet.Attachment) { a.Addresses = member(2, 1).Addresses },
-		func(a *hostnet.Attachment) { a.Network = a.Addresses[0] },
-		func(a *hostnet.Attachment) { a.Network, _ = a.Network.Addr().Prefix(s.Networks.Bits() - 1) },
-		func(a *hostnet.Attachment) { a.MAC = net.HardwareAddr{2, 0, 0, 0, 0, 7} },
-		func(a *hostnet.Attachment) { a.Network, a.MAC = netip.Prefix{}, mac },
-	} {
-		invalid := a
-		spoil(&invalid)
-		s.refuse(s.Context(), invalid, nil)
-	}
-	s.wantPorts()
-
-	s.attach(outsider)
-	s.refuse(s.Context(), a, hostnet.ErrAttached)
-	s.detach("port1")
-	if again := s.attach(a); !bytes.Equal(again, mac) {
-		s.Errorf("the same address got the MAC addresses %s and %s", mac, again)
-	}
-}
-
-func (s suite) tap() {
-	if !s.TAP {
-		s.Skip("Subject.TAP is not set")
-	}
-	a := hostnet.Attachment{Port: "tap1", TAP: true, Addresses: []netip.Prefix{first}}
-	mac := s.attach(a)
-	chosen := hostnet.Attachment{Port: "tap2", TAP: true, MAC: net.HardwareAddr{2, 0, 0, 0, 0, 7}}
-	s.attach(chosen)
-	if again := s.attach(hostnet.Attachment{Port: "tap2", TAP: true}); !bytes.Equal(again, chosen.MAC) {
-		s.Errorf("MAC address changed from %s to %s", chosen.MAC, again)
-	}
-	s.detach("tap1")
-	s.wantPorts("tap2")
-	if again := s.attach(a); !bytes.Equal(again, mac) {
-		s.Errorf("the same port got the MAC addresses %s and %s", mac, again)
-	}
-
-	netns, _ := s.NewNetNS()
-	s.attach(hostnet.Attachment{Port: "port1", NetNS: netns})
-	s.refuse(s.Context(), hostnet.Attachment{Port: "port1", TAP: true}, hostnet.ErrAttached)
-	s.refuse(s.Context(), hostnet.Attachment{Port: "tap1", NetNS: netns, Interface: "eth1"}, hostnet.ErrAttached)
-	s.refuse(s.Context(), hostnet.Attachment{Port: "tap3", NetNS: netns, TAP: true}, nil)
-	s.wantPorts("port1", "tap1", "tap2")
-	for _, invalid := range []hostnet.Attachment{
-		{Port: "tap3", TAP: true, DHCP: true}, {Port: "tap3", TAP: true, Owner: -1}, {Port: "tap3", TAP: true, Queues: 257},
-		{Port: "port1", NetNS: netns, Queues: 2}, {Port: "port1", NetNS: netns, Existing: true},
-	} {
-		s.refuse(s.Context(), invalid, nil)
-	}
-	s.refuse(s.Context(), hostnet.Attachment{Port: "tap1", TAP: true, Queues: 2}, hostnet.ErrAttached)
-	s.refuse(s.Context(), hostnet.Attachment{Port: "tap1", TAP: true, Owner: os.Geteuid() + 1}, hostnet.ErrAttached)
-	s.attach(hostnet.Attachment{Port: "tap3", TAP: true, Owner: os.Geteuid(), Queues: 2})
-	s.attach(hostnet.Attachment{Port: "tap3", TAP: true})
-	s.refuse(s.Context(), hostnet.Attachment{Port: "tap3", TAP: true, Queues: 1}, hostnet.ErrAttached)
-	s.detach("tap3")
-	s.detach("tap1")
-	s.detach("tap2")
-	s.wantPorts("port1")
-}
-
-func (s suite) concurrent() {
-	var ports []string
-	var wg sync.WaitGroup
-	for i := range 8 {
-		netns, _ := s.NewNetNS()
-		port := fmt.Sprint("port", i)
-		ports = append(ports, port)
-		wg.Go(func() {
-			if _, err := s.Attacher.Attach(s.Context(), hostnet.Attachment{Port: port, NetNS: netns}); err != nil {
-				s.Errorf("Attach(%s): %v", port, err)
-			}
-		})
-	}
-	wg.Wait()
-	s.wantPorts(ports...)
-}
-
-func (s suite) attach(a hostnet.Attachment) net.HardwareAddr {
+// open opens a host that is ready for Attach.
+func (s *suite) open(c hostnet.Config) {
 	s.Helper()
-	mac, err := s.Attacher.Attach(s.Context(), a)
+
+	h, err := s.Open(s.config(c))
+	if err != nil {
+		s.Fatalf("Open: %v", err)
+	}
+	s.host = h
+
+	if s.Mode == hostnet.ModeFastdp {
+		s.runDatapath()
+	}
+}
+
+func (s *suite) runDatapath() {
+	s.Helper()
+
+	d, err := s.host.NewDatapath(fastdp.Config{Forwarder: vswitch.NewForwarder(self.Name)})
+	if err != nil {
+		s.Fatalf("NewDatapath: %v", err)
+	}
+
+	ctx, cancel := context.WithCancel(context.Background())
+	ended := make(chan error, 1)
+	go func() { ended <- d.Run(ctx) }()
+	s.stopDatapath = func() {
+		cancel()
+		if err := <-ended; err != nil {
+			s.Errorf("run the datapath: %v", err)
+		}
+	}
+
+	for !d.Status().Running && len(ended) == 0 {
+		time.Sleep(time.Millisecond)
+	}
+}
+
+func (s *suite) close() {
+	s.Helper()
+
+	if s.stopDatapath != nil {
+		s.stopDatapath()
+		s.stopDatapath = nil
+	}
+	if err := s.host.Close(); err != nil {
+		s.Errorf("Close: %v", err)
+	}
+	s.host = nil
+}
+
+func (s *suite) reopen(c hostnet.Config) {
+	s.Helper()
+	s.close()
+	s.open(c)
+}
+
+// cleanUp removes the devices. It uses a new host, which does not know the containers that have exited.
+func (s *suite) cleanUp() {
+	if s.host != nil {
+		s.close()
+	}
+	s.open(hostnet.Config{})
+
+	ports, err := s.host.Ports()
+	for _, port := range ports {
+		err = errors.Join(err, s.host.Detach(context.Background(), port))
+	}
+	if err != nil {
+		s.Errorf("detach all ports: %v", err)
+	}
+
+	s.close()
+	s.wantNoInterface("", hostnet.DefaultBridge)
+}
+
+func (s *suite) requireTAP() {
+	if s.AddTAP == nil {
+		s.Skip("Subject.AddTAP is not set")
+	}
+}
+
+func (s *suite) attach(a hostnet.Attachment) net.HardwareAddr {
+	s.Helper()
+	mac, err := s.host.Attach(s.Context(), a)
 	if err != nil || len(mac) != 6 {
 		s.Fatalf("Attach(%+v) = %v, %v", a, mac, err)
 	}
@@ -265,37 +188,86 @@ func (s suite) attach(a hostnet.Attachment) net.HardwareAddr {
 }
 
 // refuse checks that Attach fails, with an error that wraps want unless want is nil.
-func (s suite) refuse(ctx context.Context, a hostnet.Attachment, want error) {
+func (s *suite) refuse(ctx context.Context, a hostnet.Attachment, want error) {
 	s.Helper()
-	if _, err := s.Attacher.Attach(ctx, a); err == nil || want != nil && !errors.Is(err, want) {
-		s.Errorf("Attach(%+v) = %v, want an error that wraps %v", a, err, want)
+	_, err := s.host.Attach(ctx, a)
+	s.wantError(fmt.Sprintf("Attach(%+v)", a), err, want)
+}
+
+// wantError checks that a call has failed, with an error that wraps want unless want is nil.
+func (s *suite) wantError(call string, err, want error) {
+	s.Helper()
+	if err == nil {
+		s.Errorf("%s succeeded, want an error", call)
+	} else if want != nil && !errors.Is(err, want) {
+		s.Errorf("%s = %v, want an error that wraps %v", call, err, want)
 	}
 }
 
-func (s suite) detach(port string) {
+func (s *suite) detach(port string) {
 	s.Helper()
-	if err := s.Attacher.Detach(s.Context(), port); err != nil {
+	if err := s.host.Detach(s.Context(), port); err != nil {
 		s.Fatalf("Detach(%s): %v", port, err)
 	}
 }
 
-func (s suite) wantPorts(want ...string) {
+func (s *suite) wantPorts(want ...string) {
 	s.Helper()
-	if ports, err := s.Attacher.Ports(); err != nil || !slices.Equal(ports, want) {
+	if ports, err := s.host.Ports(); err != nil || !slices.Equal(ports, want) {
 		s.Errorf("Ports() = %v, %v, want %v", ports, err, want)
 	}
 }
 
-func (s suite) wantAddresses(netns, iface string, want ...netip.Prefix) {
+func (s *suite) device(netns, name string) (_ Device, exists bool) {
+	for _, d := range s.Devices(netns) {
+		if d.Name == name {
+			return d, true
+		}
+	}
+	return Device{}, false
+}
+
+// wantAddresses checks the addresses of a device, in any order.
+func (s *suite) wantAddresses(netns, iface string, want ...netip.Prefix) {
 	s.Helper()
-	if addrs, exists := s.Addresses(netns, iface); !exists || !slices.Equal(addrs, want) {
-		s.Errorf("%s has addresses %v (exists: %t), want %v", iface, addrs, exists, want)
+
+	d, exists := s.device(netns, iface)
+	sorted := func(list []netip.Prefix) []netip.Prefix {
+		return slices.SortedFunc(slices.Values(list), netip.Prefix.Compare)
+	}
+	if !exists || !slices.Equal(sorted(d.Addresses), sorted(want)) {
+		s.Errorf("%s has addresses %v (exists: %t), want %v", iface, d.Addresses, exists, want)
 	}
 }
 
-func (s suite) wantNoInterface(netns, iface string) {
+// wantRoutes checks the routes of a namespace, written like "0.0.0.0/0 via 10.32.0.2, 10.32.0.0/12".
+func (s *suite) wantRoutes(netns, want string) {
 	s.Helper()
-	if _, exists := s.Addresses(netns, iface); exists {
-		s.Errorf("%s exists in %s", iface, netns)
+
+	var routes []string
+	for _, r := range s.Routes(netns) {
+		text := r.Destination.String()
+		if r.Gateway.IsValid() {
+			text += " via " + r.Gateway.String()
+		}
+		routes = append(routes, text)
 	}
+	if got := strings.Join(routes, ", "); got != want {
+		s.Errorf("routes are %q, want %q", got, want)
+	}
+}
+
+func (s *suite) wantNoInterface(netns, iface string) {
+	s.Helper()
+	if _, exists := s.device(netns, iface); exists {
+		s.Errorf("%s exists in %q", iface, netns)
+	}
+}
+
+// prefixes parses a list that is separated by spaces.
+func prefixes(text string) (list []netip.Prefix) {
+	for field := range strings.FieldsSeq(text) {
+		list = append(list, netip.MustParsePrefix(field))
+	}
+	return list
 }

@@ -60,6 +60,13 @@ func NewSimulated(host SimulatedHost) *Simulated {
 // For returns the value of [Config.Kernel] for one process.
 func (s *Simulated) For(p SimulatedProcess) Opener { return &simulatedAccess{Simulated: s, process: p} }
 
+// RemoveTunnels removes the VXLAN devices and their entries, like [Remove].
+func (s *Simulated) RemoveTunnels() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.state, s.receivers = plan{}, nil
+}
+
 // Steers reports whether the bridge has a static entry that leads to a sender. Such an entry takes
 // precedence even if the address belongs to a local container by now.
 func (s *Simulated) Steers(mac overlay.MAC) bool {

@@ -60,6 +60,10 @@ func (h *Host) Configure(local overlay.Local, c *vswitch.SwitchConfig) error {
 
 // NewDatapath returns the kernel datapath for the Host's devices.
 func (h *Host) NewDatapath(c fastdp.Config) (*fastdp.Datapath, error) {
+	if err := h.checkOpen(); err != nil {
+		return nil, err
+	}
+
 	b := &h.bridge
 	if b.Datapath == "" {
 		return nil, fmt.Errorf("hostnet: no datapath in mode %s: %w", b.Mode, errors.ErrUnsupported)

@@ -25,7 +25,7 @@ type Exposure struct {
 
 // Expose replaces the host's presence on the overlay. The Host keeps e, so the caller must not change it.
 func (h *Host) Expose(e Exposure) error {
-	if err := errors.Join(h.checkOpen(), device.Attachment{HostName: h.cfg.Bridge, Addresses: e.Addresses}.Check()); err != nil {
+	if err := h.checkOpen(); err != nil {
 		return err
 	}
 	h.firewall.SetWorkload(portlessWorkloads, workloadWith(e.Workloads))

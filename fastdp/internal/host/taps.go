@@ -26,6 +26,15 @@ func (h *Host) CheckExisting(port string) error {
 // checkExisting is like CheckExisting, but also checks the MAC address. It must precede the port's
 // rules, which would apply to any device with the name.
 func (h *Host) checkExisting(a device.Attachment, network netip.Prefix) error {
+	if err := CheckExistingRequest(a, h.cfg.Networks, network); err != nil {
+		return err
+	}
+	return device.CheckExisting(a)
+}
+
+// CheckExistingRequest checks the name and the MAC address of an attachment with an existing device, without
+// looking at that device. all is the range of the named networks.
+func CheckExistingRequest(a device.Attachment, all, network netip.Prefix) error {
 	// The rules recognize these ports by their names, and trust them.
 	if checks.IsUplink(a.HostName) || strings.HasPrefix(a.HostName, netmac.HostPortPrefix) {
 		return fmt.Errorf("attach TAP device %s: the name is reserved; rename the device", a.HostName)
@@ -33,14 +42,13 @@ func (h *Host) checkExisting(a device.Attachment, network netip.Prefix) error {
 
 	// A container gets another MAC address if it needs one, but only its hypervisor can change a guest's address.
 	if network.IsValid() && a.MAC != nil {
-		needed, err := netmac.Choose(h.cfg.Networks, network, a.Addresses, nil)
+		needed, err := netmac.Choose(all, network, a.Addresses, nil)
 		if err == nil && !bytes.Equal(a.MAC, needed) {
 			return fmt.Errorf("attach TAP device %s: in a named network, the IP address %s requires the MAC address %s; configure that address in the hypervisor",
 				a.HostName, netmac.Addr(needed), needed)
 		}
 	}
-
-	return device.CheckExisting(a)
+	return nil
 }
 
 // isUnmarked reports whether a device with a port's name lacks the alias that the port's own device has.

@@ -13,7 +13,7 @@ import (
 
 // JoinCounting is like Join, and counts how often the node asks the kernel about a device. The caller closes the node.
 func (h *Host) JoinCounting(ctx context.Context, c node.Config, lookups *atomic.Int64) (*node.Node, error) {
-	m := h.machine()
+	m := h.newRun(new(node.Settings))
 	m.Kernel, m.ServeDNS = countingKernel{m.Kernel, lookups}, func(func(netip.Addr) dnsserver.Zone, machine.Screener) {}
 	c.Dir = h.dir(c)
 	machine.Use(&c, m)

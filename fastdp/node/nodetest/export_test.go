@@ -1,10 +1,10 @@
 package nodetest
 
 import (
-	"context"
 	"errors"
 	"net/netip"
 	"os"
+	"slices"
 	"testing/synctest"
 	"time"
 
@@ -24,30 +24,15 @@ func (h *Host) Screener() machine.Screener {
 }
 
 // HideCookies makes the kernel behave like Linux before 5.14, where a namespace has only its inode number.
-func (h *Host) HideCookies() { h.kernel.noCookies = true }
+func (h *Host) HideCookies() { h.kernel.fake.HideCookies() }
 
 // HostPorts returns the host's own interfaces in named networks, as the kernel has them.
-func (h *Host) HostPorts() []hostnet.Attachment { return h.kernel.attachments(hostNetNS) }
+func (h *Host) HostPorts() []hostnet.Attachment {
+	return slices.DeleteFunc(h.kernel.fake.Attachments(""), func(a hostnet.Attachment) bool { return a.TAP })
+}
 
 // RenameNetNS gives a namespace another path.
-func (h *Host) RenameNetNS(old, next string) {
-	k := h.kernel
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	old, next = netNSPath(old), netNSPath(next)
-	list := k.fake.Attachments(old)
-	k.fake.RemoveNetNS(old)
-	k.fake.AddNetNS(next)
-	for _, a := range list {
-		a.NetNS = next
-		if _, err := k.fake.Attach(context.Background(), a); err != nil {
-			h.network.t.Fatal(err)
-		}
-	}
-	k.namespaces[next] = k.namespaces[old]
-	delete(k.namespaces, old)
-	chans.Wake(k.changed)
-}
+func (h *Host) RenameNetNS(old, next string) { h.kernel.fake.RenameNetNS(old, next) }
 
 // RemovePort deletes the interface of a workload, and leaves its namespace.
 func (h *Host) RemovePort(port string) error { return h.kernel.RemovePair(port) }

@@ -15,7 +15,7 @@ import (
 // not exist.
 func (h *Host) StartGuest(w node.Workload) {
 	k := h.kernel
-	if !k.ports()[w.Port].TAP {
+	if a, _ := k.fake.Attachment(w.Port); !a.TAP {
 		return
 	}
 	started := k.guestStarted(w.Port)
@@ -40,10 +40,10 @@ func (k *kernel) guestStarted(port string) chan struct{} {
 // has moved, which closes the port.
 func (k *kernel) Held(port string) bool {
 	k.mu.Lock()
-	defer k.mu.Unlock()
-
 	started := k.guests[port]
-	return started != nil && chans.IsClosed(started) && !k.suspended[port]
+	k.mu.Unlock()
+
+	return started != nil && chans.IsClosed(started) && !k.isSuspended(port)
 }
 
 func (k *kernel) removeGuest(port string) {
@@ -62,7 +62,7 @@ func (g guests) SetGateways(list []guest.Gateway) error {
 	defer g.kernel.mu.Unlock()
 	g.kernel.gateways = nil
 	for _, gateway := range list {
-		g.kernel.gateways = append(g.kernel.gateways, netip.PrefixFrom(gateway.Addr, gateway.Addr.BitLen()))
+		g.kernel.gateways = append(g.kernel.gateways, gateway.Addr)
 	}
 	return nil
 }

@@ -15,6 +15,8 @@ import (
 
 	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/fastdp/hostnet/hostnettest"
+	"github.com/overweave/overweave/fastdp/internal/fakehost"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/internal/base/dnsalias"
@@ -70,8 +72,7 @@ func (h *Host) Join(ctx context.Context, c node.Config) (*node.Node, error) {
 	}
 	var zoneOf func(netip.Addr) dnsserver.Zone
 	var screener machine.Screener
-	m := h.machine()
-	m.Kernel = nodeKernel{h.kernel, settings}
+	m := h.newRun(settings)
 	m.ServeDNS = func(f func(netip.Addr) dnsserver.Zone, s machine.Screener) { zoneOf, screener = f, s }
 	machine.Use(&c, m)
 	n, err := node.Join(ctx, c)
@@ -86,14 +87,29 @@ func (h *Host) Join(ctx context.Context, c node.Config) (*node.Node, error) {
 // Reset is like [node.Reset], but acts on this host.
 func (h *Host) Reset(ctx context.Context, c node.Config) error {
 	c.Dir = h.dir(c)
-	machine.Use(&c, h.machine())
+	machine.Use(&c, h.newRun(new(node.Settings)))
 	return node.Reset(ctx, c)
 }
 
 func (h *Host) dir(c node.Config) string { return cmp.Or(c.Dir, filepath.Join(h.root, "node")) }
 
-func (h *Host) machine() *machine.Machine {
-	return &machine.Machine{Kernel: nodeKernel{h.kernel, new(node.Settings)}, Rules: rules{h.kernel}, Underlay: h.network.underlay.Host(h.name), Root: h.root}
+// newRun returns the machine for one run of a node.
+func (h *Host) newRun(settings *node.Settings) *machine.Machine {
+	m := &machine.Machine{Rules: rules{h.kernel}, Underlay: h.network.underlay.Host(h.name), Root: h.root}
+	m.Kernel = nodeKernel{h.kernel, settings, &m.Crashing}
+	return m
+}
+
+// Machine returns the host's kernel, so that a test can inspect its devices, addresses and routes, or make an
+// operation fail:
+//
+//	host.Machine().FailOnce(hostnettest.OpAttach, syscall.ENOMEM)
+//
+// The result stays valid across restarts and reboots.
+func (h *Host) Machine() *hostnettest.Machine {
+	m := new(hostnettest.Machine)
+	fakehost.Use(m, h.kernel.fake)
+	return m
 }
 
 // stop closes the node without an announcement.
@@ -122,25 +138,28 @@ func (h *Host) Reboot() {
 // AddNetNS creates a network namespace, as a runtime does when it starts a container. Use the name as
 // node.Request.NetNS. It does nothing if the name exists. After RemoveNetNS, the same name yields a new namespace
 // that has nothing in common with its predecessor, except that it may get the same inode number.
-func (h *Host) AddNetNS(name string) { h.kernel.addNetNS(netNSPath(name)) }
+func (h *Host) AddNetNS(name string) { h.kernel.fake.AddNetNS(name) }
 
 // RemoveNetNS destroys a namespace and its interfaces, as the kernel does when a container exits.
-func (h *Host) RemoveNetNS(name string) { h.kernel.removeNetNS(netNSPath(name)) }
+func (h *Host) RemoveNetNS(name string) { h.kernel.fake.RemoveNetNS(name) }
 
 // Interfaces returns the interfaces in a namespace as the kernel has them, sorted by port name. If netns is empty,
 // it returns the TAP devices.
 func (h *Host) Interfaces(netns string) []hostnet.Attachment {
-	return h.kernel.attachments(netNSPath(netns))
+	return slices.DeleteFunc(h.kernel.fake.Attachments(netns), func(a hostnet.Attachment) bool { return netns == "" && !a.TAP })
 }
 
 // Services returns the rules for services in a namespace: the backends to which each virtual address is translated.
 func (h *Host) Services(netns string) map[netip.Addr][]netip.Addr {
+	ns, err := h.kernel.fake.Namespace(netns)
+	if err != nil {
+		return nil
+	}
+
 	h.kernel.mu.Lock()
 	defer h.kernel.mu.Unlock()
-	var rules map[netip.Addr][]netip.Addr
-	if ns := h.kernel.namespaces[netNSPath(netns)]; ns != nil {
-		rules = maps.Clone(ns.services)
-	}
+
+	rules := maps.Clone(h.kernel.services[ns.Serial])
 	for virtual, backends := range rules {
 		rules[virtual] = slices.Clone(backends)
 	}
@@ -174,12 +193,4 @@ func (h *Host) Resolve(w node.Workload, name string) []netip.Addr {
 	}
 	slices.SortFunc(addrs, netip.Addr.Compare)
 	return addrs
-}
-
-// netNSPath returns the path of a namespace that is given by its name or by its path.
-func netNSPath(ref string) string {
-	if ref == "" || strings.Contains(ref, "/") {
-		return ref
-	}
-	return "/run/netns/" + ref
 }

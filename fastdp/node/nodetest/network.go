@@ -16,6 +16,8 @@
 //	time.Sleep(time.Second)          // gossip is asynchronous; under synctest, this takes no time
 //	addrs := b.Resolve(web, "db")    // the address of db
 //
+// The kernel of a host is the fake of package hostnettest; see [Host.Machine].
+//
 // Workloads send no packets. A test looks at their interfaces, their rules for services and their DNS answers
 // instead, and asks [Network.Decide] whether their access rules allow a connection. Under testing/synctest, create the network inside the bubble.
 package nodetest

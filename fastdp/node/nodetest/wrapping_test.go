@@ -11,7 +11,7 @@ import (
 
 // JoinWrapped is like Join, but the node uses the kernel that wrap returns. The caller closes the node.
 func (h *Host) JoinWrapped(ctx context.Context, c node.Config, wrap func(machine.Kernel) machine.Kernel) (*node.Node, error) {
-	m := h.machine()
+	m := h.newRun(new(node.Settings))
 	m.Kernel = wrap(m.Kernel)
 	m.ServeDNS = func(func(netip.Addr) dnsserver.Zone, machine.Screener) {}
 

@@ -20,7 +20,10 @@ func CheckNames(names ...string) error {
 		if name == "." || name == ".." || name == "all" || name == "default" { // these would clash in /proc/sys/net
 			return fmt.Errorf("invalid network device name %q: the kernel reserves it", name)
 		}
-		if name == "" || len(name) > maxName || strings.ContainsAny(name, " \t\n\v\f\r\x00/:%") {
+
+		// The kernel reads a name as Latin-1, in which 0xa0 is a space. That byte is also a part of "à" in UTF-8.
+		forbidden := strings.ContainsAny(name, " \t\n\v\f\r\x00/:%") || strings.IndexByte(name, 0xa0) >= 0
+		if name == "" || len(name) > maxName || forbidden {
 			return fmt.Errorf("invalid network device name %q: want 1 to %d bytes without spaces, slashes, colons or percent signs", name, maxName)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/fastdp/internal/fakehost"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/nodetest"
@@ -31,6 +32,7 @@ type Host struct {
 	addr    netip.Addr
 	dir     string // of the node's files
 	control *nodetest.Host
+	machine *fakehost.Machine // of control
 	delays  delays
 
 	kernel    atomic.Pointer[kernel]  // nil while the power is off
@@ -41,6 +43,7 @@ type Host struct {
 // AddHost adds a host that has booted, but does not run a daemon yet.
 func (n *Network) AddHost(c HostConfig) *Host {
 	h := &Host{HostConfig: c, net: n, dir: filepath.Join(n.t.TempDir(), "node"), control: n.nodes.Host(c.Name)}
+	h.machine = fakehost.Of(h.control.Machine())
 
 	n.mu.Lock()
 	n.hosts = append(n.hosts, h)
@@ -125,7 +128,7 @@ func (h *Host) endProcess() {
 
 // Stall keeps the daemon from receiving and sending until resume is called. Unlike a process that got SIGSTOP,
 // it still sees its timers expire.
-func (h *Host) Stall() (resume func()) { return h.process.Load().stall() }
+func (h *Host) Stall() (resume func()) { return h.process.Load().Stall() }
 
 // PowerOff ends the daemon, if it is running, and the kernel. Other hosts get no notice.
 func (h *Host) PowerOff() (err error) {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp"
+	"github.com/overweave/overweave/fastdp/internal/fakehost"
 	"github.com/overweave/overweave/fastdp/node/nodetest"
 	"github.com/overweave/overweave/internal/rig/udpsim"
 	"github.com/overweave/overweave/mesh/meshtest"
@@ -28,12 +29,13 @@ type Observer interface {
 }
 
 // A Step is something that a kernel does with a frame.
-type Step string
+type Step = fakehost.Step
 
 const (
-	ToUserSpace   Step = "passes it to user space" // even if no daemon is running
+	ToUserSpace   = fakehost.ToUserSpace
+	DroppedByFlow = fakehost.DroppedByFlow
+
 	Tunnelled     Step = "sends it through a tunnel"
-	DroppedByFlow Step = "drops it in a flow, or makes an upcall"
 	NoKeyToSend   Step = "has no IPsec policy or key to send it"
 	NoKeyToAccept Step = "has no IPsec policy or key to accept it"
 )

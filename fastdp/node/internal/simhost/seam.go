@@ -2,20 +2,15 @@ package simhost
 
 import (
 	"context"
-	"errors"
 
-	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/internal/host/guest"
-	"github.com/overweave/overweave/fastdp/internal/netdev"
-	"github.com/overweave/overweave/fastdp/ipsec"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/internal/compose/simulated"
-	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// adapt replaces the parts of nodetest's machine that carry packets.
+// adapt replaces the underlay of nodetest's machine, and lets its virtual machines send frames.
 func (p *process) adapt(m *machine.Machine) {
 	h := p.kernel.host
 	m.Kernel = nodeKernel{m.Kernel, p}
@@ -28,7 +23,6 @@ func (p *process) adapt(m *machine.Machine) {
 	}
 }
 
-// nodeKernel connects nodetest's kernel, which keeps the interfaces, to the kernel that forwards their frames.
 type nodeKernel struct {
 	machine.Kernel
 	process *process
@@ -39,46 +33,15 @@ func (k nodeKernel) OpenHost(c hostnet.Config) (machine.Host, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &nodeHost{Host: host, process: k.process, self: c.Peer.Name, tap: tap{k.process.newHandle()}}, nil
+	return nodeHost{host, k.process}, nil
 }
 
-func (k nodeKernel) RemovePair(port string) error {
-	k.process.kernel.bridge.unplug(port)
-	return k.Kernel.RemovePair(port)
-}
-
-// nodeHost stands in for a [hostnet.Host].
 type nodeHost struct {
 	machine.Host
 	process *process
-	self    peer.Name
-	tap     tap
 }
 
-func (h *nodeHost) Port() overlay.Port { return h.tap }
-
-func (h *nodeHost) OpenESP() (ipsec.Kernel, error) { return h.process.kernel.esp, nil }
-
-func (h *nodeHost) OpenGuests() machine.Guests { return nodeGuests{h.Host.OpenGuests(), h.process} }
-
-func (h *nodeHost) Status() hostnet.Status {
-	st := h.Host.Status()
-	st.Mode = h.process.kernel.host.Mode
-	return st
-}
-
-func (h *nodeHost) NewDatapath(c fastdp.Config) (*fastdp.Datapath, error) {
-	c.Self = h.self
-	c.UserPort = tapName
-	return h.process.kernel.path.newDatapath(h.process, c)
-}
-
-func (h *nodeHost) Detach(ctx context.Context, port string) error {
-	h.process.kernel.bridge.unplug(port)
-	return h.Host.Detach(ctx, port)
-}
-
-func (h *nodeHost) Release(ctx context.Context, port string) error { return h.Detach(ctx, port) }
+func (h nodeHost) OpenGuests() machine.Guests { return nodeGuests{h.Host.OpenGuests(), h.process} }
 
 // nodeGuests lets a node announce a virtual machine that has moved.
 type nodeGuests struct {
@@ -87,15 +50,8 @@ type nodeGuests struct {
 }
 
 func (g nodeGuests) Announce(_ context.Context, vm guest.Guest) error {
-	if nic := g.process.kernel.bridge.onPort(vm.Port); nic != nil {
-		g.process.output(nic.Announce)
+	if nic := g.process.kernel.host.machine.NIC(vm.Port); nic != nil {
+		g.process.Output(nic.Announce)
 	}
 	return nil
 }
-
-// noOffloads implements [netdev.Host] for devices without offloads. Links skip their self-test.
-type noOffloads struct{}
-
-func (noOffloads) Send(string, netdev.Frame) error { return errors.ErrUnsupported }
-func (noOffloads) Offloads(string) (bool, error)   { return false, errors.ErrUnsupported }
-func (noOffloads) SetOffloads(string, bool) error  { return errors.ErrUnsupported }

@@ -6,28 +6,20 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"sync"
 
+	"github.com/overweave/overweave/fastdp/internal/fakehost"
 	"github.com/overweave/overweave/internal/rig/udpsim"
 	"github.com/overweave/overweave/mesh"
-	"github.com/overweave/overweave/odp"
 	"github.com/overweave/overweave/sleeve"
 )
 
-// sockets are the kernel objects that a handover keeps. They queue their input while no daemon reads it.
+// sockets are the daemon's sockets on the underlay, which a handover keeps. They queue their input while no daemon reads it.
 type sockets struct {
 	listener net.Listener
-	backlog  *queue[net.Conn]
+	backlog  *fakehost.Queue[net.Conn]
 
 	udp       *udpsim.Socket
-	datagrams *queue[sleeve.Message]
-
-	tap *queue[[]byte]
-
-	raw *queue[func()] // the sockets of bridged_vxlan
-
-	mu      sync.Mutex
-	upcalls []odp.Socket // the upcall sockets of Open vSwitch, in the order in which a daemon opens them
+	datagrams *fakehost.Queue[sleeve.Message]
 }
 
 func newSockets(h *Host) (*sockets, error) {
@@ -43,14 +35,12 @@ func newSockets(h *Host) (*sockets, error) {
 
 	s := &sockets{
 		listener:  listener,
-		backlog:   newQueue[net.Conn](),
+		backlog:   fakehost.NewQueue[net.Conn](),
 		udp:       udp,
-		datagrams: newQueue[sleeve.Message](),
-		tap:       newQueue[[]byte](),
-		raw:       newQueue[func()](),
+		datagrams: fakehost.NewQueue[sleeve.Message](),
 	}
 	go s.accept()
-	go receive(udp, s.datagrams.push)
+	go receive(udp, s.datagrams.Push)
 	return s, nil
 }
 
@@ -61,10 +51,10 @@ func (s *sockets) accept() {
 		if err != nil {
 			break
 		}
-		s.backlog.push(conn)
+		s.backlog.Push(conn)
 	}
 
-	for _, conn := range s.backlog.take(queueLimit) {
+	for _, conn := range s.backlog.Take(fakehost.QueueLimit) {
 		_ = conn.Close()
 	}
 }
@@ -84,12 +74,6 @@ func receive(socket *udpsim.Socket, handle func(sleeve.Message)) {
 func (s *sockets) close() {
 	_ = s.listener.Close()
 	_ = s.udp.Close()
-
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, upcalls := range s.upcalls {
-		_ = upcalls.Close()
-	}
 }
 
 // udpConn implements [sleeve.Conn].
@@ -107,7 +91,7 @@ func (c udpConn) LocalAddr() netip.AddrPort          { return c.udp.LocalAddr() 
 func (c udpConn) PathMTU(to netip.Addr) (int, error) { return c.udp.PathMTU(to) }
 
 func (c udpConn) ReadBatch(_ int, msgs []sleeve.Message) (int, error) {
-	received, err := c.datagrams.read(c.handle, len(msgs))
+	received, err := c.datagrams.Read(c.Handle, len(msgs))
 	for i, m := range received {
 		m.Data = append(msgs[i].Data[:0], m.Data...)
 		msgs[i] = m
@@ -121,7 +105,7 @@ func (c udpConn) WriteBatch(msgs []sleeve.Message) (int, error) {
 		host.net.observer.Exposed(host, m.Data)
 
 		m.Data = slices.Clone(m.Data)
-		err := c.write(func() {
+		err := c.Output(func() {
 			_, _ = c.udp.WriteBatch([]sleeve.Message{m}) // like a router, the network may drop the datagram
 		})
 		if err != nil {

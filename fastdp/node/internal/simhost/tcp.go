@@ -31,7 +31,7 @@ func (s tcpStack) Listen(context.Context, netip.AddrPort) (net.Listener, error) 
 }
 
 func (s tcpStack) Dial(ctx context.Context, from netip.Addr, to netip.AddrPort) (net.Conn, error) {
-	if err := s.process.awaitResume(s.process.life); err != nil {
+	if err := s.process.life.AwaitResume(); err != nil {
 		return nil, err
 	}
 
@@ -57,7 +57,7 @@ type tcpListener struct{ handle }
 func (l tcpListener) Addr() net.Addr { return l.process.sockets.listener.Addr() }
 
 func (l tcpListener) Accept() (net.Conn, error) {
-	conns, err := l.process.sockets.backlog.read(l.handle, 1)
+	conns, err := l.process.sockets.backlog.Read(l.Handle, 1)
 	if err != nil {
 		return nil, err
 	}
@@ -75,9 +75,9 @@ type tcpConn struct {
 // adopt returns a handle for a connection. The kernel closes the connection together with the handle.
 func (p *process) adopt(conn net.Conn) net.Conn {
 	c := &tcpConn{Conn: conn, handle: p.newHandle()}
-	context.AfterFunc(c.open, func() {
+	context.AfterFunc(c.Context(), func() {
 		_ = conn.SetReadDeadline(time.Now()) // unblocks the reader
-		_ = p.awaitResume(p.life)            // the output of a stall goes first
+		_ = p.life.AwaitResume()             // the output of a stall goes first
 		_ = conn.Close()
 	})
 	return c
@@ -91,12 +91,12 @@ func (c *tcpConn) Read(b []byte) (int, error) {
 	// The data that has queued behind a late segment arrives together with that segment.
 	if n > 0 && time.Now().After(c.lateUntil) {
 		if d := c.process.kernel.host.delays.ofSegment(); d > 0 {
-			_ = backoff.Sleep(c.open, d) // awaitResume checks the context
+			_ = backoff.Sleep(c.Context(), d) // AwaitResume checks the context
 			c.lateUntil = time.Now()
 		}
 	}
 
-	if err := c.process.awaitResume(c.open); err != nil {
+	if err := c.AwaitResume(); err != nil {
 		return 0, err
 	}
 	return n, err
@@ -108,7 +108,7 @@ func (c *tcpConn) Write(b []byte) (int, error) {
 	host.net.meter.Load().countTCP(host.addr, c.RemoteAddr().(*net.TCPAddr).AddrPort().Addr(), len(b))
 
 	data := slices.Clone(b)
-	err := c.write(func() {
+	err := c.Output(func() {
 		_, _ = c.Conn.Write(data) // the reader reports a broken connection
 	})
 	if err != nil {
