@@ -23,6 +23,9 @@ import (
 //
 // Methods that change state or need the ring block until [Allocator.Run] has started. Addresses
 // that [New] loaded from the store can be looked up immediately.
+//
+// Once the bus has failed or stopped, a call that needs another peer fails with an error that wraps
+// [gossip.ErrStopped] and the cause. Calls that this peer can answer alone keep working.
 type Allocator struct {
 	bus    gossip.Bus
 	sender gossip.Sender

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/base/backoff"
+	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -124,10 +125,16 @@ func (a *Allocator) collectRings(ctx context.Context) (silent []peer.Name, err e
 
 	select {
 	case <-c.done:
-		return named(c.silent), nil
+	case <-gossip.Stopped(a.sender):
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
+
+	// Without a bus, all peers would seem to be dead.
+	if err := gossip.StopError(a.sender); err != nil {
+		return nil, err
+	}
+	return named(c.silent), nil
 }
 
 const (

@@ -267,11 +267,11 @@ func (b *batch) finish(err error) {
 // an error that explains why the call was waiting.
 func (a *Allocator) wait(ctx context.Context, w *waiter) error {
 	a.expectRun()
-	select {
-	case <-w.done:
+	a.awaitAnswer(ctx, w)
+	if chans.IsClosed(w.done) {
 		return w.err
-	case <-ctx.Done():
 	}
+
 	missing := a.missingPeers(ctx)
 	a.mu.Lock()
 	defer a.mu.Unlock()

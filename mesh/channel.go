@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -106,6 +107,9 @@ func (c *channel) isClosed() bool { return chans.IsClosed(c.closed) }
 
 // Stopped implements [gossip.QueuedSender].
 func (c *channel) Stopped() <-chan struct{} { return c.stopped }
+
+// Cause implements [gossip.QueuedSender].
+func (c *channel) Cause() error { return cmp.Or(c.result(), ErrClosed) }
 
 // CountDropped implements [gossip.QueuedSender].
 func (c *channel) CountDropped(n uint64) { c.counters.Dropped.Add(n) }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"math/rand/v2"
 	"net/netip"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -48,6 +49,9 @@ type core struct {
 	view    atomic.Pointer[view]
 	changed loop.Signal // notified when the view or the state of a target changes
 	early   earlyBroadcasts
+
+	mu     sync.Mutex // guards runErr
+	runErr error
 
 	// These fields belong to the loop.
 	plane      DataPlane // nil if the router carries no frames

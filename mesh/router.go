@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -29,9 +28,7 @@ type Router struct {
 	connector *connector
 	gate      *admit.Gate
 
-	mu      sync.Mutex  // guards runErr
 	running atomic.Bool // Run has been called
-	runErr  error
 }
 
 // New validates c and returns a router. It loads the records in [Config.Store], and saves a new identity there

@@ -223,12 +223,14 @@ func (r *Router) awaitReceivers() error {
 func (r *Router) setResult(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.runErr = err
+	if err != nil { // an orderly end of the receivers must not erase the failure that has stopped them
+		r.runErr = err
+	}
 }
 
 // result returns the error that Run returned, if any.
-func (r *Router) result() error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.runErr
+func (c *core) result() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.runErr
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/base/backoff"
+	"github.com/overweave/overweave/mesh/gossip"
 )
 
 // downloadPatience is how long a download of the map may make no progress before it counts as abandoned. The
@@ -44,6 +45,9 @@ func (r *replicator) awaitDownload(ctx context.Context) error {
 		limited, cancel := context.WithTimeout(ctx, downloadPatience)
 		err := r.cluster.records.WaitSyncReachable(limited)
 		cancel()
+		if errors.Is(err, gossip.ErrStopped) {
+			return err
+		}
 		if err == nil || r.cluster.records.Status().PulledBytes == before {
 			break
 		}

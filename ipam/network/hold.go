@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -128,6 +129,8 @@ func (c *creator) holdEverywhere(ctx context.Context, h hold) error {
 				granted = append(granted, name)
 			} else if err == nil {
 				failure = c.refusal(name, h, response)
+			} else if must && errors.Is(err, gossip.ErrStopped) {
+				failure = err // the owner is not to blame
 			} else if must {
 				silent = append(silent, name)
 			}

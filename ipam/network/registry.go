@@ -98,6 +98,9 @@ type Config struct {
 
 // Registry is one peer's replica of the named networks, the services and the routes. It is safe for concurrent use.
 //
+// Once the bus has failed or stopped, a call that needs another peer fails with an error that wraps
+// [gossip.ErrStopped] and the cause.
+//
 // A peer without an IPv4 allocator has no Registry. For the convenience of such programs, the
 // methods List, Containing, Services, ServiceOf, Routes, ExitRoutes, View and WithServices treat a
 // nil Registry as empty.

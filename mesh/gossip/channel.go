@@ -80,5 +80,6 @@ func (plainSender) NobodyJoined(context.Context, []peer.Name) bool { return fals
 func (plainSender) MissingTargets() error                          { return nil }
 func (plainSender) LegacyPeers() []peer.Name                       { return nil }
 func (plainSender) CountDropped(uint64)                            {}
+func (plainSender) Cause() error                                   { return nil }
 func (plainSender) Drain()                                         {}
 func (plainSender) Stopped() <-chan struct{}                       { return nil }

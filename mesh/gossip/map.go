@@ -217,10 +217,10 @@ func (m *Map) checkWrite(key, value string) error {
 		return fmt.Errorf("key of %d bytes exceeds the limit of %d", len(key), replica.MaxKey)
 	case len(value) > replica.MaxValue:
 		return fmt.Errorf("value of %d bytes exceeds the limit of %d", len(value), replica.MaxValue)
-	case m.leaving || chans.IsClosed(m.stopped) || chans.IsClosed(m.channel.Stopped()):
+	case m.leaving || chans.IsClosed(m.stopped):
 		return errStopped
 	}
-	return nil
+	return StopError(m.sender)
 }
 
 func (m *Map) write(op string, r replica.Record, ephemeral bool) error {

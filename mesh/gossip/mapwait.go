@@ -141,7 +141,7 @@ func (m *Map) Flush(ctx context.Context) error {
 		case <-ctx.Done():
 		}
 	})
-	err := await(ctx, m.config.Bus, f.done, func() error {
+	err := await(ctx, m.config.Bus, m.sender, f.done, func() error {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		if m.closed {

@@ -99,8 +99,8 @@ type TargetSender interface {
 }
 
 // QueuedSender is an optional interface for a [Sender] whose bus queues messages. Without it, a component
-// that closes may lose its last messages, a [Map] accepts writes after the bus has stopped, and the
-// messages that a [Topic] loses are not counted.
+// that closes may lose its last messages, the messages that a [Topic] loses are not counted, and
+// components do not notice that the bus has stopped, so their calls wait until they time out.
 type QueuedSender interface {
 	Sender
 
@@ -109,6 +109,10 @@ type QueuedSender interface {
 
 	// Stopped returns a channel that is closed when the bus has stopped, and will send nothing more.
 	Stopped() <-chan struct{}
+
+	// Cause returns why the bus has stopped, or nil if it has no reason to give. It is called only after the
+	// channel of Stopped has been closed, and does not block.
+	Cause() error
 
 	// CountDropped adds n messages that the application will never get to the status of the bus.
 	CountDropped(n uint64)

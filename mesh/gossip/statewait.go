@@ -101,7 +101,7 @@ func (s *State[T]) Flush(ctx context.Context) error {
 		delete(s.waiters, w)
 	}()
 	round := 0
-	err := await(ctx, s.large.bus, w.done, func() error {
+	err := await(ctx, s.large.bus, s.sender, w.done, func() error {
 		if s.closed.Load() {
 			return errStateClosed
 		}

@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -115,7 +116,7 @@ func (t *Topic) publish(ctx context.Context, msg []byte) error {
 		case <-t.messages.stopped:
 			return net.ErrClosed
 		case <-t.messages.channel.Stopped():
-			return net.ErrClosed
+			return StopError(t.messages.sender)
 		case <-ctx.Done():
 			return fmt.Errorf("rate limit of %d MiB per minute reached: %w", topicBudget>>20, ctx.Err())
 		}
@@ -136,7 +137,7 @@ func (t *Topic) tryPublish(msg []byte) (wait time.Duration, err error) {
 	key = binary.BigEndian.AppendUint64(key, t.id)
 	key = binary.BigEndian.AppendUint64(key, t.sequence)
 	if t.messages.Set(string(key), msg, WithTTL(topicRetention)) != nil { // the arguments are valid, so the map has stopped
-		return 0, net.ErrClosed
+		return 0, cmp.Or(StopError(t.messages.sender), net.ErrClosed)
 	}
 	t.retained = append(t.retained, retainedMessage{now.Add(topicRetention), charge})
 	t.charged += charge

@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,16 +28,19 @@ var (
 // await blocks until done is closed. Meanwhile, once the bus knows its members, it calls probe with
 // exponential backoff. It fails if probe fails, if the bus stops, or if ctx is done. It returns errAlone
 // if the bus neither has nor expects another member.
-func await(ctx context.Context, bus Bus, done <-chan struct{}, probe func() error) error {
+func await(ctx context.Context, bus Bus, sender Sender, done <-chan struct{}, probe func() error) error {
 	pause := backoff.Delay{Min: minProbePause, Max: maxProbePause}
 	for {
 		if b, ok := bus.(SyncBus); ok {
 			if err := b.WaitSync(ctx); err != nil && !chans.IsClosed(done) {
-				return err
+				return cmp.Or(StopError(sender), err)
 			}
 		}
 		if chans.IsClosed(done) {
 			return nil
+		}
+		if err := StopError(sender); err != nil {
+			return err
 		}
 		if b, ok := bus.(SizedBus); (!ok || b.ExpectedPeers() <= 1) && len(bus.Members()) <= 1 {
 			return errAlone
@@ -46,6 +50,8 @@ func await(ctx context.Context, bus Bus, done <-chan struct{}, probe func() erro
 			return nil
 		case <-ctx.Done():
 			return fmt.Errorf("%w: %w", errNoResponse, ctx.Err())
+		case <-Stopped(sender):
+			continue
 		case <-time.After(pause.Next()):
 		}
 		if err := probe(); err != nil && !chans.IsClosed(done) {
@@ -127,7 +133,7 @@ func (w *syncWait) awaitPeers(ctx context.Context, bus Bus, probe func() error) 
 	for {
 		// The order matters: a member that connects between these two calls is found by await.
 		missing := w.first.fresh() && w.first.missingTargets(w.channel) != nil
-		err := await(ctx, bus, w.first.done, probe)
+		err := await(ctx, bus, w.channel.QueuedSender, w.first.done, probe)
 		if !missing || !errors.Is(err, errAlone) {
 			return err
 		}

@@ -10,6 +10,7 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -96,7 +97,8 @@ func signedReport(name peer.Name, nonce string, report []byte) []byte {
 }
 
 // Survey asks all peers for their identities and compares their passwords with the local passwords.
-// Peers without a Manager are listed with a Problem, after a timeout of three seconds.
+// Peers without a Manager are listed with a Problem, after a timeout of three seconds. If the bus has
+// stopped, the error wraps [gossip.ErrStopped].
 func (m *Manager) Survey(ctx context.Context) (Survey, error) {
 	if m.isClosed() {
 		return Survey{}, errClosed
@@ -109,6 +111,9 @@ func (m *Manager) Survey(ctx context.Context) (Survey, error) {
 	for i, member := range members {
 		calls.Go(func() error {
 			p, err := m.ask(ctx, member, passwords)
+			if errors.Is(err, gossip.ErrStopped) {
+				return err
+			}
 			if err != nil {
 				p = Peer{Identity: peer.Identity{Name: member.Name}, Problem: err.Error()}
 			}
@@ -117,12 +122,18 @@ func (m *Manager) Survey(ctx context.Context) (Survey, error) {
 			return nil
 		})
 	}
-	_ = calls.Wait() // failures are in the survey
+
+	// All other failures are in the survey. A stopped bus may have no members left to ask, and an operator would
+	// wait for them for ever.
+	stopped := cmp.Or(calls.Wait(), gossip.StopError(m.sender))
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.closed { // Close has aborted the calls, which says nothing about the peers
 		return Survey{}, errClosed
+	}
+	if stopped != nil {
+		return Survey{}, fmt.Errorf("keyring: survey: %w", stopped)
 	}
 	s.Revoked = m.revoked()
 	return s, ctx.Err()

@@ -134,7 +134,7 @@ func (s *Service) Close() error {
 //
 // If the handler fails, the error has the handler's text but does not wrap the handler's error. If there
 // is no route, the error wraps [gossip.ErrUnreachable]. If ctx ends first, the error wraps its cause, and the
-// handler is cancelled.
+// handler is cancelled. Once the bus has stopped, calls to other peers fail with [gossip.ErrStopped].
 //
 // If all of the peer's handlers are busy, the request waits in the peer's queue. If that queue is full, or
 // the call is about to time out there, the error wraps [gossip.ErrOverloaded], and the handler has not run.
@@ -193,7 +193,7 @@ func (s *Service) roundTrip(ctx context.Context, to peer.Name, m message) (messa
 		delete(s.waiting, m.id)
 	}()
 	if err := s.sender.Unicast(ctx, to, m.encode()); err != nil {
-		return message{}, cmp.Or(context.Cause(ctx), err)
+		return message{}, cmp.Or(context.Cause(ctx), gossip.StopError(s.sender), err)
 	}
 	deadline, _ := ctx.Deadline()
 	_ = s.sender.Unicast(ctx, to, notice(m.id, time.Until(deadline)).encode()) // otherwise the peer's own timeout applies
@@ -202,6 +202,8 @@ func (s *Service) roundTrip(ctx context.Context, to peer.Name, m message) (messa
 		return response, nil
 	case <-s.open.Done():
 		return message{}, net.ErrClosed
+	case <-gossip.Stopped(s.sender):
+		return message{}, cmp.Or(context.Cause(ctx), gossip.StopError(s.sender))
 	case <-ctx.Done():
 		if ctx.Err() == context.Canceled {
 			brief, cancel := context.WithTimeout(context.Background(), cancelTimeout)

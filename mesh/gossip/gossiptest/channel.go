@@ -84,6 +84,9 @@ func (c *channel) Drain() {
 // Stopped implements [gossip.QueuedSender].
 func (c *channel) Stopped() <-chan struct{} { return c.node.down }
 
+// Cause implements [gossip.QueuedSender].
+func (c *channel) Cause() error { return c.node.cause }
+
 // Close leaves the channel, as [gossip.Sender] describes.
 func (c *channel) Close() error {
 	c.node.bus.mu.Lock()

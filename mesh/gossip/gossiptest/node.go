@@ -26,6 +26,7 @@ type Node struct {
 
 	started chan struct{} // closed when the node is up
 	down    chan struct{} // closed by Crash
+	cause   error         // why the node is down; constant once down is closed
 	wg      sync.WaitGroup
 }
 
@@ -133,7 +134,7 @@ func (n *Node) WaitSync(ctx context.Context) error {
 	case fresh:
 		return fmt.Errorf("gossiptest: node %s has not started: %w", n.self.Name, ctx.Err())
 	case crashed:
-		return fmt.Errorf("gossiptest: node %s has stopped", n.self.Name)
+		return cmp.Or(n.cause, gossip.ErrStopped)
 	}
 	return nil
 }
@@ -150,11 +151,17 @@ func (n *Node) Start() {
 //
 // Crash waits for running Receiver methods to return, so a Receiver must not call it. It is
 // idempotent.
-func (n *Node) Crash() {
+func (n *Node) Crash() { n.Fail(fmt.Errorf("gossiptest: node %s has stopped", n.self.Name)) }
+
+// Fail is like [Node.Crash], for a test of a program whose bus fails while its other components keep running.
+// Calls that wait for other peers then return an error that wraps [gossip.ErrStopped] and cause, as they do
+// after the Run of a mesh.Router has failed. A nil cause stands for gossip.ErrStopped alone.
+func (n *Node) Fail(cause error) {
 	b := n.bus
 	b.mu.Lock()
 	if n.state != crashed {
 		n.state = crashed
+		n.cause = cause
 		close(n.down)
 		delete(b.nodes, n.self.Name)
 		b.reachChanged()
