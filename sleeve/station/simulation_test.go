@@ -156,7 +156,7 @@ func TestNameOfReplacedProgram(t *testing.T) {
 		var tables [2]*dns.Table
 		for i := range nodes {
 			nodes[i] = bus.Node(gossip.Member{Name: peer.Name(i + 1), UID: peer.NewUID()})
-			table, err := dns.New(dns.Config{Bus: nodes[i]})
+			table, err := dns.New(dns.Config{Bus: nodes[i], Hold: -1}) // as in a station
 			require.NoError(t, err)
 			running.Go(func() error { return table.Run(ctx) })
 			tables[i] = table
