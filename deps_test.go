@@ -81,12 +81,12 @@ var budgets = []budget{
 	{"mesh/overlay/...", frames, ""},
 	{"mesh/vswitch", switching, ""},
 	{"mesh/dataplane", plane, btree + " golang.org/x/sys " + curves},
-	{"mesh/keyring", bus + " mesh/rpc crypto/...", btree + " " + curves + " " + xtext},
+	{"mesh/keyring", bus + " mesh/record mesh/rpc crypto/...", btree + " " + curves + " " + xtext},
 	{"mesh/state", bus + " mesh/presence mesh/record mesh/rpc ipam dns fastdp/handover", btree + " " + bbolt + " golang.org/x/sys"},
 	{"mesh/...", "mesh mesh/record crypto/... " + bus + " " + switching, btree + " golang.org/x/sys " + curves},
 
 	// ipam and dns run over any bus, and know nothing of each other.
-	{"ipam/...", bus + " mesh/presence mesh/rpc ipam", btree + " " + bbolt},
+	{"ipam/...", bus + " mesh/presence mesh/record mesh/rpc ipam", btree + " " + bbolt},
 	{"dns", bus + " mesh/presence", btree},
 	{"dns/...", "dns/screen", miekg + " golang.org/x/net golang.org/x/sys " + xtext}, // the server works with any zone
 
@@ -99,12 +99,12 @@ var budgets = []budget{
 	{"sleeve/port/...", frames, "golang.org/x/sys"},
 	{"sleeve/portmap", "", portmaps},
 	{"sleeve/...", frames + " sleeve crypto/...", curves + " golang.org/x/sys"},
-	{"fastdp/tunnels", plane + " odp sleeve/port fastdp/... !fastdp/node/...", strings.Join([]string{btree, curves, kernel}, " ")},
+	{"fastdp/tunnels", plane + " mesh/record odp sleeve/port fastdp/... !fastdp/node/...", strings.Join([]string{btree, curves, kernel}, " ")},
 	{"fastdp/handover", "", "golang.org/x/sys"},
 	{"fastdp", switching + " odp fastdp/handover fastdp/snapshot", kernel},
 	{"fastdp/balancer fastdp/flowlog/...", frames + " odp fastdp/flowlog fastdp/snapshot", kernel}, // they work with every overlay
-	{"fastdp/hostnet/hostnettest", switching + " odp/... sleeve/port fastdp/... !fastdp/node/...", kernel},
-	{"fastdp/...", switching + " odp sleeve/port fastdp/... !fastdp/node/...", kernel},
+	{"fastdp/hostnet/hostnettest", switching + " mesh/record odp/... sleeve/port fastdp/... !fastdp/node/...", kernel},
+	{"fastdp/...", switching + " mesh/record odp sleeve/port fastdp/... !fastdp/node/...", kernel},
 }
 
 // A ban forbids some packages to import other packages directly.

@@ -16,6 +16,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/host/wiring"
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/record"
 )
 
 // DefaultBridge is the default name of the bridge.
@@ -121,13 +122,11 @@ type Config struct {
 	// DHCP, Gateway and Existing for virtual machines. Leave Addresses nil if they are unknown; an empty list
 	// says that the container has no address.
 	Attached []Attachment
-	// State is the data that a previous run passed to SaveState, or nil.
-	State []byte
-	// SaveState durably stores an opaque record of the devices that the Host has created. It is called
-	// by Open and Close. With this record, a later run can change Mode or Bridge and remove the old
-	// devices, and it keeps the previous mode by default while containers are attached. SaveState may
+	// Store keeps a record of the devices that the Host has created; see package mesh/state. Open and
+	// Close write it. With this record, a later run can change Mode or Bridge and remove the old
+	// devices, and it keeps the previous mode by default while containers are attached. Store may
 	// be nil if Mode and Bridge never change.
-	SaveState func([]byte) error
+	Store record.Store
 	// Handover, if not nil, keeps the TAP device or packet socket behind [Host.Port] open between runs, so
 	// that the kernel queues frames during a restart. It is also the default for the datapath of
 	// [Host.NewDatapath]. Close the Store after the Host.
@@ -223,22 +222,31 @@ func (c Config) forEngine() (host.Config, error) {
 }
 
 func (c Config) loadState() (w wiring.Wiring, err error) {
-	if len(c.State) == 0 {
+	if c.Store == nil {
 		return w, nil
 	}
-	if err := json.Unmarshal(c.State, &w); err != nil {
-		return w, fmt.Errorf("hostnet: invalid Config.State: %w", err)
+
+	data, err := c.Store.Load(record.Devices)
+	if err != nil {
+		return w, fmt.Errorf("hostnet: load record %q: %w", record.Devices, err)
+	}
+	if len(data) == 0 {
+		return w, nil
+	}
+
+	if err := json.Unmarshal(data, &w); err != nil {
+		return w, fmt.Errorf("hostnet: record %q in Config.Store is damaged: %w; delete it, and start with the previous Mode and Bridge", record.Devices, err)
 	}
 	return w, nil
 }
 
 func (c Config) saveState(w wiring.Wiring) error {
-	if c.SaveState == nil {
+	if c.Store == nil {
 		return nil
 	}
 	data, err := json.Marshal(w)
 	if err != nil {
 		return err
 	}
-	return c.SaveState(data)
+	return c.Store.Save(record.Devices, data)
 }

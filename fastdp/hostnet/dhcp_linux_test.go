@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/mesh/record"
 )
 
 func TestDHCP(t *testing.T) {
@@ -34,7 +35,7 @@ func TestDHCP(t *testing.T) {
 				return
 			}
 			c := tt.config
-			c.SaveState = func(state []byte) error { c.State = state; return nil }
+			c.Store = new(record.MemStore)
 			h, stop := start(t, c)
 			a := hostnet.Attachment{Port: "tap-vm", DHCP: true, Network: tt.network, Addresses: prefixes("10.33.0.2/24")}
 			guest, mac := boot(t, h, a)

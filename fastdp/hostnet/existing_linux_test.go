@@ -15,6 +15,7 @@ import (
 	"github.com/overweave/overweave/internal/kernel/tchook"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/mesh/record"
 )
 
 const hypervisorTAP = "tap100i0"
@@ -92,7 +93,7 @@ func TestExistingTAP(t *testing.T) {
 				return
 			}
 			createTAP(t)
-			var state []byte
+			var state record.MemStore
 			h, stop := startWithDatapath(t, mode, &state)
 			listen(t, attach(t, h, "container", "10.32.0.1/12"), ":80")
 

@@ -19,6 +19,7 @@ import (
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/record"
 )
 
 // removePorts deletes a namespace's veth pairs at once, so that the next test can reuse their names.
@@ -71,12 +72,11 @@ func TestLifecycle(t *testing.T) {
 
 func TestStateRemovesTheOldBridge(t *testing.T) {
 	labtest.Heavy(t)
-	var state []byte
-	save := func(data []byte) error { state = data; return nil }
-	h, stop := start(t, hostnet.Config{Bridge: "old", SaveState: save})
+	store := new(record.MemStore)
+	h, stop := start(t, hostnet.Config{Bridge: "old", Store: store})
 	attach(t, h, "moves", "10.32.0.1/12")
 	stop()
-	start(t, hostnet.Config{Bridge: "new", State: state, SaveState: save, Attached: []hostnet.Attachment{{Port: "moves"}}})
+	start(t, hostnet.Config{Bridge: "new", Store: store, Attached: []hostnet.Attachment{{Port: "moves"}}})
 	require.False(t, exists("old"))
 	eventually(t, "the port moves", func() bool { return ip(t, nil, "link show master new type veth") != "" })
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/mesh/record"
 	"github.com/overweave/overweave/mesh/vswitch"
 )
 
@@ -38,7 +39,7 @@ func TestTAP(t *testing.T) {
 				return
 			}
 			labtest.RequireTAP(t)
-			var state []byte
+			var state record.MemStore
 			h, stop := startWithDatapath(t, mode, &state)
 			a := hostnet.Attachment{Port: "tap-vm", TAP: true, Addresses: prefixes("10.32.0.2/12")}
 			guest, mac := boot(t, h, a)
@@ -75,12 +76,12 @@ func TestTAP(t *testing.T) {
 }
 
 // startWithDatapath is like start, but also runs the datapath if the mode has one.
-func startWithDatapath(t *testing.T, mode hostnet.Mode, state *[]byte) (*hostnet.Host, func()) {
+func startWithDatapath(t *testing.T, mode hostnet.Mode, state record.Store) (*hostnet.Host, func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running errgroup.Group
 	stopDatapath := func() { cancel(); require.NoError(t, running.Wait()) }
 	t.Cleanup(stopDatapath)
-	h, stop := start(t, hostnet.Config{Mode: mode, State: *state, SaveState: func(s []byte) error { *state = s; return nil }}, func(h *hostnet.Host) {
+	h, stop := start(t, hostnet.Config{Mode: mode, Store: state}, func(h *hostnet.Host) {
 		if mode == hostnet.ModeBridge {
 			return
 		}

@@ -2,7 +2,6 @@ package node
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -209,11 +208,8 @@ func (b *builder) openHost() (err error) {
 	c.NetworksExist = func() bool {
 		return b.engines == nil || b.engines.Networks == nil || len(b.engines.Networks.List()) > 0
 	}
-	c.SaveState = b.store.SetWiringJSON
+	c.Store = b.store
 	c.Handover = b.files
-	if c.State, err = json.Marshal(b.store.Wiring()); err != nil {
-		return err
-	}
 	for _, att := range b.found.Known {
 		a := attach.AttachmentOf(att)
 		if len(a.Addresses) == 0 && !att.Adopted {

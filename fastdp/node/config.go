@@ -166,7 +166,7 @@ const (
 // wiredFields lists the fields of the engines' configurations that the node sets itself.
 var wiredFields = [][2]string{
 	{"Mesh", "UID Store Listener Password Plaintext IdentityKey Targets DefaultPort ViaOverlay BackupSources Network Log"},
-	{"Host", "Peer CheckVXLAN IPv6 AddressRanges Networks NetworksExist AllowWorkloadPeers Attached State SaveState Handover Log"},
+	{"Host", "Peer CheckVXLAN IPv6 AddressRanges Networks NetworksExist AllowWorkloadPeers Attached Store Handover Log"},
 	{"Datapath", "Self Forwarder Name Bridge Shortcut Port MTU UserPort HostPort Protector ProtectorErr Handover Log"},
 	{"Shortcut", "Subnets Networks Veto Skip Log"},
 	{"IPAM", "Bus Store Adopt Log"},

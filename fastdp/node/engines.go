@@ -2,19 +2,16 @@ package node
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
 
 	"github.com/overweave/overweave/fastdp/node/internal/nameservice"
-	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/targets"
 	"github.com/overweave/overweave/fastdp/node/internal/uplinks"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/internal/compose"
-	"github.com/overweave/overweave/internal/format/boltfile"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh/dataplane"
 	"github.com/overweave/overweave/mesh/record"
@@ -49,9 +46,7 @@ func (b *builder) buildEngines() (err error) {
 	if err != nil {
 		return err
 	}
-	if c.Networks, err = b.registryConfig(); err != nil {
-		return err
-	}
+	c.Networks = b.registryConfig()
 	if b.engines, err = b.compose(c, string(b.host.Status().Mode)); err != nil {
 		return err
 	}
@@ -110,31 +105,21 @@ func (b *builder) compose(c compose.Config, mode string) (*compose.Engines, erro
 	return engines, err
 }
 
-func (b *builder) registryConfig() (c network.Config, err error) {
+func (b *builder) registryConfig() network.Config {
 	if !b.settings.IPAM.Universe.IsValid() {
-		return c, nil
-	}
-	var state json.RawMessage
-	if _, err := b.store.Lookup(store.KeyNetworks, &state); err != nil {
-		return c, fmt.Errorf("read the networks in the state file: %w: %w", boltfile.ErrDamaged, err)
-	}
-	archive, archived, err := b.store.OpenArchive()
-	if err != nil {
-		return c, fmt.Errorf("read the removed networks in the state file: %w: %w", boltfile.ErrDamaged, err)
+		return network.Config{}
 	}
 	b.routesChanged = make(chan struct{}, 1)
 	return network.Config{
-		Archive: archived, SaveArchive: archive.Add, DeleteArchive: archive.Delete,
+		Store:      b.store,
 		OnRoutes:   b.routesHaveChanged,
 		Unenforced: b.host.Status().Unisolated,
 		InUse:      func(n network.Network) string { return b.attachments.NetworkInUse(n) },
 		OnNetworks: func() { b.attachments.RegistryChanged(); b.watchers.markNetworks() },
 		OnServices: func(list []network.Service) { b.attachments.Clients.SetServices(list); b.watchers.setServices(list) },
-		State:      state,
-		SaveState:  func(data []byte) error { return b.store.Set(store.KeyNetworks, json.RawMessage(data)) },
 
 		OnLostOffer: func(o network.Offer, removed bool) { b.routes.Recover(o, removed) },
-	}, nil
+	}
 }
 
 func (b *builder) routesHaveChanged() {

@@ -221,7 +221,7 @@ func (r *Registry) CheckOffers(offers []Offer) error {
 
 // SetOffers replaces the routes for which this peer is a gateway, and announces them to all peers.
 // The caller must forward their packets, and call SetOffers again whenever [Offer.Problem] changes.
-// The offers are stored with [Config.SaveState]. If an offer is invalid or listed twice, or if
+// The offers are kept in [Config.Store]. If an offer is invalid or listed twice, or if
 // there are more than 128 offers, SetOffers returns an error and changes nothing.
 func (r *Registry) SetOffers(offers []Offer) error {
 	if err := r.cluster.checkOpen(); err != nil {

@@ -110,10 +110,10 @@ func TestCloseAndReplace(t *testing.T) {
 func TestCloseWithoutRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := meshPeers(t)[0]
-		c.SaveState = func([]byte) error {
+		c.Store = stubStore{save: func([]byte) error {
 			t.Error("a start that has failed must not replace the state")
 			return nil
-		}
+		}}
 		r, err := network.New(c)
 		require.NoError(t, err)
 
@@ -130,7 +130,7 @@ func TestCloseWithoutRun(t *testing.T) {
 		require.NoError(t, r.Run(t.Context()))
 		require.ErrorContains(t, r.Run(t.Context()), "Run was called before")
 
-		c.SaveState = nil
+		c.Store = nil
 		startRegistry(t, c)
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/gossip/gossiptest"
+	"github.com/overweave/overweave/mesh/record"
 )
 
 func TestStoredAddressesRequireStoredNetworks(t *testing.T) {
@@ -24,9 +25,9 @@ func TestStoredAddressesRequireStoredNetworks(t *testing.T) {
 
 	config := network.Config{Bus: bus, IPAM: allocator}
 	_, err = network.New(config)
-	require.ErrorContains(t, err, "Config.SaveState is required")
+	require.ErrorContains(t, err, "Config.Store is required")
 
-	config.SaveState = func([]byte) error { return nil }
+	config.Store = new(record.MemStore)
 	registry, err := network.New(config)
 	require.NoError(t, err)
 	require.NoError(t, registry.Close())

@@ -49,7 +49,7 @@ func startBusyHost(tb testing.TB, networks, removed int) *busyHost {
 	h.names, err = dns.New(dns.Config{Bus: node})
 	require.NoError(tb, err)
 	save := func(data []byte) error { h.stored.Add(int64(len(data))); return nil }
-	h.Registry, err = network.New(network.Config{Bus: node, IPAM: addrs, State: data, SaveState: save, SaveArchive: save})
+	h.Registry, err = network.New(network.Config{Bus: node, IPAM: addrs, Store: stubStore{data, save}})
 	require.NoError(tb, err)
 	var wg sync.WaitGroup
 	tb.Cleanup(wg.Wait)

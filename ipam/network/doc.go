@@ -5,9 +5,9 @@
 // other workloads that have addresses in it.
 //
 // Each peer runs one [Registry]. Here router is a mesh.Router, host is a hostnet.Host, and names is
-// a dns.Table. The function save writes the registry's state to a file, and saved is that file's content:
+// a dns.Table. st is the State of package mesh/state, or another [record.Store]:
 //
-//	networks, err := network.New(network.Config{Bus: router, IPAM: allocator, State: saved, SaveState: save})
+//	networks, err := network.New(network.Config{Bus: router, IPAM: allocator, Store: st})
 //	go networks.Run(ctx)
 //
 //	shop, err := networks.Create(ctx, network.Network{Name: "shop"})

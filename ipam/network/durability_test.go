@@ -18,12 +18,19 @@ import (
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/gossip/gossiptest"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/record"
 )
 
 var someNetwork = Network{ID: "0123456789ab", Name: "shop", Subnet: netip.MustParsePrefix("10.32.9.0/24")}
 
-func newTestStore(saveState func([]byte) error) *store {
-	return &store{saveState: saveState, log: slog.New(slog.DiscardHandler), wake: make(chan struct{}, 1), next: newWrite()}
+// saveFunc is an empty store that passes all writes to a function.
+type saveFunc func([]byte) error
+
+func (saveFunc) Load(record.Key) ([]byte, error)        { return nil, nil }
+func (f saveFunc) Save(_ record.Key, data []byte) error { return f(data) }
+
+func newTestStore(save saveFunc) *store {
+	return &store{records: save, log: slog.New(slog.DiscardHandler), wake: make(chan struct{}, 1), next: newWrite()}
 }
 
 func TestCloseStoresLastChanges(t *testing.T) {
@@ -40,13 +47,11 @@ func TestCloseStoresLastChanges(t *testing.T) {
 
 // A removal that is forgotten lets a returning host bring its network back.
 func TestFullDiskLosesNoRemoval(t *testing.T) {
-	full := func([]byte) error { return syscall.ENOSPC }
-	s := newTestStore(full)
-	s.saveArchive = full
-	s.deleteArchive = func() error {
-		t.Error("the archive was deleted before the state was stored")
-		return nil
-	}
+	s := newTestStore(func(data []byte) error {
+		require.NotEmpty(t, data, "the archive was deleted before the state was stored")
+		return syscall.ENOSPC
+	})
+	s.archived = 1
 
 	for i := range 2 * keepRecent {
 		s.state.Removed.recent = append(s.state.Removed.recent, fmt.Sprintf("%012x", i))
@@ -60,6 +65,23 @@ func TestFullDiskLosesNoRemoval(t *testing.T) {
 	})
 	_, err := s.save()
 	require.ErrorIs(t, err, syscall.ENOSPC)
+}
+
+func TestInterruptedDeletionOfArchiveLeavesNoGap(t *testing.T) {
+	writes := 0
+	s := newTestStore(func([]byte) error {
+		writes++
+		if writes == 2 {
+			return syscall.EIO
+		}
+		return nil
+	})
+	s.archived = 3
+
+	require.ErrorIs(t, s.deleteArchive(), syscall.EIO)
+	require.Equal(t, 2, s.archived)
+	require.NoError(t, s.deleteArchive())
+	require.Zero(t, s.archived)
 }
 
 // A pausingBus stands for a process that is frozen when it next lists the peers.
@@ -97,7 +119,7 @@ func startLone(t *testing.T, seeds ...peer.Name) *loneRegistry {
 		r.saved.Add(1)
 		return nil
 	}
-	r.Registry, err = New(Config{Bus: r.bus, IPAM: allocator, SaveState: slowDisk})
+	r.Registry, err = New(Config{Bus: r.bus, IPAM: allocator, Store: saveFunc(slowDisk)})
 	require.NoError(t, err)
 
 	var running sync.WaitGroup

@@ -22,6 +22,7 @@ import (
 	"github.com/overweave/overweave/mesh/gossip/gossiptest"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/presence"
+	"github.com/overweave/overweave/mesh/record"
 )
 
 var prefix = netip.MustParsePrefix
@@ -101,8 +102,7 @@ func (c *cluster) start(h *host, registry bool) {
 	parts := []func(context.Context) error{h.addrs.Run, addrs6.Run}
 	if registry {
 		config := network.Config{
-			Bus: trackedBus{tappedBus{node, c}, cmp.Or(h.presence, c.trackerOf(h.name))}, IPAM: h.addrs, IPAM6: addrs6, State: h.state, SaveState: h.saveState,
-			Archive: h.archive, SaveArchive: h.saveArchive, DeleteArchive: h.deleteArchive,
+			Bus: trackedBus{tappedBus{node, c}, cmp.Or(h.presence, c.trackerOf(h.name))}, IPAM: h.addrs, IPAM6: addrs6, Store: hostRecords{h},
 			Probe: c.probe,
 			OnServices: func(list []network.Service) {
 				if f := h.onServices.Load(); f != nil {
@@ -124,17 +124,51 @@ func (c *cluster) start(h *host, registry bool) {
 	h.stop = func() { cancel(); wg.Wait(); node.Crash() }
 }
 
-func (h *host) saveState(data []byte) error {
-	return h.disk.write(func() { h.state = data })
+// hostRecords is the record.Store of a host.
+type hostRecords struct{ *host }
+
+func (h hostRecords) Load(key record.Key) ([]byte, error) {
+	if key == record.Networks {
+		return h.state, nil
+	}
+	for i, data := range h.archive {
+		if key == record.RemovedNetworks(i) {
+			return data, nil
+		}
+	}
+	return nil, nil
 }
 
-func (h *host) saveArchive(data []byte) error {
-	return h.disk.write(func() { h.archive = append(h.archive, data) })
+// Save accepts only the writes that leave no gap in the archive.
+func (h hostRecords) Save(key record.Key, data []byte) error {
+	return h.disk.write(func() {
+		switch count := len(h.archive); {
+		case key == record.Networks:
+			h.state = data
+		case key == record.RemovedNetworks(count) && data != nil:
+			h.archive = append(h.archive, data)
+		case key == record.RemovedNetworks(count-1) && data == nil:
+			h.archive = h.archive[:count-1]
+		default:
+			panic("unexpected write of record " + key)
+		}
+	})
 }
 
-func (h *host) deleteArchive() error {
-	return h.disk.write(func() { h.archive = nil })
+// A stubStore has a fixed state, and passes all writes to a function.
+type stubStore struct {
+	state []byte
+	save  func([]byte) error
 }
+
+func (s stubStore) Load(key record.Key) ([]byte, error) {
+	if key == record.Networks {
+		return s.state, nil
+	}
+	return nil, nil
+}
+
+func (s stubStore) Save(_ record.Key, data []byte) error { return s.save(data) }
 
 func (h *host) create(t *testing.T, name string) network.Network {
 	t.Helper()

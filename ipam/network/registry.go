@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/presence"
+	"github.com/overweave/overweave/mesh/record"
 	"github.com/overweave/overweave/mesh/rpc"
 )
 
@@ -38,25 +39,13 @@ type Config struct {
 	IPAM *ipam.Allocator
 	// IPAM6, if not nil, gives the networks that this peer creates an IPv6 subnet too.
 	IPAM6 *ipam.BlockAllocator
-	// State is the data that a previous run passed to SaveState, or nil.
-	State []byte
-	// SaveState durably stores data, which replaces the data of earlier calls. The data holds the
-	// networks and their removals, this peer's offers, the backends and offers of other peers, and
-	// the expiry times of unused virtual addresses. It is required, unless IPAM has an [ipam.MemStore] or
-	// no store. If it is nil, the networks last only as long as some peer is running.
+	// Store keeps the networks and their removals, this peer's offers, the backends and offers of other
+	// peers, and the expiry times of unused virtual addresses; see package mesh/state. It is required, unless
+	// IPAM has an [ipam.MemStore] or no store. If it is nil, the networks last only as long as some peer is running.
 	//
-	// Run calls SaveState, SaveArchive and DeleteArchive one at a time, and repeats a call that has failed.
-	// Changes take effect without waiting for them. They must not call the Registry.
-	SaveState func([]byte) error
-	// Archive has the data of all calls of SaveArchive since the last call of DeleteArchive, in any order.
-	Archive [][]byte
-	// SaveArchive durably stores data in addition to the data of earlier calls. The data lists removed
-	// networks that the Registry cannot forget yet, for example because a peer is absent. If
-	// SaveArchive is nil, that list is part of the data for SaveState, and takes 20 bytes for each removal.
-	SaveArchive func([]byte) error
-	// DeleteArchive deletes the data of all calls of SaveArchive, which the Registry no longer needs. If
-	// it is nil, each run loads that data and forgets it again.
-	DeleteArchive func() error
+	// Run saves one record at a time, and repeats a write that has failed. Changes take effect without
+	// waiting for the Store.
+	Store record.Store
 	// InUse returns the name of a member of a network on this peer, or "" if there is no such
 	// member. A network with members cannot be removed, and does not yield to a duplicate. If InUse
 	// is nil, every allocated address in the network's subnets counts as a member, except for
@@ -68,7 +57,7 @@ type Config struct {
 	Unenforced string
 	// OnNetworks, if not nil, is called after the result of [Registry.List] or [Registry.Check] has
 	// changed. It is called with locks held, and must not call the Registry. It may run concurrently
-	// with SaveState and SaveArchive.
+	// with the methods of Store.
 	OnNetworks func()
 	// OnServices, if not nil, is called with all services whenever they change, one call at a time.
 	// The methods of the Registry show the change only after OnServices has returned. A virtual
@@ -87,7 +76,7 @@ type Config struct {
 	// OnRoutes, if not nil, is called after the result of [Registry.Routes] has changed. It may be called
 	// concurrently, also from within [Registry.SetOffers].
 	OnRoutes func()
-	// OnLostOffer, if not nil, is called when another peer shows that State is older than a change of
+	// OnLostOffer, if not nil, is called when another peer shows that Store is older than a change of
 	// this peer's offers, as after a restore from a backup. The offer has only its prefix, network and
 	// options. To repeat the change, call [Registry.SetOffers] before returning. Otherwise the
 	// present offers prevail. The calls are made one at a time.
@@ -140,17 +129,15 @@ func New(c Config) (*Registry, error) {
 	}
 
 	// After a restart of all peers, the addresses would survive without the networks that isolate them.
-	if c.SaveState == nil && c.IPAM.Inspect().Durable() {
-		return nil, errors.New("network: Config.SaveState is required, because the allocator stores its addresses; pass the saved data as Config.State in the next run")
+	if c.Store == nil && c.IPAM.Inspect().Durable() {
+		return nil, errors.New("network: Config.Store is required, because the allocator stores its addresses; use package mesh/state")
 	}
 
-	stored, err := decodeState(c.State)
+	stored, archived, err := loadState(c.Store)
 	if err != nil {
-		return nil, fmt.Errorf("network: invalid Config.State: %w", err)
+		return nil, fmt.Errorf("network: %w", err)
 	}
-	if err := stored.restoreArchive(c.Archive); err != nil {
-		return nil, fmt.Errorf("network: invalid Config.Archive: %w", err)
-	}
+
 	cluster := &cluster{bus: c.Bus, presence: c.tracker(), synced: make(chan struct{})}
 	cluster.open, cluster.close = context.WithCancel(context.Background())
 
@@ -170,7 +157,7 @@ func New(c Config) (*Registry, error) {
 		return nil, fmt.Errorf("network: %w", err)
 	}
 
-	r := assemble(c, cluster, stored)
+	r := assemble(c, cluster, stored, archived)
 	assembled.Store(r)
 	return r, nil
 }
@@ -186,7 +173,7 @@ func (c Config) tracker() *presence.Tracker {
 }
 
 // assemble creates the parts of a Registry from the stored state, and connects them.
-func assemble(c Config, cluster *cluster, stored state) *Registry {
+func assemble(c Config, cluster *cluster, stored state, archived int) *Registry {
 	log := cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	universe := c.IPAM.Inspect().Universe()
 	stale := &staleFlag{wake: make(chan struct{}, 1)}
@@ -196,7 +183,7 @@ func assemble(c Config, cluster *cluster, stored state) *Registry {
 		stored.RouteLog.Disk = rand.Text()[:8]
 	}
 	store := &store{
-		saveState: c.SaveState, saveArchive: c.SaveArchive, deleteArchive: c.DeleteArchive, log: log,
+		records: c.Store, archived: archived, log: log,
 		wake: make(chan struct{}, 1), state: stored, unsaved: renamed || newDisk, next: newWrite(),
 	}
 	own := &announcer{cluster: cluster, record: peerRecord{Run: runPrefix + rand.Text()[:8]}}

@@ -203,7 +203,7 @@ func TestCrashSoonAfterChange(t *testing.T) {
 		var saved []byte
 		require.NoError(t, client.disk.write(func() { saved = client.state }))
 
-		next, err := network.New(network.Config{Bus: c.bus.Node(gossip.Member{Name: 9}), IPAM: client.addrs, State: saved})
+		next, err := network.New(network.Config{Bus: c.bus.Node(gossip.Member{Name: 9}), IPAM: client.addrs, Store: stubStore{state: saved}})
 		require.NoError(t, err)
 		require.Len(t, next.Routes(), 1)
 		require.Len(t, next.Services(), 1)

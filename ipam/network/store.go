@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/overweave/overweave/internal/base/chans"
+	"github.com/overweave/overweave/mesh/record"
 )
 
 var errStopped = errors.New("the registry has stopped")
@@ -18,17 +19,53 @@ var errStopped = errors.New("the registry has stopped")
 // them to the disk, without holding a lock, so a stalled disk delays neither the rules of this host nor
 // the requests of other peers.
 type store struct {
-	saveState, saveArchive func([]byte) error // from Config
-	deleteArchive          func() error       // likewise
-	log                    *slog.Logger
-	wake                   chan struct{}
-	failing                bool // the last write has failed; used only by the writing goroutine
+	records  record.Store // nil if nothing is stored
+	log      *slog.Logger
+	wake     chan struct{}
+	failing  bool // the last write has failed; used only by the writing goroutine
+	archived int  // the number of records in the archive; used likewise
 
 	mu      sync.Mutex
 	state   state
-	unsaved bool   // state has changes that saveState has not stored
+	unsaved bool   // state has changes that are not stored
 	next    *write // has not begun yet
 }
+
+// loadState returns the stored state including the archived removals, and the number of records in the
+// archive. records may be nil.
+func loadState(records record.Store) (stored state, archived int, err error) {
+	if records == nil {
+		records = new(record.MemStore)
+	}
+
+	data, err := records.Load(record.Networks)
+	if err != nil {
+		return state{}, 0, fmt.Errorf("load record %q: %w", record.Networks, err)
+	}
+	if stored, err = decodeState(data); err != nil {
+		return state{}, 0, fmt.Errorf("record %q in Config.Store is damaged: %w; %s", record.Networks, err, damageRemedy)
+	}
+
+	var archive [][]byte
+	for {
+		key := record.RemovedNetworks(len(archive))
+		data, err := records.Load(key)
+		if err != nil {
+			return state{}, 0, fmt.Errorf("load record %q: %w", key, err)
+		}
+		if len(data) == 0 {
+			break
+		}
+		archive = append(archive, data)
+	}
+
+	if err := stored.restoreArchive(archive); err != nil {
+		return state{}, 0, fmt.Errorf("a record of removed networks in Config.Store is damaged: %w; %s", err, damageRemedy)
+	}
+	return stored, len(archive), nil
+}
+
+const damageRemedy = "restore it from a backup, or delete it to get the networks from other peers"
 
 // A write is one attempt to store the state.
 type write struct {
@@ -129,7 +166,7 @@ func (s *store) saveNext() {
 
 // save stores the state if it has unsaved changes, and returns the size of the data.
 func (s *store) save() (size int, err error) {
-	if s.saveState == nil {
+	if s.records == nil {
 		return 0, nil
 	}
 	s.archive()
@@ -137,8 +174,8 @@ func (s *store) save() (size int, err error) {
 	if data == nil {
 		return 0, nil
 	}
-	err = s.saveState(data)
-	if err == nil && obsolete && s.deleteArchive != nil { // only now does the disk have state.Forgotten
+	err = s.records.Save(record.Networks, data)
+	if err == nil && obsolete { // only now does the disk have state.Forgotten
 		err = s.deleteArchive()
 	}
 	if err != nil {
@@ -169,18 +206,30 @@ func (s *store) takeChanges() (data []byte, obsolete bool) {
 func (s *store) archive() {
 	var ids []string
 	s.view(func(st *state) { ids = st.Removed.overflow() })
-	if len(ids) == 0 || s.saveArchive == nil {
+	if len(ids) == 0 {
 		return
 	}
 	data, _ := removals{recent: ids}.MarshalJSON() // never fails
-	if err := s.saveArchive(data); err != nil {
+	if err := s.records.Save(record.RemovedNetworks(s.archived), data); err != nil {
 		if !s.failing {
 			s.log.Warn("removed networks not archived", "err", err) // the state keeps them
 		}
 		return
 	}
+
+	s.archived++
 	s.update(func(st *state) bool {
 		st.Removed.noteArchived(ids)
 		return true
 	})
+}
+
+// deleteArchive deletes the last record first, because loadState would not find a record behind a gap.
+func (s *store) deleteArchive() error {
+	for ; s.archived > 0; s.archived-- {
+		if err := s.records.Save(record.RemovedNetworks(s.archived-1), nil); err != nil {
+			return err
+		}
+	}
+	return nil
 }

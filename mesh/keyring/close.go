@@ -9,11 +9,11 @@ import (
 
 // Close stops the manager and leaves its channels, so that a new Manager can use the bus. It waits up to
 // two seconds for the last orders to be sent, and then for [Manager.Run] and for the orders that are being
-// stored. The functions in [Config] must therefore not call it.
+// stored. The fields of [Config] must therefore not call it.
 //
 // The router keeps its passwords and revocations, but this peer misses later orders until it has a new
-// Manager. Do not reuse the old Config unchanged: set [Config.State] to the value that was last saved,
-// because the new Manager replaces the router's revocations with the revocations that it knows.
+// Manager. Give the new Manager the same [Config.Store], because it replaces
+// the router's revocations with the revocations that it knows.
 //
 // Later calls of [Manager.Submit] and [Manager.Survey], and surveys in progress, fail with an error that
 // wraps [net.ErrClosed].

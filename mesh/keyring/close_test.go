@@ -51,11 +51,11 @@ func TestCloseWithoutRunWaitsForTheDisk(t *testing.T) {
 
 		var stored []byte
 		config := h.manager.cfg
-		config.SaveState = func(b []byte) error {
+		config.Store = saveFunc(func(b []byte) error {
 			time.Sleep(time.Minute)
 			stored = b
 			return nil
-		}
+		})
 		m, err := New(config)
 		require.NoError(t, err)
 		require.NoError(t, m.Submit(t.Context(), order))
@@ -73,11 +73,11 @@ func TestFailedNewLeavesItsChannels(t *testing.T) {
 		require.NoError(t, h.manager.Close())
 
 		config := h.manager.cfg
-		config.State = []byte("damaged")
+		h.state = []byte("damaged")
 		_, err := New(config)
-		require.ErrorContains(t, err, "keyring: Config.State")
+		require.ErrorContains(t, err, `keyring: record "orders" in Config.Store is damaged`)
 
-		config.State = nil
+		h.state = nil
 		_, err = New(config)
 		require.NoError(t, err)
 	})
@@ -86,7 +86,7 @@ func TestFailedNewLeavesItsChannels(t *testing.T) {
 // No other peer can repeat the revocation here, because the only other peer is the revoked one.
 func TestReplacementKeepsRevocations(t *testing.T) {
 	t.Parallel()
-	for name, withState := range map[string]bool{"last state": true, "first Config": false} {
+	for name, withState := range map[string]bool{"last state": true, "no store": false} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, 2)
@@ -96,8 +96,8 @@ func TestReplacementKeepsRevocations(t *testing.T) {
 				revoked.stop()
 
 				config := h.manager.cfg
-				if withState {
-					config.State = h.state
+				if !withState {
+					config.Store = nil
 				}
 				m, err := New(config)
 				require.NoError(t, err)

@@ -1,11 +1,12 @@
 // Package keyring rotates the password of a whole mesh and revokes peers. Each change is an order:
 // a command that an operator signs with an Ed25519 key, and that the mesh gossips to all peers.
 //
-// Every peer runs a [Manager], which knows the operator's public key:
+// Every peer runs a [Manager], which knows the operator's public key. Here st is a [record.Store],
+// such as the State of package mesh/state:
 //
-//	router, err := mesh.New(mesh.Config{Name: name, Password: password, IdentityKey: key})
+//	router, err := mesh.New(mesh.Config{Store: st, Password: password})
 //	...
-//	manager, err := keyring.New(keyring.Config{Bus: router, Router: router, IdentityKey: key, Operator: public})
+//	manager, err := keyring.New(keyring.Config{Router: router, Store: st, Operator: public})
 //	...
 //	go manager.Run(ctx)
 //

@@ -35,7 +35,7 @@ func Example() {
 		if err != nil {
 			log.Fatal(err)
 		}
-		manager, err := keyring.New(keyring.Config{Bus: router, Router: router, IdentityKey: key, Operator: peer.Key(operatorPublic)})
+		manager, err := keyring.New(keyring.Config{Router: router, Operator: peer.Key(operatorPublic)})
 		if err != nil {
 			log.Fatal(err)
 		}

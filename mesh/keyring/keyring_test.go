@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/meshtest"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/record"
 )
 
 func keyOf(seed byte) ed25519.PrivateKey {
@@ -42,6 +43,20 @@ func (h *host) SetPasswords(passwords ...[]byte) error {
 	h.passwords = passwords
 	return h.Router.SetPasswords(passwords...)
 }
+
+// Load and Save make a host the store of its manager.
+func (h *host) Load(record.Key) ([]byte, error) { return h.state, nil }
+
+func (h *host) Save(_ record.Key, data []byte) error {
+	h.state = data
+	return nil
+}
+
+// saveFunc is an empty store that passes all writes to a function.
+type saveFunc func([]byte) error
+
+func (saveFunc) Load(record.Key) ([]byte, error)        { return nil, nil }
+func (f saveFunc) Save(_ record.Key, data []byte) error { return f(data) }
 
 func (h *host) addr() netip.Addr { return netip.AddrFrom4([4]byte{10, 0, 0, byte(h.id.Name)}) }
 
@@ -75,8 +90,7 @@ func (c *cluster) start(h *host) {
 	})
 	require.NoError(c.t, err)
 	config := Config{
-		Bus: h.Router, Router: h, IdentityKey: h.key, Operator: publicKey(operatorKey),
-		State: h.state, SaveState: func(b []byte) error { h.state = b; return nil },
+		Router: h, Operator: publicKey(operatorKey), Store: h,
 	}
 	if h.configure != nil {
 		h.configure(&config)

@@ -19,6 +19,7 @@ import (
 	"github.com/overweave/overweave/internal/base/ratelimit"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/record"
 	"github.com/overweave/overweave/mesh/rpc"
 )
 
@@ -39,33 +40,27 @@ var (
 	errClosed     = fmt.Errorf("keyring: %w", net.ErrClosed)
 )
 
-// Router is the part of a mesh.Router that a [Manager] controls. To make a rotation survive restarts,
+// Router is the part of a mesh.Router that a [Manager] uses. To make a rotation survive restarts,
 // wrap the router so that SetPasswords stores the passwords before it applies them.
 type Router interface {
+	gossip.Bus
+	IdentityKey() ed25519.PrivateKey
 	Passwords() [][]byte
 	SetPasswords(passwords ...[]byte) error
 	SetRevoked([]peer.Identity)
 }
 
-// Config configures a [Manager]. Bus, Router and IdentityKey are required.
+// Config configures a [Manager]. Router is required.
 type Config struct {
-	// Bus carries orders and surveys.
-	Bus gossip.Bus
-	// Router receives the passwords and revocations.
+	// Router carries orders and surveys, and receives the passwords and revocations.
 	Router Router
-	// IdentityKey must be the same as in the router's configuration.
-	IdentityKey ed25519.PrivateKey
 	// Operator is the public key with which orders must be signed. If it is zero, the peer takes no
 	// orders, but the stored revocations stay in force. Stored revocations that were signed with another
 	// key are ignored, but they stay in the state, so that a later start with that key applies them again.
 	Operator peer.Key
-	// State is the last value that was passed to SaveState, or nil. It contains no secrets. A Manager
-	// that replaces a closed Manager also needs the last value. With an older value, the router may admit
-	// revoked peers until a neighbour has sent the revocations again.
-	State []byte
-	// SaveState stores the revocations and the progress of rotations. If it is nil, a restarted peer
-	// admits revoked peers until a neighbour has sent it the revocations again.
-	SaveState func([]byte) error
+	// Store keeps the revocations and the progress of rotations, but no passwords; see package mesh/state. If
+	// it is nil, a restarted peer admits revoked peers until a neighbour has sent it the revocations again.
+	Store record.Store
 	// CheckStorage returns an error if Router.SetPasswords cannot store passwords. The operator then
 	// learns about the problem before a rotation starts. It may be nil.
 	CheckStorage func() error
@@ -77,6 +72,7 @@ type Config struct {
 // concurrent use.
 type Manager struct {
 	cfg    Config
+	key    ed25519.PrivateKey
 	self   peer.Identity
 	calls  *rpc.Service
 	sender gossip.Sender // nil without an operator key
@@ -110,19 +106,21 @@ type state struct {
 
 // New joins the bus and passes the stored revocations to the router.
 func New(c Config) (*Manager, error) {
-	switch {
-	case c.Bus == nil || c.Router == nil:
-		return nil, errors.New("keyring: Config.Bus and Config.Router are required")
-	case len(c.IdentityKey) != ed25519.PrivateKeySize:
-		return nil, errors.New("keyring: Config.IdentityKey is required")
+	if c.Router == nil {
+		return nil, errors.New("keyring: Config.Router is required")
 	}
+	key := c.Router.IdentityKey()
+	if len(key) != ed25519.PrivateKeySize {
+		return nil, errors.New("keyring: Config.Router has no identity key")
+	}
+
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	m := &Manager{
-		cfg: c, self: peer.Identity{Name: c.Bus.Self().Name, Key: publicKey(c.IdentityKey)}, orders: orders{},
+		cfg: c, key: key, self: peer.Identity{Name: c.Router.Self().Name, Key: publicKey(key)}, orders: orders{},
 		comparisons: ratelimit.Limiter{Interval: comparisonInterval, Burst: comparisonBurst},
 	}
 	var err error
-	if m.calls, err = rpc.New(rpc.Config{Bus: c.Bus, Channel: surveyChannel, Timeout: surveyTimeout}); err != nil {
+	if m.calls, err = rpc.New(rpc.Config{Bus: c.Router, Channel: surveyChannel, Timeout: surveyTimeout}); err != nil {
 		return nil, fmt.Errorf("keyring: %w", err)
 	}
 	rpc.Handle(m.calls, surveyMethod, m.respond)
@@ -136,7 +134,7 @@ func New(c Config) (*Manager, error) {
 // joinOrders loads the stored orders, and joins the channel on which later orders arrive.
 func (m *Manager) joinOrders() error {
 	if err := m.load(); err != nil {
-		return fmt.Errorf("Config.State: %w", err)
+		return err
 	}
 
 	m.mu.Lock() // a running bus may call the receiver immediately
@@ -144,7 +142,7 @@ func (m *Manager) joinOrders() error {
 
 	// Without an operator key, the bus relays the orders without checking them.
 	if m.cfg.Operator != (peer.Key{}) {
-		sender, err := m.cfg.Bus.Join(ordersChannel, receiver{m})
+		sender, err := m.cfg.Router.Join(ordersChannel, receiver{m})
 		if err != nil {
 			return err
 		}
@@ -161,12 +159,23 @@ func (m *Manager) joinOrders() error {
 func publicKey(key ed25519.PrivateKey) peer.Key { return peer.Key(key.Public().(ed25519.PublicKey)) }
 
 func (m *Manager) load() error {
-	var s state
-	if len(m.cfg.State) > 0 {
-		if err := json.Unmarshal(m.cfg.State, &s); err != nil {
-			return err
-		}
+	if m.cfg.Store == nil {
+		return nil
 	}
+
+	data, err := m.cfg.Store.Load(record.Orders)
+	if err != nil {
+		return fmt.Errorf("load record %q: %w", record.Orders, err)
+	}
+	if len(data) == 0 {
+		return nil
+	}
+
+	var s state
+	if err := json.Unmarshal(data, &s); err != nil {
+		return fmt.Errorf("record %q in Config.Store is damaged: %w; restore it from a backup, or delete it to get the revocations from other peers", record.Orders, err)
+	}
+
 	m.applied = s.Applied
 	for _, raw := range s.Revocations {
 		o, err := m.parseStored(raw)

@@ -104,7 +104,7 @@ func (m *Manager) Survey(ctx context.Context) (Survey, error) {
 		return Survey{}, errClosed
 	}
 
-	members, passwords := m.cfg.Bus.Members(), m.cfg.Router.Passwords()
+	members, passwords := m.cfg.Router.Members(), m.cfg.Router.Passwords()
 	s := Survey{Self: m.self.Name, Peers: make([]Peer, len(members))}
 	var calls errgroup.Group
 	calls.SetLimit(maxCalls)
@@ -185,7 +185,7 @@ func (resp *response) verify(from peer.Name, req request) (r report, err error) 
 }
 
 func (m *Manager) fingerprint(password []byte) string {
-	mac := hmac.New(sha256.New, m.cfg.IdentityKey.Seed())
+	mac := hmac.New(sha256.New, m.key.Seed())
 	mac.Write(append([]byte("overweave fingerprint 1"), password...))
 	return hex.EncodeToString(mac.Sum(nil)[:4])
 }
@@ -225,7 +225,7 @@ func (m *Manager) respond(_ context.Context, _ peer.Name, req request) (resp res
 		r.Answers = append(r.Answers, answer)
 	}
 	if resp.Report, err = json.Marshal(r); err == nil {
-		resp.Signature = ed25519.Sign(m.cfg.IdentityKey, signedReport(m.self.Name, req.Nonce, resp.Report))
+		resp.Signature = ed25519.Sign(m.key, signedReport(m.self.Name, req.Nonce, resp.Report))
 	}
 	return resp, err
 }

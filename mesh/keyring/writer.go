@@ -5,6 +5,8 @@ import (
 	"errors"
 	"maps"
 	"time"
+
+	"github.com/overweave/overweave/mesh/record"
 )
 
 // This file has the parts of a Manager that use the disk. They run in one goroutine at a time, without locks.
@@ -67,7 +69,7 @@ func (m *Manager) rotate() {
 	if o == nil {
 		return
 	}
-	password, err := unseal(o.sealed[m.self.Name], m.cfg.IdentityKey, m.self.Name, o.serial)
+	password, err := unseal(o.sealed[m.self.Name], m.key, m.self.Name, o.serial)
 	switch {
 	case err != nil:
 	case o.expired(time.Now()):
@@ -98,8 +100,8 @@ func (m *Manager) save() {
 	}
 	delete(revocations, rotation)
 	data, err := json.Marshal(state{append(revocations.Encode(), m.foreign...), applied})
-	if err == nil && m.cfg.SaveState != nil {
-		err = m.cfg.SaveState(data)
+	if err == nil && m.cfg.Store != nil {
+		err = m.cfg.Store.Save(record.Orders, data)
 	}
 
 	m.mu.Lock()

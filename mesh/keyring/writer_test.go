@@ -17,10 +17,10 @@ func TestStalledDiskDoesNotHoldBackRevocation(t *testing.T) {
 		stall := make(chan struct{})
 		sick.stop()
 		sick.configure = func(c *Config) {
-			c.SaveState = func([]byte) error {
+			c.Store = saveFunc(func([]byte) error {
 				<-stall
 				return nil
-			}
+			})
 		}
 		c.start(sick)
 		time.Sleep(10 * time.Second)

@@ -12,13 +12,11 @@ import (
 	"github.com/overweave/overweave/internal/format/password"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/keyring"
+	"github.com/overweave/overweave/mesh/record"
 )
 
-// Files in Config.Dir.
-const (
-	identityFile = "identity-key"
-	ordersFile   = "orders"
-)
+// identityFile is the file in Config.Dir that holds the seed of the identity key.
+const identityFile = "identity-key"
 
 // SetPasswords replaces the station's passwords without interrupting its traffic. The first is used
 // for dialling, and all are accepted. See [mesh.Router.SetPasswords] for the steps of a rotation.
@@ -52,11 +50,7 @@ func (c *Config) identityKey() (ed25519.PrivateKey, error) {
 }
 
 // newManager returns the part that responds to surveys and carries out the operator's orders.
-func (c *Config) newManager(r *mesh.Router, key ed25519.PrivateKey) (*keyring.Manager, error) {
-	state, err := c.load(ordersFile)
-	if err != nil {
-		return nil, err
-	}
+func (c *Config) newManager(r *mesh.Router) (*keyring.Manager, error) {
 	for _, p := range r.Passwords() {
 		if why := password.Weakness(string(p)); why != "" && c.Log != nil {
 			c.Log.Warn("weak password", "reason", "the password is guessable: it "+why)
@@ -64,10 +58,16 @@ func (c *Config) newManager(r *mesh.Router, key ed25519.PrivateKey) (*keyring.Ma
 	}
 	router := savingRouter{r, c.SavePasswords}
 	return keyring.New(keyring.Config{
-		Bus: r, Router: router, IdentityKey: key, Operator: c.Operator, CheckStorage: router.checkStorage,
-		State: state, SaveState: func(b []byte) error { return c.store(ordersFile, b) }, Log: c.Log,
+		Router: router, Store: recordFiles{c}, Operator: c.Operator, CheckStorage: router.checkStorage, Log: c.Log,
 	})
 }
+
+// recordFiles is the keyring's [record.Store]. Each record is a file in Config.Dir that is named after its key.
+type recordFiles struct{ cfg *Config }
+
+func (f recordFiles) Load(key record.Key) ([]byte, error) { return f.cfg.load(string(key)) }
+
+func (f recordFiles) Save(key record.Key, data []byte) error { return f.cfg.store(string(key), data) }
 
 // savingRouter hands the passwords of a rotation to the program before it uses them.
 type savingRouter struct {

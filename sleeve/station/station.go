@@ -23,6 +23,7 @@ import (
 	"github.com/overweave/overweave/mesh/dataplane"
 	"github.com/overweave/overweave/mesh/keyring"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/record"
 	"github.com/overweave/overweave/mesh/vswitch"
 	"github.com/overweave/overweave/sleeve/port/netstack"
 )
@@ -192,7 +193,7 @@ func (n *Node) compose(s *compose.Sockets, found bool) error {
 		config.IPAM.Store = n.store
 
 		// A station needs only its own network, which it creates again if no peer remembers it.
-		config.Networks.SaveState = func([]byte) error { return nil }
+		config.Networks.Store = new(record.MemStore)
 	}
 	if c.Network.Addr().Is4() {
 		config.IPAM.Universe = c.Network
@@ -206,7 +207,7 @@ func (n *Node) compose(s *compose.Sockets, found bool) error {
 	}
 	n.engines, n.sw, n.names = e, e.Switch, e.Names
 	n.ipam, n.ipam6, n.networks = e.IPAM, e.IPAM6, e.Networks
-	n.orders, err = c.newManager(n.router, key)
+	n.orders, err = c.newManager(n.router)
 	if err != nil {
 		return errors.Join(err, n.networks.Close())
 	}

@@ -131,7 +131,7 @@ func (m *Machine) plan(c hostnet.Config) (p plan, err error) {
 	}
 
 	// A real Host remembers its mode and its devices only in its stored state.
-	remembers := p.previous != nil && c.SaveState != nil
+	remembers := p.previous != nil && c.Store != nil
 	p.mode = c.Mode
 	if p.mode == "" && remembers && len(ports) > 0 && p.previous.mode != hostnet.ModeBridgedVXLAN && !c.NoTAP {
 		p.mode = p.previous.mode

@@ -65,7 +65,7 @@ var refused = map[string]struct {
 	"ipam.NewBlockAllocator": {func() error { return failure(ipam.NewBlockAllocator(ipam.BlockConfig{})) }, "ipam: BlockConfig.Bus is required"},
 	"ipam.OpenStore":         {func() error { return failure(ipam.OpenStore("")) }, "ipam: open store"},
 	"ipsec.New":              {func() error { return failure(ipsec.New(ipsec.Config{})) }, "ipsec: Config.Kernel is required"},
-	"keyring.New":            {func() error { return failure(keyring.New(keyring.Config{})) }, "keyring: Config.Bus and Config.Router are required"},
+	"keyring.New":            {func() error { return failure(keyring.New(keyring.Config{})) }, "keyring: Config.Router is required"},
 	"lists.NewGate":          {func() error { return failure(lists.NewGate(nil, lists.GateConfig{})) }, "lists: a Host and GateConfig.Denies are required"},
 	"mesh.New":               {func() error { return failure(mesh.New(mesh.Config{})) }, "mesh: Config.Name is required"},
 	"network.New":            {func() error { return failure(network.New(network.Config{})) }, "network: Config.Bus and Config.IPAM are required"},

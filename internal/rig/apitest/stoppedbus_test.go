@@ -123,7 +123,7 @@ func TestRequestsFailWithTheirBus(t *testing.T) {
 		config := meshConfig(wires, 1)
 		config.Password, config.IdentityKey = []byte("c0c6a3f1d59e47b2"), key
 		router := must(mesh.New(config))
-		keys := must(keyring.New(keyring.Config{Bus: router, Router: router, IdentityKey: key, Operator: public}))
+		keys := must(keyring.New(keyring.Config{Router: router, Operator: public}))
 		client := must(rpc.New(rpc.Config{Bus: router}))
 
 		config = meshConfig(wires, 2)

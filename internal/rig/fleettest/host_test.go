@@ -19,6 +19,7 @@ import (
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/gossip/gossiptest"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/record"
 )
 
 // A host is a machine. Its disk and its containers outlive the runs of its daemon.
@@ -51,8 +52,7 @@ func (f *fleet) start(h *host) {
 	require.NoError(f.t, err)
 	h.networks, err = network.New(network.Config{
 		Bus: bus, IPAM: h.addrs, Log: log,
-		State: h.disk.state, SaveState: h.disk.saveState,
-		Archive: h.disk.archive, SaveArchive: h.disk.saveArchive, DeleteArchive: h.disk.deleteArchive,
+		Store: diskRecords{&h.disk},
 	})
 	require.NoError(f.t, err)
 	h.announceBackends()
@@ -86,8 +86,7 @@ type disk struct {
 	mu      sync.Mutex
 	full    bool
 	stalled chan struct{} // nil unless writes block; closed when they resume
-	state   []byte
-	archive [][]byte
+	records map[record.Key][]byte
 }
 
 var errFull = errors.New("no space left on device")
@@ -141,16 +140,22 @@ func (d *disk) Commit(c ipam.Change) error {
 	return d.write(func() { _ = d.MemStore.Commit(c) }) // a MemStore fails only on request
 }
 
-func (d *disk) saveState(data []byte) error {
-	return d.write(func() { d.state = slices.Clone(data) })
+// diskRecords is the [record.Store] on a disk.
+type diskRecords struct{ *disk }
+
+func (d diskRecords) Load(key record.Key) ([]byte, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.Clone(d.records[key]), nil
 }
 
-func (d *disk) saveArchive(data []byte) error {
-	return d.write(func() { d.archive = append(d.archive, slices.Clone(data)) })
-}
-
-func (d *disk) deleteArchive() error {
-	return d.write(func() { d.archive = nil })
+func (d diskRecords) Save(key record.Key, data []byte) error {
+	return d.write(func() {
+		if d.records == nil {
+			d.records = map[record.Key][]byte{}
+		}
+		d.records[key] = slices.Clone(data)
+	})
 }
 
 // size returns the number of stored bytes.
@@ -158,7 +163,10 @@ func (d *disk) size() int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	saved, _ := d.Load() // never fails
-	n := len(saved.State) + len(d.state) + len(slices.Concat(d.archive...))
+	n := len(saved.State)
+	for _, data := range d.records {
+		n += len(data)
+	}
 	for _, h := range saved.Holdings {
 		n += len(h.Owner) + len(h.Addr.String())
 	}

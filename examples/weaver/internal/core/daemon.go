@@ -2,7 +2,6 @@ package core
 
 import (
 	"context"
-	"crypto/ed25519"
 	"iter"
 	"log/slog"
 	"net/http"
@@ -17,7 +16,6 @@ import (
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
-	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/keyring"
 	"github.com/overweave/overweave/mesh/vswitch"
 )
@@ -43,7 +41,6 @@ type Records interface {
 
 // Router is the part of [mesh.Router] that features use.
 type Router interface {
-	gossip.Bus
 	keyring.Router
 	Status() mesh.Status
 	WatchPeers(context.Context) iter.Seq[mesh.PeerEvent]
@@ -90,9 +87,6 @@ func (d Daemon) Ext() nodeext.Node { return d.Services.Ext }
 
 // Router returns the mesh.
 func (d Daemon) Router() Router { return d.Services.Router }
-
-// IdentityKey returns the router's key.
-func (d Daemon) IdentityKey() ed25519.PrivateKey { return d.Services.Router.IdentityKey() }
 
 // Switch returns the switch.
 func (d Daemon) Switch() *vswitch.Switch { return d.Services.Switch }

@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/internal/rig/fsynctest"
+	"github.com/overweave/overweave/mesh/record"
 )
 
 // openWithDisk returns a store, and a switch that fills its disk.
@@ -34,11 +35,9 @@ var dbName = Name{Name: "db.weave.local", Owner: "db", Addr: netip.MustParseAddr
 
 func TestFailedWriteIsReportedAndCanBeRepeated(t *testing.T) {
 	s, full := openWithDisk(t)
-	archive, _, err := s.OpenArchive()
-	require.NoError(t, err)
 	writes := []func() error{
 		func() error { return s.PutNames(dbName) },
-		func() error { return archive.Add([]byte("1")) },
+		func() error { return s.Save(record.Networks, []byte("1")) },
 		func() error { _, err := identityKey(s, 1); return err },
 	}
 
@@ -52,9 +51,9 @@ func TestFailedWriteIsReportedAndCanBeRepeated(t *testing.T) {
 	names, err := s.Names()
 	require.NoError(t, err)
 	require.Equal(t, []Name{dbName}, names)
-	_, records, err := s.OpenArchive()
+	data, err := s.Load(record.Networks)
 	require.NoError(t, err)
-	require.Len(t, records, 1)
+	require.Equal(t, "1", string(data))
 }
 
 func TestRecordThatChangesDuringFlushIsWrittenAgain(t *testing.T) {

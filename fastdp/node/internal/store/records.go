@@ -3,9 +3,12 @@ package store
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 
 	bolt "go.etcd.io/bbolt"
 
+	"github.com/overweave/overweave/fastdp/internal/host/wiring"
+	"github.com/overweave/overweave/internal/format/boltfile"
 	"github.com/overweave/overweave/internal/format/identityrecord"
 	"github.com/overweave/overweave/mesh/record"
 )
@@ -29,22 +32,30 @@ func keyOf(key record.Key) []byte {
 // Load implements [record.Store] for the records that the state file holds in the form of the SDK. The address book
 // and the restart state have wrappers, which the node adds.
 func (s *Store) Load(key record.Key) (data []byte, err error) {
-	// An invalid list of devices counts as missing, because a user cannot repair a single record.
-	if key == record.Devices {
-		return json.Marshal(s.Wiring())
-	}
-
 	err = s.view(func(tx *bolt.Tx) error {
 		data = bytes.Clone(tx.Bucket(bucketMeta).Get(keyOf(key)))
 		return nil
 	})
-	if err != nil || key != record.Identity {
-		return data, err
+	if err != nil || data == nil {
+		return nil, err
 	}
 
-	// So does an invalid key. The peer's name has a record of its own, and does not change.
-	if _, err := identityrecord.Parse(data); err != nil {
-		return nil, nil
+	// A user cannot repair a single record, so an invalid record counts as missing if the node can
+	// replace it. The peer's name has a record of its own, and does not change with the key.
+	switch key {
+	case record.Identity:
+		if _, err := identityrecord.Parse(data); err != nil {
+			return nil, nil
+		}
+	case record.Devices:
+		if json.Unmarshal(data, new(wiring.Wiring)) != nil {
+			return nil, nil
+		}
+	case record.ShortID: // the router ignores an invalid ID
+	default:
+		if !json.Valid(data) {
+			return nil, fmt.Errorf("read state file %s: %w: invalid JSON", s.path, boltfile.ErrDamaged)
+		}
 	}
 	return data, nil
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/internal/format/boltfile"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/record"
@@ -36,5 +37,20 @@ func TestRecordsKeepTheirKeys(t *testing.T) {
 
 		require.NoError(t, s.Save(key, nil))
 		require.False(t, s.Get(old, new(int)))
+	}
+}
+
+func TestInvalidRecords(t *testing.T) {
+	s, _ := openWithDisk(t)
+	for key, want := range map[record.Key]error{
+		record.Identity:           nil,
+		record.Devices:            nil,
+		record.Networks:           boltfile.ErrDamaged,
+		record.RemovedNetworks(0): boltfile.ErrDamaged,
+	} {
+		require.NoError(t, s.Save(key, []byte("{")))
+		data, err := s.Load(key)
+		require.ErrorIs(t, err, want)
+		require.Nil(t, data)
 	}
 }

@@ -202,9 +202,6 @@ func (s *Store) SetWiring(w wiring.Wiring) error { return s.Set(keyWiring, w) }
 // ForgetDevices clears the stored wiring.
 func (s *Store) ForgetDevices() error { return s.SetWiring(wiring.Wiring{}) }
 
-// SetWiringJSON is like SetWiring for the encoded list that package hostnet provides.
-func (s *Store) SetWiringJSON(data []byte) error { return s.Set(keyWiring, json.RawMessage(data)) }
-
 // Get decodes the JSON record with the given key into v, and reports whether the record exists.
 // An invalid record counts as missing.
 func (s *Store) Get(key string, v any) bool {

@@ -1,7 +1,6 @@
 package security
 
 import (
-	"crypto/ed25519"
 	"log/slog"
 	"net/http"
 
@@ -19,7 +18,6 @@ type Daemon interface {
 	Mux() *http.ServeMux
 	Hooks() *core.Hooks
 	Router() core.Router
-	IdentityKey() ed25519.PrivateKey
 	Ready() error
 	Hook(node.Hooks)
 	OnClose(func() error)

@@ -8,7 +8,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/json"
-	"fmt"
 	"net/http"
 	"slices"
 
@@ -23,6 +22,7 @@ import (
 	"github.com/overweave/overweave/internal/format/passwordfile"
 	"github.com/overweave/overweave/mesh/keyring"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/record"
 )
 
 const (
@@ -82,16 +82,25 @@ func New(c Config, policies func() bool) *Feature { return &Feature{cfg: c, poli
 // Name implements [core.Feature].
 func (*Feature) Name() string { return "security" }
 
+// storedOrders is the keyring's [record.Store]. The keyring has only one record, which the daemon's
+// state file holds under stateKey.
+type storedOrders struct{ records core.Records }
+
+func (s storedOrders) Load(record.Key) ([]byte, error) {
+	var data json.RawMessage
+	_, err := s.records.Load(stateKey, &data)
+	return data, err
+}
+
+func (s storedOrders) Save(_ record.Key, data []byte) error {
+	return s.records.Save(stateKey, json.RawMessage(data))
+}
+
 // Init applies the stored revocations before the first peer can connect.
 func (f *Feature) Init(s Daemon) (err error) {
-	var state json.RawMessage
-	if _, err := s.Load(stateKey, &state); err != nil {
-		return fmt.Errorf("read the stored revocations: %w", err)
-	}
 	f.passwords = newPasswords(s.Router(), f.cfg.File, f.cfg.Contents, s.Config().AcceptsWeak(), s.Log())
 	f.manager, err = keyring.New(keyring.Config{
-		Bus: s.Router(), Router: f.passwords, IdentityKey: s.IdentityKey(), Operator: f.cfg.Operator,
-		State: state, SaveState: func(b []byte) error { return s.Save(stateKey, json.RawMessage(b)) },
+		Router: f.passwords, Store: storedOrders{s}, Operator: f.cfg.Operator,
 		CheckStorage: f.passwords.checkStorage, Log: s.Log(),
 	})
 	if err != nil {
