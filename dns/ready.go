@@ -34,7 +34,13 @@ type startup struct {
 // removed. If the file is not usable, it waits for as many peers as a [gossip.SizedBus] expects.
 func (t *Table) Ready() bool {
 	now := t.cfg.Now()
-	if t.startup.complete.Load() || now.Sub(t.made) >= learnTime {
+	if now.Sub(t.made) >= learnTime {
+		return true
+	}
+	if t.networks.Load().isFetching() { // some names are still hidden; see DefaultNetwork
+		return false
+	}
+	if t.startup.complete.Load() {
 		return true
 	}
 	if !t.state.heard.Load() || t.pending.size() > 0 {

@@ -104,6 +104,7 @@ type Table struct {
 	cfg    Config // with defaults; Domain is in lower case and has the trailing dot
 	self   peer.Name
 	made   time.Time
+	alone  bool   // there is no bus
 	state  *state // gossip state of the IPv4 entries
 	state6 *state // gossip state of the IPv6 entries; its sender is nil unless Config.IPv6 is set
 
@@ -115,6 +116,12 @@ type Table struct {
 	pending pending
 	startup startup
 	file    *file // nil without Config.Memory
+
+	// These fields serve DefaultNetwork.
+	following sync.Once
+	followErr error
+	followed  chan struct{} // closed once networks is set
+	networks  atomic.Pointer[networkList]
 
 	// membership serializes the reactions to peers joining and leaving, so that entries are not
 	// merged or dropped on the basis of an outdated member list. It guards left, and must be locked
@@ -158,6 +165,7 @@ func New(c Config) (*Table, error) {
 	t := &Table{
 		cfg: c, self: c.Bus.Self().Name, made: c.Now(), recs: newRecords(c.Domain, c.Bus.Self().Name),
 		left: map[peer.Name]absence{}, peerLeft: make(chan struct{}, 1), pending: pending{limit: c.MaxEntries},
+		alone: alone, followed: make(chan struct{}),
 	}
 	t.startup.complete.Store(alone)
 	t.state, t.state6 = &state{t: t}, &state{t: t, v6: true}
@@ -229,6 +237,9 @@ func (t *Table) Close() error {
 	if t.cfg.IPv6 {
 		err = cmp.Or(err, gossip.DrainAndLeave(t.state6.sender))
 	}
+	if networks := t.networks.Load(); networks != nil {
+		err = cmp.Or(err, networks.records.Close())
+	}
 	if err != nil {
 		return fmt.Errorf("dns: leave channel: %w", err)
 	}
@@ -241,6 +252,14 @@ func (t *Table) maintain(ctx context.Context) {
 	if t.file != nil {
 		wg.Go(func() { t.runFile(ctx) })
 	}
+	wg.Go(func() {
+		select {
+		case <-t.followed:
+			t.networks.Load().run(ctx)
+		case <-ctx.Done():
+		}
+	})
+
 	expire := time.NewTicker(expireInterval)
 	defer expire.Stop()
 	holds := time.NewTimer(0)

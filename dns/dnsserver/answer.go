@@ -27,12 +27,13 @@ const (
 // answerer answers queries from a zone. It does no I/O.
 type answerer struct {
 	zone    Zone
-	view    Zone                    // the client's part of zone; nil means all of it
-	partial bool                    // see Config.Partial
-	yield   func([]netip.Addr) bool // see Config.Yield
-	domain  string                  // in presentation format and lower case, with trailing dot
-	ttl     uint32                  // seconds
-	ranges  []netip.Prefix          // see Config.Ranges
+	view    Zone                          // the client's part of zone; nil means all of it
+	visible func(string, netip.Addr) bool // see SharedZone; nil means all addresses
+	partial bool                          // see Config.Partial
+	yield   func([]netip.Addr) bool       // see Config.Yield
+	domain  string                        // in presentation format and lower case, with trailing dot
+	ttl     uint32                        // seconds
+	ranges  []netip.Prefix                // see Config.Ranges
 	shuffle func(n int, swap func(i, j int))
 	invalid func(name string, err error) // reports an invalid record of a RecordZone
 }
@@ -265,7 +266,22 @@ func (a *answerer) lookup(name string) ([]netip.Addr, bool) {
 	if name == "" {
 		return nil, false
 	}
-	return a.records().Lookup(dnsalias.Canonical(name, a.domain))
+
+	name = dnsalias.Canonical(name, a.domain)
+	addrs, ok := a.records().Lookup(name)
+	if a.visible == nil || len(addrs) == 0 {
+		return addrs, ok
+	}
+	addrs = slices.DeleteFunc(addrs, func(addr netip.Addr) bool { return !a.visible(name, addr) })
+	return addrs, len(addrs) > 0
+}
+
+func (a *answerer) lookupReverse(addr netip.Addr) (string, bool) {
+	name, ok := a.records().Reverse(addr)
+	if ok && a.visible != nil && !a.visible(name, addr) {
+		return "", false
+	}
+	return name, ok
 }
 
 func (a *answerer) records() Zone {
@@ -335,7 +351,7 @@ func (a *answerer) reverse(query *dns.Msg) *dns.Msg {
 	if !ok {
 		return nil
 	}
-	name, ok := a.records().Reverse(addr)
+	name, ok := a.lookupReverse(addr)
 	switch {
 	case !ok && (a.partial || !a.inRange(addr)):
 		return nil

@@ -48,6 +48,9 @@ type Config struct {
 	// View, if not nil, returns the records that a client may see, or nil for all of Zone. It is called
 	// concurrently for every query. Zone still decides about readiness and authority.
 	//
+	// Without View, all clients see the default network of a [SharedZone], and all of any other Zone. A
+	// program that has a network.Registry must set View, or [New] fails.
+	//
 	// The TTL of a cached response reveals when its name was looked up, so a client with a view does not
 	// share cached responses with other clients. To let a group of clients share them, return a
 	// [GroupedZone].
@@ -183,6 +186,13 @@ func New(c Config) (*Server, error) {
 		early:     newQuota(cmp.Or(c.MaxForwards, defaultMaxForwards)),
 		conns:     newQuota(cmp.Or(c.MaxConns, defaultMaxConns)),
 		strangers: newQuota(maxStrangerConns),
+	}
+	if shared, ok := c.Zone.(SharedZone); ok && c.View == nil {
+		includes, err := shared.DefaultNetwork()
+		if err != nil {
+			return nil, fmt.Errorf("dnsserver: %w; set Config.View to a function that calls Registry.View", err)
+		}
+		s.answerer.visible = includes
 	}
 	s.drainTimeout = drainTimeout
 	s.access = access{allow: slices.Clone(c.Allow), allowClient: c.AllowClient, allowZone: c.AllowZone, inRange: s.answerer.inRange, log: s.log}

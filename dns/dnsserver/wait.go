@@ -37,7 +37,7 @@ func (a *answerer) mustWait(query *dns.Msg) bool {
 		if !valid || !a.inRange(addr) {
 			return false
 		}
-		_, named := a.records().Reverse(addr)
+		_, named := a.lookupReverse(addr)
 		return !named
 	case dns.CountLabel(q.Name) == 1 && (q.Qtype == dns.TypeA || q.Qtype == dns.TypeAAAA):
 		name = q.Name + a.domain

@@ -71,3 +71,14 @@ type DomainZone interface {
 	// Domain returns the zone's domain, with or without the trailing dot. It is called once, by New.
 	Domain() string
 }
+
+// A SharedZone is a [Zone] that may also hold the records of isolated networks, as a dns.Table does in a
+// cluster with named networks. Without [Config.View], the server answers only with the addresses of the
+// default network. The records of a [RecordZone] are not filtered.
+type SharedZone interface {
+	Zone
+	// DefaultNetwork returns a function that reports whether an address of a name belongs to the default
+	// network. That function is called concurrently and must not block. [New] calls DefaultNetwork if there
+	// is no view, and fails if it does.
+	DefaultNetwork() (includes func(name string, addr netip.Addr) bool, err error)
+}

@@ -9,26 +9,23 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/base/chans"
+	"github.com/overweave/overweave/internal/networkmap"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/presence"
 	"github.com/overweave/overweave/mesh/rpc"
 )
 
-// Prefixes of the keys in the replicated map. A creation and a removal have different keys, and all
-// peers write the same network under a key, so the map's last-writer-wins rule never decides what exists.
+// Prefixes of the keys in the replicated map. Package networkmap describes those that package dns reads too.
 const (
-	networkKey = "network/" // and an ID; the value is an entry
-	keptKey    = "kept/"    // replaces networkKey while the map has a removal that is no evidence
-	removedKey = "removed/" // and an ID; the value is removedByUser
-	peerKey    = "peer/"    // and a peer name; the value is a peerRecord; see also heldPrefix
-	gatewayKey = "gateway/" // likewise, but with only the routes; it outlasts the peer's membership
+	networkKey = networkmap.NetworkKey // the value is an entry
+	keptKey    = networkmap.KeptKey
+	removedKey = networkmap.RemovedKey
+	peerKey    = networkmap.PeerKey // the value is a peerRecord; see also heldPrefix
+	gatewayKey = "gateway/"         // like peerKey, but with only the routes; it outlasts the peer's membership
 )
 
-// removedByUser is the only value of a removal that deletes a network. The map can still hold other
-// values, which refused releases have written and release 0.9 replaces. Such a removal may have been
-// inferred from the network's age, so it only puts the network in doubt.
-const removedByUser = "user"
+const removedByUser = networkmap.RemovedByUser
 
 const (
 	// removalTime is how long a removal stays in the map. A peer that misses it announces the network again, and

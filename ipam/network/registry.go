@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/base/lifecycle"
+	"github.com/overweave/overweave/internal/networkmap"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
@@ -22,7 +23,7 @@ import (
 )
 
 const (
-	mapChannel = "overweave-networks"
+	mapChannel = networkmap.Channel
 	rpcChannel = "overweave-networks-rpc"
 
 	// syncTimeout is how long after the start a Registry waits for another peer's records. There may
@@ -147,7 +148,12 @@ func New(c Config) (*Registry, error) {
 		r := assembled.Load()
 		return r != nil && r.services.table().isRoutine(w)
 	}
-	if cluster.records, err = gossip.NewMap(gossip.MapConfig{Bus: c.Bus, Channel: mapChannel, CanWait: canWait}); err != nil {
+	cluster.records, err = gossip.NewMap(gossip.MapConfig{Bus: c.Bus, Channel: mapChannel, CanWait: canWait})
+	if errors.Is(err, gossip.ErrChannelTaken) {
+		return nil, fmt.Errorf("network: %w by another Registry, or by a DNS server without a view; "+
+			"close that Registry, or set dnsserver.Config.View to a function that calls Registry.View", err)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("network: %w", err)
 	}
 

@@ -158,6 +158,7 @@ func (n *Service) validate() error {
 	}
 	c := n.cfg.Server
 	c.Zone, c.Addresses = n.all, func() ([]netip.AddrPort, error) { return nil, nil }
+	c.View = n.view
 	_, err := dnsserver.New(c)
 	return err
 }
