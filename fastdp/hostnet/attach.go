@@ -94,7 +94,13 @@ type Attachment struct {
 	// [Config.Networks]. Addresses must include an address in the subnet. The first such address determines
 	// the MAC address, so leave MAC nil. The MAC address of another member is replaced, and any other MAC address
 	// is refused. The network of an existing interface cannot change.
+	//
+	// Attach and Prepare refuse a container without Network that has an address in the network of another port,
+	// and the first member of a network in which such a container has an address.
 	Network netip.Prefix
+	// DefaultNetwork says that Network is zero on purpose, which exempts the container from that check. Set it
+	// if you take the network from a registry, because a subnet can pass between networks while containers use it.
+	DefaultNetwork bool
 	// Exposed is only for [Config.Attached]. It says that Port is a result of [Host.ExposeNetwork].
 	Exposed bool
 	// Protect, if not nil, is called when the port exists, before it joins the bridge and before the interface gets
@@ -125,6 +131,7 @@ func (a Attachment) forEngine() host.Attachment {
 			Moved:            a.Moved,
 		},
 		Network:         a.Network,
+		DefaultNetwork:  a.DefaultNetwork,
 		AllowAddresses:  a.AllowAddresses,
 		Router:          a.Router,
 		Exposed:         a.Exposed,

@@ -66,14 +66,53 @@ func TestNetworksSurviveRestarts(t *testing.T) {
 	check()
 }
 
+func TestMissingNetworkIsRefused(t *testing.T) {
+	if !labtest.RequireQuietKernel(t, lab.NFTables) {
+		return
+	}
+	c := hostnet.Config{Networks: allNetworks}
+	h, stop := start(t, c)
+	member := hostnet.Attachment{Port: "member", NetNS: newNetNS(t).Path(), Network: shop, Addresses: prefixes("10.33.0.2/24")}
+	forgotten := hostnet.Attachment{Port: "forgotten", NetNS: newNetNS(t).Path(), Addresses: prefixes("10.33.0.1/24")}
+	try := func(a hostnet.Attachment) error {
+		_, err := h.Attach(t.Context(), a)
+		return err
+	}
+
+	require.NoError(t, try(forgotten), "the host knows no network yet")
+	require.ErrorContains(t, try(member), "port forgotten has an address in the named network 10.33.0.0/24")
+	require.NoError(t, h.Detach(t.Context(), forgotten.Port))
+
+	require.NoError(t, try(member))
+	require.ErrorContains(t, try(forgotten), "set Attachment.Network")
+	_, err := h.Prepare(t.Context(), forgotten)
+	require.ErrorContains(t, err, "set Attachment.Network")
+	ports, err := h.Ports()
+	require.NoError(t, err)
+	require.Equal(t, []string{member.Port}, ports)
+
+	// The network was removed, and its subnet has returned to the default network.
+	require.NoError(t, h.Suspend(member.Port, true))
+	require.NoError(t, try(forgotten))
+	require.NoError(t, h.Detach(t.Context(), member.Port))
+
+	// An adopted port must not keep a member from starting.
+	stop()
+	c.Attached = []hostnet.Attachment{forgotten}
+	h, _ = start(t, c)
+	require.NoError(t, try(member))
+	require.Len(t, h.Status().Problems, 1)
+}
+
 func TestMissingNetworkIsReported(t *testing.T) {
 	if !labtest.RequireQuietKernel(t, lab.NFTables) {
 		return
 	}
 	h, _ := start(t, hostnet.Config{Networks: allNetworks})
 	attach(t, h, "ordinary", "10.32.0.1/12")
-	attach(t, h, "forgotten", "10.33.0.1/24")
-	_, err := h.Attach(t.Context(), hostnet.Attachment{Port: "member", NetNS: newNetNS(t).Path(), Network: shop, Addresses: prefixes("10.33.0.2/24")})
+	_, err := h.Attach(t.Context(), hostnet.Attachment{Port: "forgotten", NetNS: newNetNS(t).Path(), DefaultNetwork: true, Addresses: prefixes("10.33.0.1/24")})
+	require.NoError(t, err)
+	_, err = h.Attach(t.Context(), hostnet.Attachment{Port: "member", NetNS: newNetNS(t).Path(), Network: shop, Addresses: prefixes("10.33.0.2/24")})
 	require.NoError(t, err)
 	require.Len(t, h.Status().Problems, 1)
 	require.Contains(t, h.Status().Problems[0], "port forgotten has an address in network 10.33.0.0/24")

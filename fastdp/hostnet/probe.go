@@ -59,7 +59,10 @@ func (h *Host) OpenProbe(ctx context.Context, c ProbeConfig) (*Probe, error) {
 		if !c.Network.IsValid() { // the MAC address of a member follows from its IP address
 			mac = h.engine().ProbeMACs().Take()
 		}
-		_, err = h.Attach(ctx, Attachment{Port: port, NetNS: path, MAC: mac, Addresses: c.Addresses, Gateway: c.Gateway, Gateway6: c.Gateway6, Network: c.Network})
+		_, err = h.Attach(ctx, Attachment{
+			Port: port, NetNS: path, MAC: mac, Addresses: c.Addresses, Gateway: c.Gateway, Gateway6: c.Gateway6,
+			Network: c.Network, DefaultNetwork: !c.Network.IsValid(),
+		})
 	} else {
 		_, err = device.Attach(ctx, device.Attachment{Bridge: c.Bridge, HostName: port, NetNS: path, Addresses: c.Addresses, Gateway: c.Gateway, Gateway6: c.Gateway6})
 	}

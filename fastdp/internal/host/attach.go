@@ -23,6 +23,7 @@ type Attachment struct {
 	Link device.Attachment
 
 	Network         netip.Prefix
+	DefaultNetwork  bool
 	AllowAddresses  []netip.Prefix
 	Router          bool
 	Exposed         bool

@@ -4,10 +4,49 @@ import (
 	"context"
 	"errors"
 	"net/netip"
+	"slices"
 
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/internal/packet/netmac"
 )
+
+// checkMembership refuses a record that shows a forgotten Attachment.Network, in this port or in another port.
+// The Host knows only the networks that have a member here.
+func (h *Host) checkMembership(r record) error {
+	p := r.membership()
+
+	// Only the first member of a network, and a port that seems to be mistaken, pay for reading the other ports.
+	networks := h.gate.Networks()
+	isFirst := p.Network.IsValid() && !slices.Contains(networks, p.Network)
+	if !isFirst && !slices.ContainsFunc(networks, p.Lacks) {
+		return nil
+	}
+
+	return netmac.CheckMembership(p, func(yield func(netmac.Port) bool) {
+		for _, port := range h.gate.Ports() {
+			other := record{port, h.ports.link(port.Name)}
+			q := other.membership()
+			conflicts := p.Lacks(q.Network) || q.Lacks(p.Network)
+			if conflicts && other.isWorking() && !yield(q) {
+				return
+			}
+		}
+	})
+}
+
+func (r record) membership() netmac.Port {
+	return netmac.Port{Name: r.Name, Addresses: r.Addresses, Network: r.Network, Default: !r.link.networkOmitted}
+}
+
+// isWorking reports whether a port can pass frames. The members of a removed network are suspended or have
+// exited, and their subnet has returned to the default network.
+func (r record) isWorking() bool {
+	if !r.link.wanted || r.link.suspended {
+		return false
+	}
+	exists, _ := r.link.hasDevice(r.Name) // without evidence, nothing is refused
+	return exists
+}
 
 // Suspend takes a port down and keeps it down, or brings it up again.
 func (h *Host) Suspend(port string, suspended bool) error {

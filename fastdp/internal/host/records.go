@@ -33,6 +33,9 @@ type linkSettings struct {
 	gateway   netip.Addr
 	existing  bool // see Attachment.Existing
 	index     int  // of the device that was attached, or 0 if it is not known
+
+	// networkOmitted is set if a request in this run has named neither a network nor the default network.
+	networkOmitted bool
 }
 
 // record returns the record of a port. It is not attached if there is no such port.
@@ -72,6 +75,11 @@ func (h *Host) nextRecord(a Attachment, before record) (_ record, err error) {
 		},
 		link: linkSettings{wanted: true, hairpin: link.Hairpin, gateway: link.Gateway, existing: link.Guest.Existing},
 	}
+	next.link.networkOmitted = !a.Network.IsValid() && !a.DefaultNetwork
+	if err := h.checkMembership(next); err != nil {
+		return record{}, fmt.Errorf("attach %s: %w", link.HostName, err)
+	}
+
 	guarded := h.cfg.SpoofGuard || before.NeedsMAC() || knownByMAC(next.Port)
 	if !link.TAP && !guarded && !a.Network.IsValid() && !before.Network.IsValid() {
 		return next, nil

@@ -165,6 +165,7 @@ func (c *change) prepareEndpoint(ctx context.Context, e workload.Endpoint) (err 
 		Addresses: c.next.Addresses,
 		Network:   c.next.NetworkSubnet(),
 
+		DefaultNetwork: !c.next.NetworkSubnet().IsValid(),
 		AllowAddresses: c.next.AllowAddresses,
 		Router:         c.next.Router,
 	})
@@ -245,6 +246,9 @@ func AttachmentOf(att workload.Record) hostnet.Attachment {
 
 		AllowAddresses:  att.AllowAddresses,
 		NoDefaultGuards: !att.Guarded,
+
+		// The registry has decided, and the node itself cuts off the members of removed and duplicate networks.
+		DefaultNetwork: !att.NetworkSubnet().IsValid(),
 	}
 }
 
