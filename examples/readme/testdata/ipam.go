@@ -6,7 +6,7 @@ import (
 
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
-	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/state"
 )
 
 func main() {
