@@ -26,11 +26,12 @@
 //
 // # Data plane
 //
+//   - mesh/dataplane connects a router, a host and a list of overlays, and runs them.
 //   - sleeve forwards Ethernet frames between peers over UDP, in user space.
 //   - sleeve/port provides TAP devices and packet sockets, and sleeve/port/netstack provides a
 //     user-space TCP/IP stack.
 //   - fastdp forwards frames in the kernel with VXLAN and Open vSwitch or a Linux bridge, and
-//     fastdp/ipsec encrypts them with ESP.
+//     fastdp/ipsec encrypts them with ESP. fastdp/tunnels adds both to a data plane.
 //   - fastdp/hostnet attaches network namespaces to the overlay, and repairs the host's devices.
 //   - fastdp/handover keeps sockets and devices open while a daemon restarts.
 //   - fastdp/allow describes whom a workload may call, and who may call it.

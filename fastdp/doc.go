@@ -46,14 +46,9 @@
 //
 // # Usage
 //
-// To use this package without a node, pass the overlays of a [Datapath] to a switch:
-//
-//	d, err := fastdp.New(fastdp.Config{Self: name, Forwarder: forwarder, UserPort: "tap0"})
-//	sw, err := vswitch.NewSwitch(vswitch.SwitchConfig{
-//		Self: name, Forwarder: forwarder, Port: tap0, Overlays: append(d.Overlays(), udp.Overlays()...), // udp is a sleeve.Overlay
-//	})
-//	go d.Run(ctx)
-//	err = d.AddPort(ctx, "vethwepl1")
+// To use this package without a node, list the Carrier of package fastdp/tunnels among the carriers of package
+// mesh/dataplane. It builds a [Datapath] for the devices of a host, and encrypts its tunnels. If you create the
+// devices yourself, write a carrier that passes the switch's forwarder to [New], and call [Datapath.AddPort].
 //
 // A [Datapath] provides two overlays. Overweave peers use "fastdp2", which is defined in [the
 // fastdp2 specification], and Weave Net 2.8 peers use "fastdp". Package

@@ -33,6 +33,7 @@ func (r *Router) Local() overlay.Local {
 		Encrypted: len(policy.Passwords) > 0,
 		Open:      len(policy.Passwords) == 0 || policy.Min == auth.None,
 		Trusted:   slices.Clone(r.cfg.TrustedSubnets),
+		Stored:    r.cfg.Store != nil,
 		InMemory:  inMemory,
 	}
 }

@@ -79,7 +79,7 @@
 //   - A target is an address that a router dials. A neighbour is a peer to which it has a direct
 //     connection.
 //   - The topology is the graph of all peers and their connections. Every peer has a copy.
-//   - Frames are Ethernet frames, which the optional data plane carries; see [Config.Switch].
+//   - Frames are Ethernet frames, which the optional data plane carries; see [DataPlane].
 //
 // # Passwords
 //
@@ -116,8 +116,8 @@
 // For unicasts or a protocol of your own, implement [gossip.Receiver] and call [Router.Join]. Packages
 // ipam and dns work this way, and accept a Router as their [gossip.Bus].
 //
-// To carry Ethernet frames as well, set Config.Switch. The router then sets up overlay links for each
-// connection and keeps the switch's routes up to date.
+// To carry Ethernet frames as well, call Attach in package mesh/dataplane. The router then sets up overlay
+// links for each connection, keeps the switch's routes up to date, and runs the data plane.
 //
 // # Streams
 //

@@ -26,8 +26,8 @@ const (
 	relayedStopTimeout = 100 * time.Millisecond
 )
 
-// PrepareRestart announces that this peer is about to stop and may return. Call it just before you cancel
-// the context of [Router.Run], and call [Router.Resume] in the next run. It takes four round trips and a
+// PrepareRestart announces that this peer is about to stop and may return. A [DataPlane] calls it just before
+// it stops the mesh, and calls [Router.Resume] in the next run; package mesh/dataplane does both. It takes four round trips and a
 // write to [Config.Store], and little more than a second at most.
 //
 // The other peers route around this peer, hold their frames for it, and reconnect as soon as it listens

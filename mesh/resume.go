@@ -77,7 +77,7 @@ func parseResumeState(data []byte) (s resumeState, err error) {
 }
 
 // Resume continues from the state that [Router.PrepareRestart] has left in [Config.Store], and deletes that state.
-// Call it before [Router.Run] and [vswitch.Switch.Run]. The router then reconnects to its former neighbours at
+// A [DataPlane] calls it before it runs the mesh and the switch. The router then reconnects to its former neighbours at
 // once, and the switch holds the frames from its port until their paths work.
 //
 // Resume ignores state that is damaged, is older than a minute, or belongs to another peer or to another boot of

@@ -48,16 +48,9 @@
 // For an encrypted link between two programs, call [Overlay.Connect] at both ends of a TCP connection,
 // as the example does. It derives a new key from a password for each link.
 //
-// For a network of many peers, pass [Overlay.Overlays] to a switch from package mesh/vswitch. The mesh
-// then creates the links and their keys:
-//
-//	socket, err := sleeve.Listen(netip.AddrPortFrom(netip.Addr{}, 6783)) // the port of mesh.Config.Listen
-//	o, err := sleeve.New(sleeve.Config{Self: name, Socket: socket, Log: log})
-//	sw, err := vswitch.NewSwitch(vswitch.SwitchConfig{Self: name, Overlays: o.Overlays(), Port: port})
-//	go o.Run(ctx)
-//
-// With a mesh, the UDP port number must equal the TCP port number on which the mesh listens, because a
-// peer sends its datagrams to the port that it dialled.
+// For a network of many peers, list dataplane.Sleeve among the carriers of package mesh/dataplane. The mesh
+// then creates the links and their keys. The UDP port number equals the TCP port number on which the mesh
+// listens, because a peer sends its datagrams to the port that it dialled.
 //
 // The socket serves two overlays. Overweave peers use "sleeve2", which carries GSO frames whole, so
 // that TCP streams between containers keep their segmentation offload. The older "sleeve" is used

@@ -3,10 +3,12 @@ package main
 import (
 	"bufio"
 	"context"
+	"errors"
 	"net"
 	"net/netip"
 	"os"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -14,6 +16,7 @@ import (
 
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/internal/rig/steady"
 )
 
 // asProgram has the test binary run the program.
@@ -27,66 +30,151 @@ func TestMain(m *testing.M) {
 	labtest.Main(m)
 }
 
-// TestTwoHosts connects two hosts, resolves the name of one on the other, and restarts one.
-func TestTwoHosts(t *testing.T) {
+func TestIsShort(t *testing.T) {
+	source, err := os.ReadFile("main.go")
+	require.NoError(t, err)
+	require.Less(t, strings.Count(string(source), "\n"), 120)
+}
+
+func TestUserSpace(t *testing.T) {
 	labtest.Require(t)
 	labtest.RequireTAP(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
+
+	anna, ben := twoHosts(t, "bridge")
+	ben.restart()
+	anna.requireReaches(ben)
+}
+
+// TestKernel restarts each daemon while the other host pings its host.
+func TestKernel(t *testing.T) {
+	for mode, needs := range map[string][]lab.Feature{
+		"bridged_vxlan":  {lab.NFTables, lab.ESP},
+		"bridged_fastdp": {lab.NFTables, lab.ESP, lab.OpenVSwitch},
+		"fastdp":         {lab.NFTables, lab.ESP, lab.OpenVSwitch},
+	} {
+		t.Run(mode, func(t *testing.T) {
+			if !labtest.RequireQuietKernel(t, needs...) {
+				return
+			}
+			anna, ben := twoHosts(t, mode)
+
+			traffic := steady.New(1)
+			defer traffic.Close()
+			require.NoError(t, traffic.Ping("anna to ben", anna.host, ben.addr, nil))
+			require.NoError(t, traffic.Ping("ben to anna", ben.host, anna.addr, nil))
+			take := func() steady.Report {
+				report, err := traffic.Take(anna.ctx, 5*time.Second)
+				require.NoError(t, err)
+				return report
+			}
+			anna.awaitKernel(ben, take)
+
+			for _, d := range []*daemon{ben, anna} {
+				d.restart()
+				time.Sleep(2 * time.Second) // covers the new keys and flows of the next run
+				for _, result := range take() {
+					t.Log(result)
+					require.True(t, result.Flawless(), result)
+				}
+			}
+		})
+	}
+}
+
+// A daemon is the program on one host.
+type daemon struct {
+	t    *testing.T
+	ctx  context.Context
+	host *lab.Host
+	dir  string
+	name string
+	args []string
+
+	addr    netip.Addr
+	process *os.Process
+	stop    func()
+}
+
+// twoHosts starts two daemons, and returns when they reach each other.
+func twoHosts(t *testing.T, mode string) (anna, ben *daemon) {
+	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
+	t.Cleanup(cancel)
+
 	l := labtest.New(t)
-	a, err := l.Host("a")
-	require.NoError(t, err)
-	b, err := l.Host("b")
-	require.NoError(t, err)
-	_, err = l.Link(a, b, lab.LinkConfig{A: netip.MustParsePrefix("192.0.2.1/24"), B: netip.MustParsePrefix("192.0.2.2/24")})
-	require.NoError(t, err)
-
-	dir := t.TempDir()
-	addrA, _ := start(t, ctx, a, t.TempDir(), "anna")
-	addrB, stop := start(t, ctx, b, dir, "ben", "192.0.2.1")
-	require.NotEqual(t, addrA, addrB)
-
-	resolver := net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
-		return a.DialContext(ctx, network, addrA+":53")
-	}}
-	var found []string
-	for len(found) == 0 && ctx.Err() == nil { // until the name has arrived
-		found, err = resolver.LookupHost(ctx, "ben.weave.local.")
+	newDaemon := func(name string, peers ...string) *daemon {
+		host, err := l.Host(name)
+		require.NoError(t, err)
+		return &daemon{t: t, ctx: ctx, host: host, dir: labtest.TempDir(t), name: name, args: append([]string{"-name", name, "-mode", mode}, peers...)}
 	}
+	anna, ben = newDaemon("anna"), newDaemon("ben", "192.0.2.1")
+	_, err := l.Link(anna.host, ben.host, lab.LinkConfig{A: netip.MustParsePrefix("192.0.2.1/24"), B: netip.MustParsePrefix("192.0.2.2/24")})
 	require.NoError(t, err)
-	require.Equal(t, []string{addrB}, found)
-	conn, err := a.DialContext(ctx, "tcp", addrB+":53")
-	require.NoError(t, err, "the hosts reach each other")
-	require.NoError(t, conn.Close())
 
-	stop()
-	again, _ := start(t, ctx, b, dir, "ben", "192.0.2.1")
-	require.Equal(t, addrB, again)
+	for _, d := range []*daemon{anna, ben} {
+		d.addr = d.start()
+		t.Cleanup(func() { d.stop() })
+	}
+	require.NotEqual(t, anna.addr, ben.addr)
+	anna.requireReaches(ben)
+	return anna, ben
 }
 
-// start runs the program on a host, and returns the address that it prints. stop interrupts it, and waits for its end.
-func start(t *testing.T, ctx context.Context, h *lab.Host, dir string, args ...string) (addr string, stop func()) {
-	t.Helper()
-	self, err := os.Executable()
-	require.NoError(t, err)
-	cmd := h.Command(ctx, self, args...)
-	var errs strings.Builder
-	cmd.Dir, cmd.Env, cmd.Stderr = dir, append(os.Environ(), asProgram+"=1", "PASSWORD=secret"), &errs
+// start runs the program, and returns the address that it prints.
+func (d *daemon) start() netip.Addr {
+	cmd := d.host.Command(d.ctx, "/proc/self/exe", d.args...)
+	cmd.Dir, cmd.Env, cmd.Stderr = d.dir, append(os.Environ(), asProgram+"=1", "PASSWORD=k8Tz0qLw5RbN3vXe7HcJ1mYd"), d.t.Output()
 	out, err := cmd.StdoutPipe()
-	require.NoError(t, err)
-	require.NoError(t, cmd.Start())
+	require.NoError(d.t, err)
+	require.NoError(d.t, cmd.Start())
+
+	d.process = cmd.Process
+	d.stop = func() {
+		require.NoError(d.t, cmd.Process.Signal(os.Interrupt))
+		require.NoError(d.t, cmd.Wait())
+	}
+
 	line, err := bufio.NewReader(out).ReadString('\n')
-	if err != nil {
-		_ = cmd.Wait()
-		t.Fatalf("%v: %s", err, &errs)
-	}
-	return strings.TrimSpace(line), func() {
-		require.NoError(t, cmd.Process.Signal(os.Interrupt))
-		require.NoError(t, cmd.Wait(), "%s", &errs)
-	}
+	require.NoError(d.t, err)
+	return netip.MustParseAddr(strings.TrimSpace(line))
 }
 
-func TestNeedsPassword(t *testing.T) {
-	t.Setenv("PASSWORD", "")
-	require.ErrorContains(t, run(t.Context(), "anna", nil), "PASSWORD is not set")
+func (d *daemon) restart() {
+	d.stop()
+	require.Equal(d.t, d.addr, d.start())
+}
+
+// requireReaches resolves the name of another host, and connects to that host.
+func (d *daemon) requireReaches(other *daemon) {
+	resolver := net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
+		return d.host.DialContext(ctx, network, d.addr.String()+":53")
+	}}
+
+	var found []string
+	for len(found) == 0 && d.ctx.Err() == nil { // until the name has arrived
+		found, _ = resolver.LookupHost(d.ctx, other.name+".weave.local.")
+	}
+	require.Equal(d.t, []string{other.addr.String()}, found)
+
+	conn, err := d.host.DialContext(d.ctx, "tcp", other.addr.String()+":53")
+	require.NoError(d.t, err)
+	require.NoError(d.t, conn.Close())
+}
+
+// awaitKernel returns when the kernels forward the pings by themselves, which shows while a daemon is frozen.
+func (d *daemon) awaitKernel(other *daemon, take func() steady.Report) {
+	const freeze = 300 * time.Millisecond
+
+	for d.ctx.Err() == nil {
+		time.Sleep(time.Second)
+		take()
+
+		for _, signal := range []syscall.Signal{syscall.SIGSTOP, syscall.SIGCONT} {
+			require.NoError(d.t, errors.Join(d.process.Signal(signal), other.process.Signal(signal)))
+			time.Sleep(freeze)
+		}
+		if report := take(); report[0].Flawless() && report[0].Longest < freeze/2 {
+			return
+		}
+	}
+	d.t.Fatal("the kernels do not forward the pings")
 }

@@ -56,8 +56,6 @@ var examples = []struct {
 	{"frames", 1, func(t *testing.T, out [2]string) {
 		require.Equal(t, [2]string{"hello from host2", "hello from host1"}, out)
 	}},
-	// This example needs root and Open vSwitch, so it is only compiled.
-	{"kernel", 0, nil},
 	{"presence", 1, func(t *testing.T, out [2]string) {
 		require.Equal(t, [2]string{"02:00:00:00:00:02 is present", "02:00:00:00:00:01 is present"}, out)
 	}},

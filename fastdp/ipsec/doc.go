@@ -1,6 +1,7 @@
 // Package ipsec encrypts fastdp's VXLAN tunnels in the kernel, using ESP in transport mode.
 //
-// Create a [Protector] and pass it to fastdp:
+// Package fastdp/tunnels sets it up whenever the mesh has a password. To do that yourself, create a [Protector]
+// and pass it to fastdp:
 //
 //	kernel, err := ipsec.OpenKernel() // in the calling thread's network namespace
 //	defer kernel.Close()

@@ -2,6 +2,7 @@ package node
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"net/netip"
 	"slices"
@@ -52,4 +53,13 @@ func (b *builder) checkKernelOverlay() error {
 // tunnelHold returns how long the tunnels of an absent daemon are kept. See [fastdp.Config.Hold].
 func (s *Settings) tunnelHold() time.Duration {
 	return max(cmp.Or(s.Datapath.Hold, fastdp.DefaultHold), 0)
+}
+
+// prepareStop asks the other hosts to hold their frames for this host, and lets the frames in flight arrive.
+// It returns false if the mesh has stopped already.
+func (n *Node) prepareStop() (announced bool) {
+	if n.machine.Crashing.Load() {
+		n.engines.SkipDrain()
+	}
+	return n.engines.Plane.Drain(context.Background())
 }

@@ -130,7 +130,6 @@ func Join(ctx context.Context, c Config) (*Node, error) {
 // because they use the engines.
 func (n *Node) start() {
 	enginesCtx, stopEngines := context.WithCancel(context.Background())
-	n.engines.Router.Resume()
 	engines := group.New(enginesCtx)
 	ctx, stop := context.WithCancel(engines.Context())
 	n.close = sync.OnceValue(func() error {

@@ -64,6 +64,8 @@ func (c Carrier) Open(s dataplane.Setup) (dataplane.Engine, error) {
 
 func checkPeer(local overlay.Local) error {
 	switch {
+	case !local.Stored:
+		return errors.New("kernel tunnels survive a restart only if the peer keeps its identity; set mesh.Config.Store, for example to the result of state.Open")
 	case local.Listen.IsValid() && local.Listen.Port() == 0:
 		return errors.New("kernel tunnels need the port of the mesh; put it into mesh.Config.Listen, or set mesh.Config.Listener")
 	}

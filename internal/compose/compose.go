@@ -177,6 +177,13 @@ func (e *Engines) Start(start func(name string, run func(context.Context) error)
 	}
 }
 
+// SkipDrain makes the next stop look like a crash to the other peers. It is for simulations.
+func (e *Engines) SkipDrain() {
+	done, cancel := context.WithCancel(context.Background())
+	cancel()
+	e.Plane.Drain(done)
+}
+
 // WeaveNetPeers returns the neighbours that speak only Weave Net's protocol.
 func (e *Engines) WeaveNetPeers() (names []peer.Name) {
 	for _, c := range e.Router.Status().Connections {

@@ -20,6 +20,7 @@ func (r *runner) Switch() *vswitch.Switch { return r.sw }
 // Run implements [mesh.DataPlane]. The parts outlive ctx, because Drain needs them.
 func (r *runner) Run(ctx context.Context, runMesh func(context.Context) error) error {
 	p := (*Plane)(r)
+	p.router.Resume()
 
 	running, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
@@ -70,7 +71,7 @@ type drainState struct {
 }
 
 // Drain prepares the data plane for a stop that loses no frames. It stops the maintenance of the host, and then
-// calls [mesh.Router.PrepareRestart], which takes a second at most. It reports whether it has told the other peers.
+// calls [mesh.Router.PrepareRestart], which takes about a second at most. It reports whether it has told the other peers.
 // It does not tell them if ctx is done already, or if the router has no mesh.Config.Store.
 //
 // Router.Run calls Drain when its context ends. Call it earlier only if your program still needs the mesh after its
@@ -78,9 +79,7 @@ type drainState struct {
 func (p *Plane) Drain(ctx context.Context) (announced bool) {
 	p.drain.once.Do(func() {
 		p.host.stop()
-		if ctx.Err() == nil && p.router.Local().Stored {
-			p.drain.announced = p.router.PrepareRestart(ctx)
-		}
+		p.drain.announced = ctx.Err() == nil && p.router.PrepareRestart(ctx)
 	})
 	return p.drain.announced
 }

@@ -19,13 +19,13 @@
 //
 // An overlay that cannot encrypt must refuse to prepare a link that has a [Params.Key].
 //
-// List your overlay in vswitch.SwitchConfig.Overlays on each peer, and test it with the conformance
-// suite in package overlaytest. Package mesh/overlay/tcp is a small overlay to learn from.
+// Wrap your overlay in a Carrier of package mesh/dataplane, and test it with the conformance suite in
+// package overlaytest. The package examples/plainudp is a small overlay to learn from.
 //
 // # Writing a port
 //
 // A [Port] reads the frames that the host sends, and writes the frames that arrive for the host. Pass
-// it as vswitch.SwitchConfig.Port. Package sleeve/port has ports for TAP devices and packet sockets.
+// it to dataplane.PortHost. Package sleeve/port has ports for TAP devices and packet sockets.
 //
 // # Optional interfaces
 //

@@ -7,13 +7,7 @@
 //     sockets and no clock, and it reads the routes and the forwarding database (FDB) without locks.
 //     For each peer, [Forwarder.Path] reports which of its links and relays is in use, and why.
 //
-// Create a switch, pass it to the mesh as mesh.Config.Switch, and run both:
-//
-//	sw, err := vswitch.NewSwitch(vswitch.SwitchConfig{Self: name, Overlays: udp.Overlays(), Port: tap})
-//	router, err := mesh.New(mesh.Config{Name: name, Password: password, Switch: sw})
-//	go sw.Run(ctx)
-//	go router.Run(ctx)
-//
+// Package mesh/dataplane builds the switch of a router, and runs it.
 // Package [overlay] explains how to write an overlay or a port, and package overlaytest provides fakes of both.
 //
 // # Terms
@@ -33,16 +27,8 @@
 // # Multicast
 //
 // If [SwitchConfig.Announce] is set, the switch snoops IGMP and MLD (RFC 4541). It acts as the querier
-// for its host and announces the local memberships to the other peers. Peers usually share their
-// [Memberships] by gossip:
-//
-//	var state *gossip.State[vswitch.Memberships]
-//	sw, err := vswitch.NewSwitch(vswitch.SwitchConfig{ // other fields omitted
-//		Announce: func(m vswitch.Memberships) {
-//			state.Change(func(vswitch.Memberships) vswitch.Memberships { return m })
-//		},
-//	})
-//	state, err = gossip.NewState(bus, vswitch.MulticastChannel, nil, vswitch.ParseMemberships, sw.Forwarder().SetMemberships, gossip.Deferrable())
+// for its host and announces the local memberships to the other peers. Package mesh/dataplane shares
+// the [Memberships] by gossip, on the channel [MulticastChannel].
 //
 // A frame for an IP multicast group with known members goes only to neighbours that lead to a member.
 // Peers that relay the frame also deliver it locally. The following traffic is always flooded:

@@ -5,10 +5,9 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/dataplane"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
-	"github.com/overweave/overweave/mesh/vswitch"
-	"github.com/overweave/overweave/sleeve"
 )
 
 func main() {

@@ -54,7 +54,7 @@ func (h *Host) NewDatapath(c fastdp.Config) (*fastdp.Datapath, error) {
 		c.Bridge = h.bridge.name
 	}
 
-	if err := host.CheckProtection(h.cfg.Peer, c); err != nil {
+	if err := host.CheckDatapath(h.cfg.Peer, c); err != nil {
 		return nil, err
 	}
 	if c.Shortcut != nil && c.Bridge != "" {

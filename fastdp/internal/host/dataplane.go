@@ -9,33 +9,44 @@ import (
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/internal/host/wiring"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/vswitch"
 )
 
 // PeerPort returns the port on which a peer talks to other peers. Its tunnels use the next port.
 func PeerPort(local overlay.Local) uint16 { return cmp.Or(local.Listen.Port(), fastdp.DefaultPort-1) }
 
+// useLocal is the remedy for a host that disagrees with its router.
+const useLocal = "set hostnet.Config.Peer to the result of Router.Local"
+
+func otherPeer(opened, plane peer.Name) error {
+	return fmt.Errorf("hostnet: the host belongs to peer %s, not to %s; %s", opened, plane, useLocal)
+}
+
 // CheckPlane returns an error unless a host that was opened for one peer suits the data plane of another.
 // hasDatapath says whether NewDatapath has succeeded.
 func CheckPlane(opened, plane overlay.Local, mode wiring.Mode, hasDatapath bool) error {
-	const remedy = "set hostnet.Config.Peer to the result of Router.Local"
-
 	switch {
 	case opened.Name != plane.Name:
-		return fmt.Errorf("hostnet: the host belongs to peer %s, not to %s; %s", opened.Name, plane.Name, remedy)
+		return otherPeer(opened.Name, plane.Name)
 	case PeerPort(opened) != PeerPort(plane):
-		return fmt.Errorf("hostnet: the host expects the mesh on port %d, not %d; %s", PeerPort(opened), PeerPort(plane), remedy)
+		return fmt.Errorf("hostnet: the host expects the mesh on port %d, not %d; %s", PeerPort(opened), PeerPort(plane), useLocal)
 	case opened.Encrypted != plane.Encrypted || opened.Open != plane.Open:
-		return fmt.Errorf("hostnet: the host and the mesh disagree about the need for a password; %s", remedy)
+		return fmt.Errorf("hostnet: the host and the mesh disagree about the need for a password; %s", useLocal)
 	case mode != wiring.ModeBridge && !hasDatapath:
 		return fmt.Errorf("hostnet: mode %s needs a kernel datapath; add tunnels.Carrier{} to the carriers, or set Config.Mode to ModeBridge", mode)
 	}
 	return nil
 }
 
-// CheckProtection returns an error if a datapath would accept plaintext although its peer has a password. Open
-// vSwitch accepts only the frames of a link, and encrypted connections get no link without a Protector.
-func CheckProtection(local overlay.Local, c fastdp.Config) error {
+// CheckDatapath returns an error if a datapath belongs to another peer, or would accept plaintext although its
+// peer has a password.
+func CheckDatapath(local overlay.Local, c fastdp.Config) error {
+	if c.Forwarder != nil && c.Forwarder.Self() != local.Name {
+		return otherPeer(local.Name, c.Forwarder.Self())
+	}
+
+	// Open vSwitch accepts only the frames of a link, and encrypted connections get no link without a Protector.
 	if !local.Encrypted || c.Protector != nil || c.Bridge == "" {
 		return nil
 	}
@@ -76,7 +87,7 @@ func (h *Host) NewDatapath(c fastdp.Config) (*fastdp.Datapath, error) {
 		c.Bridge = b.Name
 	}
 	c.Handover = cmp.Or(c.Handover, h.cfg.Wiring.Files)
-	if err := CheckProtection(h.cfg.Peer, c); err != nil {
+	if err := CheckDatapath(h.cfg.Peer, c); err != nil {
 		return nil, err
 	}
 

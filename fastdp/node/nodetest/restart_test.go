@@ -134,6 +134,7 @@ func TestCrashDoesNotRestoreEarlierFDB(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		mac := overlay.MAC{2, 0, 0, 0, 0, 1}
 		isKnown := func() bool {
+			synctest.Wait() // until the router runs
 			_, known := c.nodes["a"].Parts().Switch.Forwarder().Station(mac)
 			return known
 		}

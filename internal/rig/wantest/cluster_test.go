@@ -168,7 +168,7 @@ func (c *cluster) run(h *host) {
 	h.Start(start)
 	running.Go(func() { h.serve(ctx) })
 
-	h.stop = func() { cancel(); running.Wait() }
+	h.stop = func() { h.SkipDrain(); cancel(); running.Wait() }
 	c.t.Cleanup(h.stop)
 	synctest.Wait()
 }

@@ -69,6 +69,7 @@ func (c *cluster) startNeighbour(h *host) error {
 	engines.Start(start)
 	h.real.Engines, h.real.conns = engines, nil
 	h.real.stop = func() {
+		engines.SkipDrain()
 		cancel()
 		running.Wait()
 		_ = sockets.Close() // if a socket stays open, the restart fails

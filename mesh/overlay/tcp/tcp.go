@@ -1,10 +1,7 @@
 // Package tcp carries frames over the mesh's own TCP connections, as a last resort on networks that
 // block UDP. It needs no further port, and it does not matter which end has dialled.
 //
-// Add the overlay to a switch, after at least one other overlay:
-//
-//	overlays := append(udp.Overlays(), tcp.New()) // udp is a sleeve.Overlay
-//	sw, err := vswitch.NewSwitch(vswitch.SwitchConfig{Self: name, Overlays: overlays, Port: port})
+// Package mesh/dataplane adds the overlay to every switch, after all other overlays.
 //
 // Frames take TCP only while neither a direct link nor a relay works, and they return to UDP as soon
 // as it does. Until then the overlay sends nothing and runs no goroutine. Both peers must offer it.

@@ -5,7 +5,7 @@
 //	p, err := netstack.Open(netstack.Config{
 //		Addresses: []netip.Prefix{netip.MustParsePrefix("10.32.0.7/12")},
 //	})
-//	sw, err := vswitch.NewSwitch(vswitch.SwitchConfig{Port: p, Self: name, Overlays: overlays})
+//	_, err = dataplane.Attach(dataplane.Config{Router: router, Host: dataplane.PortHost(p), Carriers: carriers})
 //	l, err := p.Listen("tcp", ":80")
 //
 // Most programs should use package station, which combines this stack with everything else needed
