@@ -52,7 +52,8 @@ func (e Exposure) Validate() error {
 // Run keeps trying to apply e. Firewall errors are not returned; they appear in [Status].
 //
 // The Host does not store e. After a restart, call Expose before Run and Attach, or the firewall
-// rules of the previous run are removed until you do.
+// rules of the previous run are removed until you do. If [Status.Adopted] is set, take the address from
+// ipam.Allocator.Lookup, which works before the allocator runs.
 func (h *Host) Expose(e Exposure) error {
 	if err := e.Validate(); err != nil {
 		return err
