@@ -24,7 +24,7 @@ const (
 
 // storedBook is the state of the address book in Config.Store. It belongs to the loop.
 type storedBook struct {
-	loaded      *addressbook.Book // from the previous run; nil if there is no book, or after restoreAddressBook
+	loaded      *addressbook.Book // from the previous run; nil once it has been restored
 	final       *addressbook.Book // see freezeAddressBook; nil until then
 	replaceable bool              // the stored book may be overwritten
 }
@@ -37,23 +37,26 @@ func (r *Router) loadAddressBook() {
 		}
 		return err
 	})
+	<-r.loop.Do(r.restoreAddressBook)
 }
 
-// restoreAddressBook passes the loaded book to the planner, once. New does not call it, because the program may
-// add targets until the book is needed. It must be called on the loop.
+// restoreAddressBook passes the loaded book to the planner if the book matches the targets. New calls it, because
+// a WaitSync that precedes Run must wait for the members too. Connect calls it again, because a program may add
+// its targets until the router starts. It must be called on the loop.
 func (r *Router) restoreAddressBook() {
 	b := r.book.loaded
-	if b == nil {
+	if b == nil || r.started() {
 		return
 	}
-	r.book.loaded = nil
 
 	// If all targets have been replaced, the peer may now belong to another mesh.
-	targets := r.planner.ConfiguredAddresses()
-	if b.Owner == r.cfg.Name && sameMesh(b.Targets, targets) {
-		r.planner.RestoreAddressBook(*b)
-		r.book.replaceable = true
+	if b.Owner != r.cfg.Name || !sameMesh(b.Targets, r.planner.ConfiguredAddresses()) {
+		return
 	}
+
+	r.planner.RestoreAddressBook(*b)
+	r.book.loaded = nil
+	r.book.replaceable = true
 }
 
 // keepAddressBook stores the address book from time to time, until ctx is done.
@@ -114,10 +117,7 @@ func (r *Router) saveAddressBook() {
 // for peers that are gone for good, but could not call [Router.Leave]. It changes no targets, and a peer that
 // returns is remembered again.
 func (r *Router) ForgetPeers(names ...peer.Name) {
-	<-r.loop.Do(func() {
-		r.restoreAddressBook()
-		r.planner.ForgetPeers(names)
-	})
+	<-r.loop.Do(func() { r.planner.ForgetPeers(names) })
 }
 
 var _ dial.Health = (*membership)(nil)

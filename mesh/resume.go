@@ -95,7 +95,6 @@ func (r *Router) Resume() {
 
 		<-r.loop.Do(func() {
 			if s.Name == r.cfg.Name && sameMesh(s.Targets, r.planner.ConfiguredAddresses()) {
-				r.restoreAddressBook()
 				r.resume(s)
 			}
 		})

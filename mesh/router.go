@@ -141,6 +141,7 @@ func (r *Router) Connect(replace bool, targets ...string) (err error) {
 	}
 	<-r.loop.Do(func() {
 		err = r.planner.Connect(replace, targets)
+		r.restoreAddressBook()
 		r.publishEvicted()
 	})
 	return err

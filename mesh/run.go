@@ -63,7 +63,6 @@ func (r *Router) runMesh(ctx context.Context) error {
 		close(r.stopped)
 		return err
 	}
-	<-r.loop.Do(r.restoreAddressBook)
 	finishRecords := r.keepRecords(serving)
 	r.serve(serving, listener, ctx.Err)
 	if cause := context.Cause(ctx); r.sw() != nil && !errors.Is(cause, context.Canceled) {

@@ -148,6 +148,18 @@ func TestStopStoresAddressBook(t *testing.T) {
 	})
 }
 
+func TestAddressBookIsRestoredBeforeRun(t *testing.T) {
+	book := addressbook.Book{Owner: name(1), Members: []addressbook.Member{{Name: name(2), Addr: netip.AddrPortFrom(host(2), DefaultPort)}}}
+	seed := mustNew(t, withRecord(Config{Name: name(1)}, record.AddressBook, book.Encode()))
+	require.True(t, seed.planner.Rejoining())
+
+	book.Targets = []string{host(3).String()}
+	r := mustNew(t, withRecord(Config{Name: name(1)}, record.AddressBook, book.Encode()))
+	require.False(t, r.planner.Rejoining())
+	require.NoError(t, r.Connect(false, book.Targets...))
+	require.True(t, r.planner.Rejoining())
+}
+
 func TestMistypedTargetKeepsAddressBook(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSeededMesh(t, nil)
