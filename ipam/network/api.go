@@ -10,9 +10,14 @@ import (
 )
 
 // WaitSync blocks until the Registry has fetched the networks from another peer, or until three
-// seconds after the start of Run, whichever comes first. It returns an error only if ctx is done or the
-// Registry is closed.
-func (r *Registry) WaitSync(ctx context.Context) error { return r.cluster.waitSync(ctx) }
+// seconds after the start of Run, whichever comes first. It returns an error only if ctx is done, the
+// Registry is closed, or the bus has stopped first.
+func (r *Registry) WaitSync(ctx context.Context) error {
+	if err := r.cluster.waitSync(ctx); err != nil {
+		return err
+	}
+	return r.cluster.unsynced
+}
 
 // List returns the networks, sorted by name and ID.
 func (r *Registry) List() []Network { return slices.Clone(r.networkTable().list) }

@@ -55,6 +55,7 @@ type cluster struct {
 	calls    *rpc.Service
 	presence presence.Source
 	synced   chan struct{} // closed after the first synchronization, or syncTimeout
+	unsynced error         // set before that if the bus has stopped first
 
 	open  context.Context // done once the Registry is closed
 	close context.CancelFunc

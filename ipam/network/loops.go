@@ -2,11 +2,13 @@ package network
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/overweave/overweave/internal/base/backoff"
+	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -30,8 +32,12 @@ func (r *Registry) replicate(ctx context.Context) {
 	wg.Go(func() { r.watch(ctx, peers) })
 	wg.Go(func() { r.followPeers(ctx, peers) })
 	limited, cancel := context.WithTimeout(ctx, syncTimeout)
-	_ = r.cluster.records.WaitSyncReachable(limited) // the stored state has to do if no other peer has a Registry
+	err := r.cluster.records.WaitSyncReachable(limited) // the stored state has to do if no other peer has a Registry
 	cancel()
+	if errors.Is(err, gossip.ErrStopped) {
+		r.cluster.unsynced = err
+	}
+
 	// The watcher may not have reached the records of the peers yet, and without them a caller could
 	// allocate a second address for an existing service.
 	for name := range r.cluster.registries {

@@ -183,3 +183,19 @@ func TestLocalCallsOutliveTheirBus(t *testing.T) {
 		})
 	}
 }
+
+// The registry waits only for seconds, but its empty list must not pass for the networks of the cluster.
+func TestRegistryDoesNotSyncOnFailedBus(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := meshConfig(meshtest.NewNetwork(time.Millisecond), 2)
+		defer must(c.Network.Listen(t.Context(), c.Listen)).Close()
+		router := must(mesh.New(c))
+		addrs := must(ipam.New(ipam.Config{Bus: router, Universe: smallRange, Store: new(ipam.MemStore)}))
+		networks := must(network.New(network.Config{Bus: router, IPAM: addrs}))
+		runParts(t, addrs.Run, networks.Run)
+
+		failure := router.Run(t.Context())
+		require.Error(t, failure)
+		require.ErrorIs(t, networks.WaitSync(t.Context()), failure)
+	})
+}
