@@ -50,8 +50,8 @@ func (m *Machine) Open(c hostnet.Config) (hostnet.Wiring, error) {
 	return h, nil
 }
 
-// AddNetNS creates a network namespace, as a runtime does when it starts a container. It does nothing if
-// the namespace exists.
+// AddNetNS creates a network namespace and brings its loopback device up, as a runtime does when it starts a
+// container. It does nothing if the namespace exists.
 func (m *Machine) AddNetNS(netns string) { m.engine().AddNetNS(netns) }
 
 // RemoveNetNS destroys a namespace and both ends of its veth pairs, as the kernel does when a container exits.

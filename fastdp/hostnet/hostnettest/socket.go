@@ -20,8 +20,9 @@ type Socket struct {
 // Listen opens a socket on the interface of a container. With an empty netns, the device may be the bridge, for
 // the frames of the host itself, or a TAP device, for the frames of its guest.
 //
-// The socket receives the frames to [Socket.MAC] and to group addresses, and queues up to 1,000 of them.
-// The bridge knows only the MAC addresses that have a socket, and passes other frames on to the overlay.
+// The socket receives the frames to [Socket.MAC] and to group addresses, such as the switch's IGMP queries.
+// It queues up to 1,000 frames. The bridge knows only the MAC addresses that have a socket, and passes other
+// frames on to the overlay.
 func (m *Machine) Listen(netns, device string) (*Socket, error) {
 	frames := fakehost.NewQueue[[]byte]()
 	nic, err := m.engine().Plug(netns, device, frames.Push)

@@ -23,7 +23,8 @@ type Subject struct {
 	Open func(hostnet.Config) (hostnet.Wiring, error)
 	// Mode is the mode in which the suite opens its hosts. It is required.
 	Mode hostnet.Mode
-	// NewNetNS creates an empty namespace. destroy returns when the namespace's interfaces are gone.
+	// NewNetNS creates a namespace whose only device is a loopback device that is up. destroy returns when
+	// the namespace's interfaces are gone.
 	NewNetNS func() (netns string, destroy func())
 	// AddTAP is like [Machine.AddTAP]. If it is nil, the suite skips the tests of virtual machines.
 	AddTAP func(name string)

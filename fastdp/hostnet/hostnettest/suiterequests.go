@@ -55,6 +55,8 @@ func (s *suite) refusedAttach() {
 		{hostnet.Attachment{Gateway: ip("255.255.255.255")}, nil},
 		{hostnet.Attachment{Gateway: ip("224.0.0.1")}, nil},
 		{hostnet.Attachment{Gateway: ip("0.0.0.0")}, nil},
+		{hostnet.Attachment{Gateway: ip("127.0.0.1")}, nil},
+		{hostnet.Attachment{Gateway6: ip("::1")}, nil},
 		{hostnet.Attachment{Gateway6: ip("10.32.0.2")}, nil},
 		{hostnet.Attachment{Gateway6: ip("ff02::2")}, nil},
 		{hostnet.Attachment{Gateway6: ip("::")}, nil},
@@ -106,6 +108,7 @@ func (s *suite) oddAttach() {
 		{hostnet.Attachment{Addresses: prefixes("10.32.0.1/32")}, "10.32.0.1/32", ""},
 		{hostnet.Attachment{Addresses: prefixes("10.32.0.1/0")}, "10.32.0.1/0", ""},
 		{hostnet.Attachment{Addresses: prefixes("0.0.0.0/8")}, "", ""},
+		{hostnet.Attachment{Addresses: prefixes("224.0.0.1/4")}, "224.0.0.1/4", ""},
 		{
 			hostnet.Attachment{Addresses: prefixes("10.32.0.0/31"), Gateway: ip("10.32.0.1")},
 			"10.32.0.0/31", "0.0.0.0/0 via 10.32.0.1, 10.32.0.0/31",

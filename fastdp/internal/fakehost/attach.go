@@ -137,6 +137,14 @@ func (at *attacher) find() error {
 	m, b := at.host.machine, at.host.bridge
 	at.port = m.own.links[at.Port]
 
+	attached := at.port != nil && at.port.request != nil
+	switch {
+	case attached && at.port.down:
+		return errors.New("the port is suspended; detach it first")
+	case attached && at.port.request.Network != at.Network:
+		return fmt.Errorf("%w to another network, via port %s", device.ErrAttached, at.Port)
+	}
+
 	find := at.findPair
 	if at.TAP {
 		find = at.findTAP
@@ -145,14 +153,7 @@ func (at *attacher) find() error {
 		return err
 	}
 
-	master := m.own.links[b.name]
-	attached := at.port != nil && at.port.request != nil
-	switch {
-	case attached && at.port.down:
-		return errors.New("the port is suspended; detach it first")
-	case attached && at.port.request.Network != at.Network:
-		return fmt.Errorf("%w to another network, via port %s", device.ErrAttached, at.Port)
-	case !attached && master.kind == kindBridge && master.ports >= maxBridgePorts:
+	if master := m.own.links[b.name]; !attached && master.kind == kindBridge && master.ports >= maxBridgePorts {
 		return device.ErrBridgeFull
 	}
 	return nil
@@ -292,7 +293,7 @@ func (at *attacher) applyPair() error {
 	if err != nil && created {
 		m.removeLink(at.port)
 	} else if err != nil {
-		iface.ipConfig = before
+		iface.restore(before)
 	}
 	return err
 }

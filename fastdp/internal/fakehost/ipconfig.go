@@ -20,7 +20,10 @@ const (
 	fallbackMetric = 2000
 )
 
-var multicast = netip.MustParsePrefix("224.0.0.0/4")
+var (
+	multicast = netip.MustParsePrefix("224.0.0.0/4")
+	broadcast = netip.MustParseAddr("255.255.255.255")
+)
 
 // A Route is an entry in the main routing table.
 type Route struct {
@@ -56,8 +59,25 @@ func (l *link) addAddress(addr netip.Prefix) error {
 	return nil
 }
 
+// removeAddress removes an address. With the last IPv4 address of a device, Linux removes its IPv4 routes too.
 func (l *link) removeAddress(addr netip.Prefix) {
+	if !slices.Contains(l.addrs, addr) {
+		return
+	}
 	l.addrs = without(l.addrs, addr)
+
+	is4 := func(p netip.Prefix) bool { return p.Addr().Is4() }
+	if is4(addr) && !slices.ContainsFunc(l.addrs, is4) {
+		l.routes = slices.DeleteFunc(slices.Clone(l.routes), func(r Route) bool { return is4(r.Destination) })
+	}
+}
+
+// restore undoes the additions since a copy of the ipConfig was taken.
+func (l *link) restore(before ipConfig) {
+	l.routes = before.routes
+	for _, addr := range l.addrs[len(before.addrs):] {
+		l.removeAddress(addr)
+	}
 }
 
 func without(list []netip.Prefix, addr netip.Prefix) []netip.Prefix {
@@ -65,7 +85,7 @@ func without(list []netip.Prefix, addr netip.Prefix) []netip.Prefix {
 }
 
 // configure adds the missing addresses and routes to the interface of a container. After an error,
-// the caller must restore the previous ipConfig.
+// the caller must call restore.
 func (l *link) configure(a hostnet.Attachment) error {
 	for _, addr := range a.Addresses {
 		if err := l.addAddress(addr); err != nil {
@@ -116,13 +136,14 @@ func (l *link) checkGateway(gateway netip.Addr) error {
 		return syscall.EINVAL
 	}
 
-	invalid := gateway.IsUnspecified() || gateway.IsMulticast() || l.has(gateway)
-	invalid = invalid || gateway == netip.AddrFrom4([4]byte{255, 255, 255, 255})
-	invalid = invalid || slices.ContainsFunc(l.addrs, func(p netip.Prefix) bool { return isBroadcast(p, gateway) })
-	if invalid {
-		return syscall.EINVAL
+	switch {
+	case gateway.IsUnspecified(), gateway.IsMulticast(), gateway.IsLoopback(), gateway == broadcast:
+	case l.has(gateway):
+	case slices.ContainsFunc(l.addrs, func(p netip.Prefix) bool { return isBroadcast(p, gateway) }):
+	default:
+		return nil
 	}
-	return nil
+	return syscall.EINVAL
 }
 
 // isBroadcast reports whether addr is the broadcast address of an IPv4 subnet.
@@ -155,7 +176,7 @@ func (m *Machine) Routes(netns string) (list []Route) {
 		for _, addr := range l.addrs {
 			route := Route{Destination: addr.Masked(), Device: l.name}
 			switch ip := addr.Addr(); {
-			case l.kind == kindLoopback:
+			case l.kind == kindLoopback, ip.IsMulticast():
 			case ip.Is6():
 				route.Metric = subnetMetric6
 				list = append(list, route)

@@ -41,17 +41,14 @@ func NetNSPath(ref string) string {
 	return "/run/netns/" + ref
 }
 
-// newNetNS returns a namespace with a loopback device. The caller must hold m.mu.
+// newNetNS returns a namespace whose loopback device is up. The caller must hold m.mu.
 func (m *Machine) newNetNS(path string) *netNS {
 	const loopbackMTU = 65536
 
 	ns := &netNS{path: path, links: map[string]*link{}}
 	lo := m.addLink(ns, "lo", kindLoopback, loopbackMTU)
 	lo.mac = make(net.HardwareAddr, 6)
-	lo.down = path != "" // nobody brings it up in a container
-	if !lo.down {
-		lo.addrs = []netip.Prefix{netip.MustParsePrefix("127.0.0.1/8"), netip.MustParsePrefix("::1/128")}
-	}
+	lo.addrs = []netip.Prefix{netip.MustParsePrefix("127.0.0.1/8"), netip.MustParsePrefix("::1/128")}
 	return ns
 }
 
