@@ -2,7 +2,6 @@ package hostnet
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -175,7 +174,7 @@ func (c Config) withDefaults() (Config, error) {
 
 // forEngine sorts the fields by the part of the engine that uses them.
 func (c Config) forEngine() (host.Config, error) {
-	state, err := c.loadState()
+	state, err := host.LoadWiring(c.Store)
 	if err != nil {
 		return host.Config{}, err
 	}
@@ -207,7 +206,7 @@ func (c Config) forEngine() (host.Config, error) {
 			NoSnooping:  c.NoMulticastSnooping,
 			MaxPortMACs: c.MaxPortMACs,
 			Wiring:      state,
-			Save:        c.saveState,
+			Save:        func(w wiring.Wiring) error { return host.SaveWiring(c.Store, w) },
 			Files:       c.Handover,
 		},
 		Peer:              c.Peer,
@@ -219,34 +218,4 @@ func (c Config) forEngine() (host.Config, error) {
 		Ranges:            c.AddressRanges,
 		Attached:          attached,
 	}, nil
-}
-
-func (c Config) loadState() (w wiring.Wiring, err error) {
-	if c.Store == nil {
-		return w, nil
-	}
-
-	data, err := c.Store.Load(record.Devices)
-	if err != nil {
-		return w, fmt.Errorf("hostnet: load record %q: %w", record.Devices, err)
-	}
-	if len(data) == 0 {
-		return w, nil
-	}
-
-	if err := json.Unmarshal(data, &w); err != nil {
-		return w, fmt.Errorf("hostnet: record %q in Config.Store is damaged: %w; delete it, and start with the previous Mode and Bridge", record.Devices, err)
-	}
-	return w, nil
-}
-
-func (c Config) saveState(w wiring.Wiring) error {
-	if c.Store == nil {
-		return nil
-	}
-	data, err := json.Marshal(w)
-	if err != nil {
-		return err
-	}
-	return c.Store.Save(record.Devices, data)
 }

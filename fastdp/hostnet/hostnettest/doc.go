@@ -31,8 +31,7 @@
 //
 // The machine has no IP stack. It sends no frames of its own, such as ARP or DHCP, and its routes carry no
 // packets. It lists neither link-local addresses, nor VXLAN devices, nor the routes for
-// [hostnet.Exposure.Underlay]. No other program damages its devices, and it does not read or write the host's
-// stored state.
+// [hostnet.Exposure.Underlay]. No other program damages its devices.
 //
 // # Conformance
 //

@@ -58,6 +58,7 @@ func TestWiring(t *testing.T, newSubject func(*testing.T) Subject) {
 		{"RefusedOpen", (*suite).refusedOpen},
 		{"Expose", (*suite).expose},
 		{"Restart", (*suite).restart},
+		{"Store", (*suite).store},
 		{"AfterClose", (*suite).afterClose},
 		{"DataPlane", (*suite).dataPlane},
 	} {

@@ -10,7 +10,9 @@ import (
 
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/fastdp/internal/host/wiring"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/record"
 	"github.com/overweave/overweave/mesh/vswitch"
 )
 
@@ -49,6 +51,11 @@ func (s *suite) refusedOpen() {
 	} {
 		refuse(s.config(c), nil)
 		s.wantNoInterface("", "other")
+	}
+
+	if s.AddTAP != nil {
+		s.AddTAP(wiring.NamesFor("other").TAP)
+		refuse(s.config(hostnet.Config{Bridge: "other"}), nil)
 	}
 }
 
@@ -116,6 +123,46 @@ func (s *suite) restart() {
 	s.wantStatus(1300, true)
 	s.reopen(hostnet.Config{})
 	s.wantStatus(fastdp.DefaultMTU, false)
+}
+
+func (s *suite) store() {
+	s.close()
+
+	store := &memoryStore{err: errors.New("disk failure")}
+	_, err := s.Open(s.config(hostnet.Config{Store: store}))
+	s.wantError("Open with a store that cannot save", err, store.err)
+
+	store = &memoryStore{data: []byte("{")}
+	_, err = s.Open(s.config(hostnet.Config{Store: store}))
+	s.wantError("Open with a damaged record", err, nil)
+	s.wantNoInterface("", hostnet.DefaultBridge)
+
+	// The record lets a run remove the bridge of the previous run.
+	store = new(memoryStore)
+	s.open(hostnet.Config{Store: store, Bridge: "other"})
+	if err := s.host.Expose(hostnet.Exposure{Addresses: []netip.Prefix{first}}); err != nil {
+		s.Fatalf("Expose: %v", err)
+	}
+	s.close()
+	s.wantAddresses("", "other", first)
+
+	s.open(hostnet.Config{Store: store})
+	s.wantNoInterface("", "other")
+}
+
+// A memoryStore holds the only record of a host.
+type memoryStore struct {
+	data []byte
+	err  error // of Save
+}
+
+func (m *memoryStore) Load(record.Key) ([]byte, error) { return bytes.Clone(m.data), nil }
+
+func (m *memoryStore) Save(_ record.Key, data []byte) error {
+	if m.err == nil {
+		m.data = bytes.Clone(data)
+	}
+	return m.err
 }
 
 func (s *suite) wantStatus(mtu int, adopted bool) {

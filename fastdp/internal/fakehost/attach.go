@@ -137,6 +137,12 @@ func (at *attacher) find() error {
 	m, b := at.host.machine, at.host.bridge
 	at.port = m.own.links[at.Port]
 
+	if at.Existing {
+		if err := at.host.checkExisting(at.port); err != nil {
+			return err
+		}
+	}
+
 	attached := at.port != nil && at.port.request != nil
 	switch {
 	case attached && at.port.down:
@@ -188,9 +194,6 @@ func (at *attacher) findPair() (err error) {
 func (at *attacher) findTAP() error {
 	port := at.port
 	if at.Existing {
-		if err := at.host.checkExisting(port); err != nil {
-			return err
-		}
 		if port != nil && port.request != nil && at.MAC != nil && !bytes.Equal(at.MAC, port.guest.mac) {
 			return fmt.Errorf("%w with the MAC address %s; detach it first", device.ErrAttached, port.guest.mac)
 		}

@@ -272,7 +272,7 @@ func (h *Host) close(cleanUp bool) (err error) {
 	m.mu.Unlock()
 
 	if cleanUp && !inUse {
-		err = m.RemoveBridge(b.name)
+		err = h.removeDevices()
 	}
 	return cmp.Or(err, h.lock.Close())
 }

@@ -33,6 +33,7 @@ type plan struct {
 	mtu      int
 	fallback string // why a faster mode is not used
 	previous *bridge
+	stored   wiring.Wiring
 }
 
 // Open is like [hostnet.Open].
@@ -61,6 +62,13 @@ func (m *Machine) open(c hostnet.Config) (*Host, error) {
 	}
 	p, err := m.plan(c)
 	if err != nil {
+		return nil, err
+	}
+
+	if err := storeBridge(c, p); err != nil {
+		return nil, err
+	}
+	if err := m.removeLeftovers(p.stored, c.Bridge); err != nil {
 		return nil, err
 	}
 
@@ -105,6 +113,10 @@ func datapathName(bridge string, mode hostnet.Mode) string {
 
 // plan chooses the mode and the MTU. It changes nothing, so every refusal belongs here.
 func (m *Machine) plan(c hostnet.Config) (p plan, err error) {
+	if p.stored, err = host.LoadWiring(c.Store); err != nil {
+		return p, err
+	}
+
 	m.mu.Lock()
 	p.previous = m.bridges[c.Bridge]
 	existing := m.own.links[c.Bridge]
@@ -131,7 +143,7 @@ func (m *Machine) plan(c hostnet.Config) (p plan, err error) {
 	}
 
 	// A real Host remembers its mode and its devices only in its stored state.
-	remembers := p.previous != nil && c.Store != nil
+	remembers := p.previous != nil && slices.Contains(p.stored.Made, bridgePart(c.Bridge))
 	p.mode = c.Mode
 	if p.mode == "" && remembers && len(ports) > 0 && p.previous.mode != hostnet.ModeBridgedVXLAN && !c.NoTAP {
 		p.mode = p.previous.mode
@@ -147,7 +159,30 @@ func (m *Machine) plan(c hostnet.Config) (p plan, err error) {
 	if direct && hasMembers && c.Networks.IsValid() {
 		return p, fmt.Errorf("isolate the attached members of named networks: %w", host.ErrBypassed)
 	}
-	return p, nil
+	return p, m.checkNames(c, p.mode)
+}
+
+// checkNames returns an error if a workload or another program has a device name that a mode needs.
+func (m *Machine) checkNames(c hostnet.Config, mode hostnet.Mode) error {
+	names := wiring.NamesFor(c.Bridge)
+	needed := []string{names.TAP}
+	switch {
+	case mode == hostnet.ModeBridge && c.NoTAP:
+		needed = []string{names.Inner, names.PacketPair}
+	case mode == hostnet.ModeBridgedFastdp:
+		needed = append(needed, names.Inner, names.DatapathPair, names.Datapath)
+	case mode == hostnet.ModeBridgedVXLAN:
+		needed = append(needed, names.Anchor, names.DatapathPair)
+	}
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, name := range needed {
+		if l := m.own.links[name]; l != nil && (l.owner != c.Bridge || l.request != nil) {
+			return fmt.Errorf("the network device %s exists already; remove or rename the device", name)
+		}
+	}
+	return nil
 }
 
 // chooseMode checks p.mode, or chooses the best mode that the kernel supports if p.mode is empty.

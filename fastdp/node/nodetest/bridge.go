@@ -36,6 +36,7 @@ func (k nodeKernel) OpenHost(c hostnet.Config) (machine.Host, error) {
 		c.Mode = hostnet.ModeBridge
 	}
 
+	c.Store = nil // the mode of a simulated host never changes, and each write would slow a test down
 	h, err := k.fake.Open(c)
 	if err != nil {
 		return nil, err
