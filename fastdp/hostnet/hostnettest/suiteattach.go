@@ -123,6 +123,17 @@ func (s *suite) networks() {
 	if again := s.attach(a); !bytes.Equal(again, mac) {
 		s.Errorf("the same address got the MAC addresses %s and %s", mac, again)
 	}
+
+	// A container with an address in a network must name its network, in either order of attaching.
+	forgetful := hostnet.Attachment{Port: "port2", NetNS: netns, Interface: "eth1", Addresses: member(1, 2).Addresses}
+	s.refuse(s.Context(), forgetful, nil)
+	s.detach("port1")
+	s.attach(forgetful)
+	s.refuse(s.Context(), a, nil)
+
+	forgetful.DefaultNetwork = true
+	s.attach(forgetful)
+	s.attach(a)
 }
 
 func (s *suite) tap() {

@@ -143,6 +143,10 @@ func (at *attacher) find() error {
 		}
 	}
 
+	if err := at.checkMembership(); err != nil {
+		return err
+	}
+
 	attached := at.port != nil && at.port.request != nil
 	switch {
 	case attached && at.port.down:
@@ -163,6 +167,29 @@ func (at *attacher) find() error {
 		return device.ErrBridgeFull
 	}
 	return nil
+}
+
+// checkMembership refuses a request that shows a forgotten Attachment.Network, in this port or in another port.
+func (at *attacher) checkMembership() error {
+	if !at.host.cfg.Networks.IsValid() || (at.DefaultNetwork && !at.Network.IsValid()) {
+		return nil
+	}
+
+	p := netmac.Port{Name: at.Port, Addresses: at.Addresses, Network: at.Network}
+	return netmac.CheckMembership(p, func(yield func(netmac.Port) bool) {
+		for _, l := range at.host.machine.portsOf(at.host.bridge.name) {
+			if l.down {
+				continue
+			}
+			other := netmac.Port{Name: l.name, Network: l.request.Network, Default: !l.networkOmitted}
+			if l.networkOmitted {
+				other.Addresses = l.attachment().Addresses
+			}
+			if !yield(other) {
+				return
+			}
+		}
+	})
 }
 
 func (at *attacher) findPair() (err error) {
@@ -273,6 +300,7 @@ func (at *attacher) apply() (net.HardwareAddr, error) {
 	port.owner = h.bridge.name
 	port.mtu = h.status.MTU
 	port.down = false
+	port.networkOmitted = !at.Network.IsValid() && !at.DefaultNetwork
 	port.setMaster(m.own.links[h.bridge.name])
 	h.records[port.name] = true
 	return slices.Clone(port.workloadMAC()), nil

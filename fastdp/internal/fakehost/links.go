@@ -44,6 +44,9 @@ type link struct {
 	request *hostnet.Attachment
 	guest   guest // only for a TAP device with a request
 
+	// networkOmitted is set if a request in this run has named neither a network nor the default network.
+	networkOmitted bool
+
 	ipConfig
 }
 

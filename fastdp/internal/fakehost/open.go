@@ -342,6 +342,7 @@ func (m *Machine) adoptPorts(h *Host) {
 	for _, l := range m.portsOf(b.name) {
 		h.records[l.name] = true
 		l.down = false
+		l.networkOmitted = false
 		l.mtu = h.status.MTU
 		l.setMaster(m.own.links[b.name])
 	}
