@@ -28,7 +28,7 @@ type Memory struct {
 	File string
 	// Epoch is stored in the file, and a file with another epoch is ignored. Use the ID of the machine's boot.
 	Epoch string
-	// MaxAge is how long saved entries are used after their peer was last known to be a member, unless
+	// MaxAge is how long saved entries are used after their peer was last known to be a member.
 	// A bus with presence extends that time while the host answers. The default is one minute.
 	MaxAge time.Duration
 }

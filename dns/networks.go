@@ -44,7 +44,8 @@ func (t *Table) DefaultNetwork() (includes func(name string, addr netip.Addr) bo
 func (t *Table) followNetworks() error {
 	records, err := gossip.NewMap(gossip.MapConfig{Bus: t.cfg.Bus, Channel: networkmap.Channel})
 	if errors.Is(err, gossip.ErrChannelTaken) {
-		return errors.New("the bus has a network.Registry, so clients may be in different networks")
+		return errors.New("the bus has a network.Registry, so clients may be in different networks; " +
+			"set dnsserver.Config.View to a function that calls Registry.View")
 	}
 	if err != nil {
 		return fmt.Errorf("follow the named networks: %w", err)

@@ -211,7 +211,7 @@ func (t *Table) usePresence(p presence.Provider) {
 
 // Run performs periodic maintenance until ctx is canceled or the table is closed, and then returns nil. It
 // removes expired tombstones every 30 minutes, drops entries when their Config.Hold has elapsed, and maintains
-// Config.Memory. Lookups and gossip work without Run. It may be called only once.
+// Config.Memory. Lookups and gossip work without Run, but [Table.DefaultNetwork] needs it. It may be called only once.
 func (t *Table) Run(ctx context.Context) error {
 	if err := t.run.Begin(); err != nil {
 		return fmt.Errorf("dns: %w", err)

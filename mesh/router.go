@@ -94,7 +94,7 @@ func New(c Config) (*Router, error) {
 //
 // Join may be called before or during [Router.Run]. A channel that is joined during Run fetches the state
 // of the other peers immediately, so recv may be called before Join returns. The sender implements
-// [io.Closer], and closing it leaves the channel. Once the router is stopping, Join returns [ErrClosed].
+// [io.Closer], and closing it leaves the channel. Once the router is stopping, the error wraps [ErrClosed].
 //
 // Join is not the opposite of [Router.Leave]. A peer joins the mesh when Run connects to its targets.
 func (r *Router) Join(name string, recv gossip.Receiver) (gossip.Sender, error) {
@@ -117,7 +117,7 @@ func (r *Router) Join(name string, recv gossip.Receiver) (gossip.Sender, error) 
 func (r *Router) addChannel(name string, recv gossip.Receiver) (*channel, error) {
 	switch {
 	case r.departing() || r.hasStopped():
-		return nil, ErrClosed
+		return nil, r.closedError()
 	case name == wire.TopologyChannel || name == identity.Channel || name == stream.Channel || r.channels.named([]byte(name)) != nil:
 		return nil, gossip.ErrChannelTaken
 	}
@@ -127,6 +127,19 @@ func (r *Router) addChannel(name string, recv gossip.Receiver) (*channel, error)
 	}
 	r.channels.add(c)
 	return c, nil
+}
+
+// closedError returns [ErrClosed], together with the cause if the router has failed.
+func (r *Router) closedError() error {
+	cause := r.result()
+	if duplicate := r.names.duplicate.Load(); cause == nil && duplicate != nil {
+		cause = duplicate
+	}
+
+	if cause == nil {
+		return ErrClosed
+	}
+	return fmt.Errorf("%w: %w", ErrClosed, cause)
 }
 
 // Connect adds targets to dial, in the forms that [CheckTarget] describes. If replace is set, it first

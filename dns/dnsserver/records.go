@@ -3,6 +3,7 @@ package dnsserver
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -56,6 +57,9 @@ func (a *answerer) selectRecords(q dns.Question, name string, records []Record) 
 func (a *answerer) targetName(target, apex string) (string, error) {
 	if target == "" {
 		return "", errors.New("the target is empty")
+	}
+	if _, err := netip.ParseAddr(target); err == nil {
+		return "", fmt.Errorf("target %q is an address; give the address a name, and use that", target)
 	}
 	if !strings.Contains(target, ".") {
 		return "", fmt.Errorf("target %q has no domain; write %q", target, target+"."+a.domain)

@@ -190,7 +190,7 @@ func New(c Config) (*Server, error) {
 	if shared, ok := c.Zone.(SharedZone); ok && c.View == nil {
 		includes, err := shared.DefaultNetwork()
 		if err != nil {
-			return nil, fmt.Errorf("dnsserver: %w; set Config.View to a function that calls Registry.View", err)
+			return nil, fmt.Errorf("dnsserver: %w", err)
 		}
 		s.answerer.visible = includes
 	}

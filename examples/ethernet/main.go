@@ -29,7 +29,10 @@ import (
 	"github.com/overweave/overweave/mesh/state"
 )
 
-var subnet = netip.MustParsePrefix("10.32.0.0/12")
+var (
+	subnet = netip.MustParsePrefix("10.32.0.0/12")
+	logger = slog.Default()
+)
 
 func main() {
 	hostname, _ := os.Hostname()
@@ -45,11 +48,11 @@ func main() {
 
 	router, err := mesh.New(mesh.Config{
 		Store: st, Nickname: *name, Targets: flag.Args(), Password: []byte(os.Getenv("PASSWORD")),
-		Listen: netip.AddrPortFrom(netip.IPv4Unspecified(), mesh.DefaultPort), Log: slog.Default(),
+		Listen: netip.AddrPortFrom(netip.IPv4Unspecified(), mesh.DefaultPort), Log: logger,
 	})
 	check(err)
 
-	host, err := hostnet.Open(hostnet.Config{Peer: router.Local(), Store: st, Bridge: "ow0", Mode: hostnet.Mode(*mode)})
+	host, err := hostnet.Open(hostnet.Config{Peer: router.Local(), Store: st, Bridge: "ow0", Mode: hostnet.Mode(*mode), Log: logger})
 	check(err)
 	defer host.Close() // the devices stay, and the kernel keeps forwarding
 
@@ -59,15 +62,15 @@ func main() {
 
 // run puts the host on the overlay, and calls serve with its address. It returns when ctx ends or a part fails.
 func run(ctx context.Context, st *state.State, router *mesh.Router, host hostnet.Wiring, carriers []dataplane.Carrier, serve service) error {
-	if _, err := dataplane.Attach(dataplane.Config{Router: router, Host: host, Carriers: carriers}); err != nil {
+	if _, err := dataplane.Attach(dataplane.Config{Router: router, Host: host, Carriers: carriers, Log: logger}); err != nil {
 		return err
 	}
 
-	alloc, err := ipam.New(ipam.Config{Bus: router, Universe: subnet, Store: st.Addresses})
+	alloc, err := ipam.New(ipam.Config{Bus: router, Universe: subnet, Store: st.Addresses, Log: logger})
 	if err != nil {
 		return err
 	}
-	names, err := dns.New(dns.Config{Bus: router, Memory: st.Names})
+	names, err := dns.New(dns.Config{Bus: router, Memory: st.Names, Log: logger})
 	if err != nil {
 		return err
 	}

@@ -8,15 +8,15 @@
 //	cmd.ExtraFiles = []*os.File{file} // becomes descriptor 3
 //
 // A daemon that uses package node only sets node.Config.Handover to the file. A daemon that wires
-// the parts itself calls [Load], and passes the [Store] to package hostnet or fastdp:
+// the parts itself passes it to package mesh/state, from which the host takes it:
 //
-//	store, err := handover.Load(os.NewFile(3, "handover"), log)
-//	defer store.Close()
-//	host, err := hostnet.Open(hostnet.Config{Self: name, Handover: store})
+//	st, err := state.Open(state.Config{Dir: dir, Handover: os.NewFile(3, "handover")})
+//	defer st.Close()
+//	host, err := hostnet.Open(hostnet.Config{Peer: router.Local(), Store: st})
 //
 // [Open] keeps any other socket, such as the socket of package sleeve. An entry that no run resumes
-// holds its port or device until it is dropped, so drop the [Store.Unclaimed] entries once the daemon
-// has started.
+// holds its port or device until it is dropped. A program that calls [Load] itself must therefore drop the
+// [Store.Unclaimed] entries once it has started.
 //
 // # How it works
 //

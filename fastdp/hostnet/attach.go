@@ -110,7 +110,10 @@ type Attachment struct {
 }
 
 // Validate returns the error with which [Host.Attach] would refuse a on any host. It does not touch the kernel.
-func (a Attachment) Validate() error { return a.forEngine().Link.Check() }
+func (a Attachment) Validate() error {
+	e := a.forEngine()
+	return cmp.Or(e.Link.Check(), e.CheckAllowed())
+}
 
 // forEngine sorts the fields by the part of the engine that uses them.
 func (a Attachment) forEngine() host.Attachment {

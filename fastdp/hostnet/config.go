@@ -128,7 +128,8 @@ type Config struct {
 	Store record.Store
 	// Handover, if not nil, keeps the TAP device or packet socket behind [Host.Port] open between runs, so
 	// that the kernel queues frames during a restart. It is also the default for the datapath of
-	// [Host.NewDatapath]. Close the Store after the Host.
+	// [Host.NewDatapath]. Close it after the Host. If Store is a State of package mesh/state, its
+	// handover is the default.
 	Handover *handover.Store
 
 	// Log receives a message for each repair and each new fault. Nil discards the messages.
@@ -207,7 +208,7 @@ func (c Config) forEngine() (host.Config, error) {
 			MaxPortMACs: c.MaxPortMACs,
 			Wiring:      state,
 			Save:        func(w wiring.Wiring) error { return host.SaveWiring(c.Store, w) },
-			Files:       c.Handover,
+			Files:       host.Handover(c.Handover, c.Store),
 		},
 		Peer:              c.Peer,
 		IPv6:              c.IPv6,

@@ -51,9 +51,10 @@ func (e Exposure) Validate() error {
 // zero Exposure takes the host off the overlay. A call that changes nothing is cheap. If Expose fails,
 // Run keeps trying to apply e. Firewall errors are not returned; they appear in [Status].
 //
-// The Host does not store e. After a restart, call Expose before Run and Attach, or the firewall
-// rules of the previous run are removed until you do. If [Status.Adopted] is set, take the address from
-// ipam.Allocator.Lookup, which works before the allocator runs.
+// After a restart, the Host keeps the addresses of the previous run until the first call, which replaces them.
+// It never removes an address that another program has added, and recognizes its own only since Linux 5.18. It
+// does not keep the other fields of e. If you use them, call Expose before Run and Attach, or their firewall rules
+// are removed until you do. If [Status.Adopted] is set, ipam.Allocator.Lookup has the address that early.
 func (h *Host) Expose(e Exposure) error {
 	if err := e.Validate(); err != nil {
 		return err

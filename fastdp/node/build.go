@@ -54,7 +54,8 @@ func (b *builder) build() error {
 	defer b.machine.CacheLinks(b.log)()
 	for _, step := range []func() error{
 		b.checkIPv6, b.openStore, b.lockBridge, b.openSockets, b.identify, b.switchAllocations, b.survey, b.checkSettings,
-		b.buildRouter, b.openRestrictions, b.openHost, b.buildEngines, b.buildRules, b.buildAttachments, b.buildConflicts, b.buildQuota, b.provideLeases, b.announceSettings,
+		b.buildRouter, b.openRestrictions, b.openHost, b.buildPlane, b.openAddresses,
+		b.buildEngines, b.buildRules, b.buildAttachments, b.buildConflicts, b.buildQuota, b.provideLeases, b.announceSettings,
 		b.buildDeclared, b.setup, b.storeSettings,
 	} {
 		if err := step(); err != nil {
@@ -201,9 +202,8 @@ func (b *builder) hostConfig() hostnet.Config {
 	return c
 }
 
-// openHost opens the bridge, and loads the host's own addresses.
+// openHost opens the bridge.
 func (b *builder) openHost() (err error) {
-	s := &b.settings
 	c := b.hostConfig()
 	c.NetworksExist = func() bool {
 		return b.engines == nil || b.engines.Networks == nil || len(b.engines.Networks.List()) > 0
@@ -228,8 +228,14 @@ func (b *builder) openHost() (err error) {
 		b.log.Info("fastest data path not in use", "reason", reason)
 	}
 
+	return nil
+}
+
+// openAddresses loads the host's own addresses.
+func (b *builder) openAddresses() (err error) {
+	s := &b.settings
 	b.hostAddrs, err = hostaddr.Open(hostaddr.Config{
-		Machine: b.machine, Bridge: c.Bridge, Adopted: b.host.Status().Adopted, Store: b.store,
+		Machine: b.machine, Bridge: s.Host.Bridge, Adopted: b.host.Status().Adopted, Store: b.store,
 		Range: s.IPAM.Universe, IPv6: b.ipv6, Expose: s.Expose, Fresh: b.fresh, Imported: b.imported != nil, Terms: b.options.Terms,
 		TakeOver: b.keepRouting,
 		Changed:  b.watchers.markAllWorkloads, // the addresses are their resolvers

@@ -4,14 +4,17 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/overweave/overweave/fastdp"
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node/nodeext"
 	"github.com/overweave/overweave/fastdp/tunnels"
+	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/mesh/dataplane"
 )
 
@@ -30,11 +33,28 @@ func (b *builder) planeConfig() dataplane.Config {
 	return dataplane.Config{Host: b.host, Carriers: append(slices.Clone(s.Carriers), kernel), Only: s.Overlays}
 }
 
-// usePlane takes the parts that the node needs from the finished data plane.
-func (b *builder) usePlane() {
+// attachPlane builds the data plane of the router, for a host in the given mode.
+func (b *builder) attachPlane(c dataplane.Config, mode hostnet.Mode) (err error) {
+	s := &b.settings
+	c.Router, c.Log = b.router, b.log
+
+	b.engines, err = compose.New(c, compose.Underlay{Sockets: b.sockets, Uplinks: b.uplinks, PortMapping: s.PortMapping, UplinkRate: s.UplinkRate})
+	if errors.Is(err, dataplane.ErrNoOverlay) {
+		return fmt.Errorf("none of the overlays %s is available in mode %s", strings.Join(c.Only, ", "), mode)
+	}
+	return err
+}
+
+// buildPlane connects the open host to the router.
+func (b *builder) buildPlane() error {
+	if err := b.attachPlane(b.planeConfig(), b.host.Status().Mode); err != nil {
+		return err
+	}
+
 	b.tunnels = b.engines.Plane.Engines()[len(b.settings.Carriers)].(*tunnels.Engine)
 	b.fallback = cmp.Or(b.tunnels.Fallback, b.settings.pacingNote(b.options.Terms))
 	b.engines.Switch.Forwarder().ObserveClaims(b.observeClaim)
+	return nil
 }
 
 // workloadSubnets and networkSubnets are for the shortcut, which is built before n.attachments exists.

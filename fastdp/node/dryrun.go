@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/dns"
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/internal/host"
 	"github.com/overweave/overweave/fastdp/internal/host/wiring"
 	"github.com/overweave/overweave/fastdp/node/internal/nameservice"
@@ -102,9 +103,7 @@ func (b *builder) planHost() (wiring.Mode, error) {
 // checkEngines builds the engines without files and devices, so that they validate their settings.
 func (b *builder) checkEngines(mode wiring.Mode) error {
 	s := &b.settings
-	c := b.engineConfig()
-	c.Plane = dataplane.Config{Relay: true, Only: s.Overlays}
-	c.IPAM = s.IPAM
+	c := compose.Config{PreferNear: s.PreferNear, IPAM: s.IPAM}
 	if b.ipv6 {
 		c.IPAM6 = new(s.IPAM6)
 	}
@@ -119,16 +118,20 @@ func (b *builder) checkEngines(mode wiring.Mode) error {
 		}
 	}
 
+	plane := dataplane.Config{Relay: true, Only: s.Overlays}
+
 	// The overlays of the kernel and of the program do not exist yet, so sleeve stands in for them.
 	if mode != wiring.ModeBridge && b.checkKernelOverlay() == nil || len(s.Carriers) > 0 {
-		c.Plane.Only = nil
+		plane.Only = nil
 	}
-
-	engines, err := b.compose(c, string(mode))
-	if err != nil || s.NoDNS {
+	if err := b.attachPlane(plane, hostnet.Mode(mode)); err != nil {
 		return err
 	}
-	return nameservice.Check(nameservice.Config{Server: s.Resolver, Listen: s.ResolverAddr, Terms: b.options.Terms}, engines.Names)
+
+	if err := b.engines.AddControlPlane(c); err != nil || s.NoDNS {
+		return err
+	}
+	return nameservice.Check(nameservice.Config{Server: s.Resolver, Listen: s.ResolverAddr, Terms: b.options.Terms}, b.engines.Names)
 }
 
 // listenAnywhere opens the sockets of the engines on free ports of an address.

@@ -2,9 +2,6 @@ package node
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
-	"strings"
 
 	"github.com/overweave/overweave/fastdp/node/internal/nameservice"
 	"github.com/overweave/overweave/fastdp/node/internal/targets"
@@ -13,14 +10,11 @@ import (
 	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/ipam/network"
-	"github.com/overweave/overweave/mesh/dataplane"
 	"github.com/overweave/overweave/mesh/record"
 )
 
 func (b *builder) buildRouter() (err error) {
-	if b.targets, err = targets.Open(b.store, b.config.Peers, b.options.Resume, b.options.LaunchID); err != nil {
-		return err
-	}
+	b.targets = targets.Open(b.store, b.config.Peers, b.options.Resume, b.options.LaunchID)
 	err = b.newRouter(b.targets.Current(), routerRecords{b.Node})
 	b.targets.Router = b.router
 	return err
@@ -38,20 +32,15 @@ func (b *builder) buildEngines() (err error) {
 		Targets: b.targets.Current, Machine: b.machine, HostAddrs: b.hostAddrs, Store: b.store, Files: b.files, Terms: b.options.Terms, Log: b.log,
 	})
 
-	c := b.engineConfig()
-	c.Names = b.dns.TableConfig()
-	c.Plane = b.planeConfig()
-
+	c := compose.Config{PreferNear: s.PreferNear, Names: b.dns.TableConfig(), Networks: b.registryConfig()}
 	c.IPAM, c.IPAM6, err = b.allocatorConfigs()
 	if err != nil {
 		return err
 	}
-	c.Networks = b.registryConfig()
-	if b.engines, err = b.compose(c, string(b.host.Status().Mode)); err != nil {
+	if err := b.engines.AddControlPlane(c); err != nil {
 		return err
 	}
 	b.onClose(b.engines.Networks.Close)
-	b.usePlane()
 	b.pools = overlayip.Pools{V4: b.engines.IPAM, V6: b.engines.IPAM6, V6First: s.IPv6First, Terms: b.options.Terms}
 	if err := b.freeOrphans6(); err != nil {
 		return err
@@ -80,29 +69,6 @@ func (b *builder) newRouter(targets []string, records record.Store) (err error) 
 
 	b.router, err = compose.NewRouter(b.sockets, c)
 	return err
-}
-
-// engineConfig returns the settings of the engines that do not depend on the host's devices.
-func (b *builder) engineConfig() compose.Config {
-	s := &b.settings
-	return compose.Config{
-		Router:      b.router,
-		Sockets:     b.sockets,
-		Uplinks:     b.uplinks,
-		PortMapping: s.PortMapping,
-		UplinkRate:  s.UplinkRate,
-		PreferNear:  s.PreferNear,
-		Log:         b.log,
-	}
-}
-
-// compose builds the engines for a host in the given mode.
-func (b *builder) compose(c compose.Config, mode string) (*compose.Engines, error) {
-	engines, err := compose.Build(c)
-	if errors.Is(err, dataplane.ErrNoOverlay) {
-		return nil, fmt.Errorf("none of the overlays %s is available in mode %s", strings.Join(c.Plane.Only, ", "), mode)
-	}
-	return engines, err
 }
 
 func (b *builder) registryConfig() network.Config {

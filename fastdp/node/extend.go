@@ -22,7 +22,8 @@ import (
 )
 
 // Parts are the engines of a node. They offer the features for which [Node] has no method. The node runs and
-// closes them. Do not use them to change the addresses, names or interfaces of workloads.
+// closes them. Do not use them to change the addresses, names or interfaces of workloads. Router.Leave would stop
+// the node's data plane too, so call [Node.Leave] instead.
 type Parts struct {
 	Router   *mesh.Router
 	Switch   *vswitch.Switch

@@ -173,7 +173,7 @@ func (n *Node) start() {
 		n.mu.Unlock()
 		n.requests.Wait()
 		announced := n.prepareStop()
-		if n.settings.Ephemeral && announced && err == nil {
+		if n.settings.Ephemeral && announced && err == nil && engines.Context().Err() == nil {
 			n.leaveAsEphemeral(enginesCtx)
 		}
 		stopEngines()

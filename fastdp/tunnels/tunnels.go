@@ -95,8 +95,13 @@ func (e *Engine) build(c Carrier, host hostnet.Wiring, s dataplane.Setup) (err e
 		config.Shortcut = e.Shortcut
 	}
 
-	e.Datapath, err = host.NewDatapath(config)
-	return err
+	if e.Datapath, err = host.NewDatapath(config); err != nil {
+		return err
+	}
+	if e.Fallback != "" {
+		s.Log.Warn("kernel cannot encrypt tunnels, falling back to sleeve", "err", config.ProtectorErr)
+	}
+	return nil
 }
 
 // protect adds ESP to the configuration of a datapath, or the reason why the kernel has none. The host refuses
@@ -104,7 +109,6 @@ func (e *Engine) build(c Carrier, host hostnet.Wiring, s dataplane.Setup) (err e
 func (e *Engine) protect(c *fastdp.Config, host hostnet.Wiring, s dataplane.Setup) error {
 	kernel, err := host.OpenESP()
 	if err != nil {
-		s.Log.Warn("kernel cannot encrypt tunnels, falling back to sleeve", "err", err)
 		e.Fallback = fmt.Sprint("kernel cannot encrypt tunnels: ", err)
 		c.ProtectorErr = err
 		return nil

@@ -15,6 +15,7 @@ import (
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/internal/compose/distance"
+	"github.com/overweave/overweave/internal/compose/simulated"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
@@ -25,21 +26,23 @@ import (
 	"github.com/overweave/overweave/sleeve/portmap"
 )
 
-// Config configures the engines. Build sets the fields that connect one engine to another, and the loggers.
-type Config struct {
-	Router      *mesh.Router // from NewRouter
+// An Underlay describes how sleeve reaches other hosts.
+type Underlay struct {
 	Sockets     *Sockets
 	Uplinks     sleeve.Uplinks // ignored on a simulated host
 	PortMapping bool           // likewise
 	UplinkRate  int64          // as in sleeve.Config
-	PreferNear  bool           // clients use the nearest backends, and names list their nearest addresses first
+}
 
-	Plane    dataplane.Config  // its Carriers are preferred to sleeve
+// Config configures the control plane. [Engines.AddControlPlane] sets the fields that connect one engine to another,
+// and the loggers.
+type Config struct {
+	PreferNear bool // clients use the nearest backends, and names list their nearest addresses first
+
 	IPAM     ipam.Config       // IPv4 addresses are allocated only if Universe is valid
 	IPAM6    *ipam.BlockConfig // nil without IPv6
 	Networks network.Config
 	Names    dns.Config
-	Log      *slog.Logger
 }
 
 // Engines are the wired engines of one peer.
@@ -56,6 +59,8 @@ type Engines struct {
 
 	Distances *distance.Meter // nil without Config.PreferNear
 
+	host         *simulated.Host // nil on the real machine
+	log          *slog.Logger
 	reclaimAfter time.Duration // as in ipam.Config, but never zero
 	leaf         *leafNetworks // nil unless the peer is a leaf with IPv4
 
@@ -72,43 +77,45 @@ func NewRouter(s *Sockets, c mesh.Config) (*mesh.Router, error) {
 	return mesh.New(c)
 }
 
-// Build creates the engines without starting them.
-func Build(c Config) (*Engines, error) {
-	e := &Engines{Router: c.Router, reclaimAfter: cmp.Or(c.IPAM.ReclaimAfter, ipam.DefaultReclaimAfter)}
-	for _, step := range []func(Config) error{e.buildPlane, e.buildAllocators, e.buildRegistries} {
-		if err := step(c); err != nil {
-			_ = e.Networks.Close() // the allocators stay open, because their Close would write to their stores
-			return nil, err
-		}
-	}
-	return e, nil
-}
-
-func (e *Engines) buildPlane(c Config) (err error) {
-	if c.Sockets.host != nil {
-		c.Uplinks, c.PortMapping = nil, false
+// New attaches a data plane to the router in c, which comes from [NewRouter]. It adds sleeve behind the carriers
+// in c. The engines are complete after [Engines.AddControlPlane], and nothing runs before [Engines.Start].
+func New(c dataplane.Config, u Underlay) (_ *Engines, err error) {
+	e := &Engines{Router: c.Router, host: u.Sockets.host, log: c.Log}
+	if e.host != nil {
+		u.Uplinks, u.PortMapping = nil, false
 	}
 
-	udp := dataplane.Sleeve{Socket: c.Sockets.UDP, Uplinks: c.Uplinks, UplinkRate: c.UplinkRate}
-	c.Plane.Carriers = append(slices.Clone(c.Plane.Carriers), udp)
-	c.Plane.Router, c.Plane.Log = c.Router, c.Log
-	if e.Plane, err = dataplane.Attach(c.Plane); err != nil {
-		return err
+	udp := dataplane.Sleeve{Socket: u.Sockets.UDP, Uplinks: u.Uplinks, UplinkRate: u.UplinkRate}
+	c.Carriers = append(slices.Clone(c.Carriers), udp)
+	if e.Plane, err = dataplane.Attach(c); err != nil {
+		return nil, err
 	}
 
 	e.Switch = e.Plane.Switch()
-	e.Sleeve = e.Plane.Engines()[len(c.Plane.Carriers)-1].(*sleeve.Overlay)
-	if c.PortMapping {
+	e.Sleeve = e.Plane.Engines()[len(c.Carriers)-1].(*sleeve.Overlay)
+	if u.PortMapping {
 		e.Mapper, err = portmap.New(portmap.Config{Port: e.Sleeve.MeshPort(), Changed: e.Sleeve.SetMappedAddrs, Log: c.Log})
 	}
-	return err
+	return e, err
+}
+
+// AddControlPlane creates the allocators, the registry and the name table.
+func (e *Engines) AddControlPlane(c Config) error {
+	e.reclaimAfter = cmp.Or(c.IPAM.ReclaimAfter, ipam.DefaultReclaimAfter)
+	for _, step := range []func(Config) error{e.buildAllocators, e.buildRegistries} {
+		if err := step(c); err != nil {
+			_ = e.Networks.Close() // the allocators stay open, because their Close would write to their stores
+			return err
+		}
+	}
+	return nil
 }
 
 // buildAllocators needs no stores. A station's address ends with its process, and a node that keeps no
 // files adopts the addresses of its running workloads.
 func (e *Engines) buildAllocators(c Config) (err error) {
 	if c.IPAM.Universe.IsValid() {
-		c.IPAM.Bus, c.IPAM.Log = e.Router, c.Log
+		c.IPAM.Bus, c.IPAM.Log = e.Router, e.log
 		c.IPAM.Store = cmp.Or(c.IPAM.Store, ipam.NoStore())
 		if e.IPAM, err = ipam.New(c.IPAM); err != nil {
 			return err
@@ -133,7 +140,7 @@ func (e *Engines) buildRegistries(c Config) (err error) {
 
 	if e.IPAM != nil {
 		n := c.Networks
-		n.Bus, n.IPAM, n.IPAM6, n.Log = e.Router, e.IPAM, e.IPAM6, c.Log
+		n.Bus, n.IPAM, n.IPAM6, n.Log = e.Router, e.IPAM, e.IPAM6, e.log
 		if self.Leaf {
 			e.leaf = &leafNetworks{universe: c.IPAM.Universe, changed: make(chan struct{}, 1)}
 			n.OnNetworks = func() {
@@ -143,13 +150,13 @@ func (e *Engines) buildRegistries(c Config) (err error) {
 				}
 			}
 		}
-		n.Probe = c.Sockets.host.ObserveProbe(e.Switch.Forwarder().KeepBusy)
+		n.Probe = e.host.ObserveProbe(e.Switch.Forwarder().KeepBusy)
 		if e.Networks, err = network.New(n); err != nil {
 			return err
 		}
 	}
 	d := c.Names
-	d.Bus, d.IPv6, d.Log = e.Router, e.IPAM6 != nil, c.Log
+	d.Bus, d.IPv6, d.Log = e.Router, e.IPAM6 != nil, e.log
 	e.Names, err = dns.New(d)
 	return err
 }

@@ -75,7 +75,8 @@ type Plane struct {
 // [mesh.Router.Run] then runs the host, the carriers and the switch, and closes their sockets and the host's port
 // before it returns. Do not run any of them yourself.
 //
-// If Attach fails, it closes the carriers that it has opened.
+// If Attach fails, it closes the carriers that it has opened. If your program fails later, but before it runs the
+// router, call Router.Run with a context that is done already. That closes them and starts nothing.
 func Attach(c Config) (*Plane, error) {
 	if err := c.check(); err != nil {
 		return nil, fmt.Errorf("dataplane: %w", err)
@@ -83,9 +84,12 @@ func Attach(c Config) (*Plane, error) {
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 
 	p := &Plane{router: c.Router, host: newHostRunner(c.Host), groups: newGroups()}
+	if err := p.groups.join(c.Router); err != nil {
+		return nil, fmt.Errorf("dataplane: %w", err)
+	}
 	if err := p.build(c); err != nil {
 		p.release()
-		return nil, fmt.Errorf("dataplane: %w", err)
+		return nil, fmt.Errorf("dataplane: %w", errors.Join(err, p.groups.state.Close()))
 	}
 	return p, nil
 }
@@ -114,13 +118,7 @@ func (p *Plane) build(c Config) (err error) {
 		return err
 	}
 
-	if err := p.groups.join(c.Router); err != nil {
-		return err
-	}
-	if err := c.Router.SetDataPlane((*runner)(p)); err != nil {
-		return errors.Join(err, p.groups.state.Close())
-	}
-	return nil
+	return c.Router.SetDataPlane((*runner)(p))
 }
 
 // connect adds a host to the configuration of a switch.

@@ -32,6 +32,6 @@ type Engine interface {
 	// carrier cannot work on this host.
 	Overlays() []overlay.Overlay
 	// Run serves the overlays until ctx is done, releases what Open has acquired, and returns nil. An earlier
-	// return stops the router. Run is called once. If [Attach] fails, ctx is done already.
+	// return stops the router. Run is called once. If the start has failed, ctx is done already.
 	Run(ctx context.Context) error
 }

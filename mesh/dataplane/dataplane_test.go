@@ -157,7 +157,9 @@ func (c carrier) Run(ctx context.Context) error {
 	}
 }
 
-func (h *host) prefer(c dataplane.Carrier) { h.Carriers = append([]dataplane.Carrier{c}, h.Carriers...) }
+func (h *host) prefer(c dataplane.Carrier) {
+	h.Carriers = append([]dataplane.Carrier{c}, h.Carriers...)
+}
 
 func TestRouterRunsAllParts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -203,7 +205,9 @@ func TestOnlyChoosesOverlays(t *testing.T) {
 func TestPlainCarrierServesTrustedSubnet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
-		trust := func(config *mesh.Config) { config.TrustedSubnets = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/24")} }
+		trust := func(config *mesh.Config) {
+			config.TrustedSubnets = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/24")}
+		}
 		a, b := c.host(1, trust), c.host(2, trust)
 		for _, h := range []*host{a, b} {
 			h.prefer(carrier{plain: true, overlays: []overlay.Overlay{c.frames.Overlay(peer.Name(h.number), "own")}})
@@ -296,5 +300,30 @@ func TestSecondHostWithOneNameFails(t *testing.T) {
 		require.ErrorIs(t, err, mesh.ErrNameTaken)
 		require.ErrorContains(t, err, "change mesh.Config.Name")
 		requireConnected(t, a, original)
+	})
+}
+
+func TestRunWithDoneContextOnlyReleases(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, store := newCluster(t), new(record.MemStore)
+		stored := func(config *mesh.Config) { config.Store = store }
+		first := c.host(1, stored)
+		c.start(first)
+		time.Sleep(time.Second)
+		require.NoError(t, first.stop())
+		before, _ := store.Load(record.Restart)
+		require.NotEmpty(t, before)
+
+		failed := c.host(1, stored)
+		_, err := dataplane.Attach(failed.Config)
+		require.NoError(t, err)
+		done, cancel := context.WithCancel(t.Context())
+		cancel()
+		require.NoError(t, failed.Router.Run(done))
+
+		after, _ := store.Load(record.Restart)
+		require.Equal(t, before, after)
+		require.Error(t, failed.port.Inject(make([]byte, 60)), "the port is closed")
+		require.NoError(t, c.sleeveAt(addrOf(1)).Socket.Close(), "the UDP port is free")
 	})
 }

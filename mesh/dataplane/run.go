@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/overweave/overweave/internal/base/group"
+	"github.com/overweave/overweave/internal/base/lifecycle"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/vswitch"
 )
@@ -20,6 +21,10 @@ func (r *runner) Switch() *vswitch.Switch { return r.sw }
 // Run implements [mesh.DataPlane]. The parts outlive ctx, because Drain needs them.
 func (r *runner) Run(ctx context.Context, runMesh func(context.Context) error) error {
 	p := (*Plane)(r)
+	if ctx.Err() != nil { // the kernel's state and the restart record stay as the previous run has left them
+		p.release()
+		return errors.Join(p.sw.Run(ctx), runMesh(ctx))
+	}
 	p.router.Resume()
 
 	running, stop := context.WithCancel(context.WithoutCancel(ctx))
@@ -109,8 +114,11 @@ func (r *hostRunner) run(ctx context.Context) error {
 	defer context.AfterFunc(ctx, r.cancel)()
 
 	err := r.host.Run(r.wanted)
-	if err == nil && r.wanted.Err() == nil {
+	switch {
+	case err == nil && r.wanted.Err() == nil:
 		return errors.New("ended unexpectedly")
+	case errors.Is(err, lifecycle.ErrRunBefore):
+		return fmt.Errorf("%w; the router runs the host, so do not call its Run yourself", err)
 	}
 	return err
 }

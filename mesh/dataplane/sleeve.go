@@ -12,7 +12,8 @@ import (
 // offers the overlays "sleeve2" and "sleeve". Its [Engine] is a *sleeve.Overlay. The zero value is ready to use.
 type Sleeve struct {
 	// Socket, if not nil, replaces the UDP socket that Sleeve opens at the address and port of the mesh. Use it for
-	// a socket of package sleevetest, or from a handover. The data plane closes it.
+	// a socket of package sleevetest, or from a handover. The engine closes it, so if [Attach] fails, close it
+	// yourself; it may be closed already.
 	Socket sleeve.Conn
 	// Uplinks and UplinkRate are as in [sleeve.Config].
 	Uplinks    sleeve.Uplinks

@@ -9,7 +9,7 @@
 //		log.Printf("%s has been %s since %v", name, p.State, p.Since)
 //	}
 //
-// Pass the same [Tracker] as Config.Presence to packages ipam, network and dns, so that names, services and
+// Packages ipam, network and dns take the same [Tracker] from their bus, so that names, services and
 // routes cannot disagree about a host. Votes and the reclamation of addresses use the membership instead,
 // because they need a peer's daemon and not only its host.
 //

@@ -31,7 +31,7 @@ func TestUnclaimedEntriesAreDropped(t *testing.T) {
 			require.NoError(t, err)
 			for _, name := range names {
 				resume := func([]*os.File) (nullDevice, error) { return nullDevice{}, nil }
-				_, err := handover.Open(st.Handover, name, resume, func() (nullDevice, error) { return nullDevice{}, nil })
+				_, err := handover.Open(st.Handover(), name, resume, func() (nullDevice, error) { return nullDevice{}, nil })
 				require.NoError(t, err)
 			}
 			return st
@@ -40,10 +40,10 @@ func TestUnclaimedEntriesAreDropped(t *testing.T) {
 
 		st := startWith("used")
 		defer st.Close()
-		require.True(t, st.Handover.Has("obsolete"))
+		require.True(t, st.Handover().Has("obsolete"))
 
 		time.Sleep(time.Minute)
-		require.False(t, st.Handover.Has("obsolete"))
-		require.True(t, st.Handover.Has("used"))
+		require.False(t, st.Handover().Has("obsolete"))
+		require.True(t, st.Handover().Has("used"))
 	})
 }

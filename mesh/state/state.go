@@ -76,11 +76,9 @@ type State struct {
 	// Names is the value for [dns.Config.Memory]. Saved names are valid only within one boot, so it
 	// saves nothing on systems that do not identify their boot as Linux does.
 	Names dns.Memory
-	// Handover is the content of [Config.Handover], and is nil without that file. Entries of the previous
-	// run that nobody has resumed are dropped 30 seconds after Open.
-	Handover *handover.Store
 
 	records record.Store
+	files   *handover.Store
 
 	mu      sync.Mutex
 	closers []func() error // called in reverse order
@@ -181,13 +179,17 @@ func (s *State) loadHandover(c Config) error {
 	// An entry that this run has no use for would hold its port or device for ever.
 	expiry := time.AfterFunc(unclaimedLifetime, func() { files.Drop(files.Unclaimed("")...) })
 
-	s.Handover = files
+	s.files = files
 	s.closers = append(s.closers, func() error {
 		expiry.Stop()
 		return files.Close()
 	})
 	return nil
 }
+
+// Handover returns the content of [Config.Handover], or nil without that file. A hostnet.Host takes it from its
+// store. Entries of the previous run that nobody has resumed are dropped 30 seconds after Open.
+func (s *State) Handover() *handover.Store { return s.files }
 
 // Load implements [record.Store].
 func (s *State) Load(key record.Key) ([]byte, error) {

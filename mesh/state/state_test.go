@@ -187,5 +187,5 @@ func TestNamesNeedBootID(t *testing.T) {
 
 	st := open(t, dir)
 	require.Equal(t, want, st.Names)
-	require.Nil(t, st.Handover)
+	require.Nil(t, st.Handover())
 }

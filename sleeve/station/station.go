@@ -178,13 +178,19 @@ func (n *Node) compose(s *compose.Sockets, found bool) error {
 		return err
 	}
 
+	e, err := compose.New(
+		dataplane.Config{Router: n.router, Host: dataplane.PortHost(n.port), Log: c.Log},
+		compose.Underlay{Sockets: s, Uplinks: new(defaultRoutes), PortMapping: c.PortMapping, UplinkRate: c.UplinkRate},
+	)
+	if err != nil {
+		return err
+	}
+
 	config := compose.Config{
-		Router: n.router, Sockets: s, Uplinks: new(defaultRoutes), PortMapping: c.PortMapping, Log: c.Log,
-		UplinkRate: c.UplinkRate, PreferNear: c.PreferNear,
-		Plane:    dataplane.Config{Host: dataplane.PortHost(n.port)},
-		IPAM:     ipam.Config{Bootstrap: ipam.Observer(), NoSpares: true},
-		Names:    dns.Config{Domain: c.Domain, Hold: -1, OnName: n.onName},
-		Networks: network.Config{OnRoutes: n.applyRoutes},
+		PreferNear: c.PreferNear,
+		IPAM:       ipam.Config{Bootstrap: ipam.Observer(), NoSpares: true},
+		Names:      dns.Config{Domain: c.Domain, Hold: -1, OnName: n.onName},
+		Networks:   network.Config{OnRoutes: n.applyRoutes},
 	}
 	if found {
 		config.IPAM.Bootstrap = ipam.Consensus(1)
@@ -201,8 +207,7 @@ func (n *Node) compose(s *compose.Sockets, found bool) error {
 	if c.IPv6 { // the address follows from the peer name, so it needs no store
 		config.IPAM6 = &ipam.BlockConfig{Range: c.Network6}
 	}
-	e, err := compose.Build(config)
-	if err != nil {
+	if err := e.AddControlPlane(config); err != nil {
 		return err
 	}
 	n.engines, n.sw, n.names = e, e.Switch, e.Names

@@ -7,20 +7,20 @@ import "github.com/overweave/overweave/fastdp/internal/fakehost"
 //
 // The host checks its arguments first, so a call with invalid arguments fails as usual and does not use up an
 // error. For single requests of a running datapath, see [Machine.OpenVSwitch] and [Machine.ESP].
-type Op string
+type Op int
 
 // Each Op stands for the method of the same name, of [Machine] or [hostnet.Wiring].
 const (
-	OpOpen        Op = "Open"
-	OpAttach      Op = "Attach"
-	OpDetach      Op = "Detach"
-	OpPorts       Op = "Ports"
-	OpNewDatapath Op = "NewDatapath"
-	OpOpenESP     Op = "OpenESP"
+	OpOpen        = Op(fakehost.OpOpen)
+	OpAttach      = Op(fakehost.OpAttach)
+	OpDetach      = Op(fakehost.OpDetach)
+	OpPorts       = Op(fakehost.OpPorts)
+	OpNewDatapath = Op(fakehost.OpNewDatapath)
+	OpOpenESP     = Op(fakehost.OpOpenESP)
 
 	// OpExpose also covers the attempts of Run, which repeats a failed Expose as on Linux. Run tries at
 	// once and then every 10 seconds, and reports its failures in [hostnet.Status.Faults].
-	OpExpose Op = "Expose"
+	OpExpose = Op(fakehost.OpExpose)
 )
 
 // Fail makes every call of op fail with err, on all present and future hosts of the machine. A nil error

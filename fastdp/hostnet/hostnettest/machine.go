@@ -34,11 +34,11 @@ type machineField = fakehost.Carrier
 // Under testing/synctest, call NewMachine inside the bubble.
 func NewMachine(c Config) *Machine {
 	m := new(Machine)
-	fakehost.Use(m, fakehost.New(fakehost.Config{NoOpenVSwitch: c.NoOpenVSwitch, NoVXLAN: c.NoVXLAN, NoESP: c.NoESP}))
+	fakehost.Use(&m.machineField, fakehost.New(fakehost.Config{NoOpenVSwitch: c.NoOpenVSwitch, NoVXLAN: c.NoVXLAN, NoESP: c.NoESP}))
 	return m
 }
 
-func (m *Machine) engine() *fakehost.Machine { return fakehost.Of(m) }
+func (m *Machine) engine() *fakehost.Machine { return fakehost.Of(&m.machineField) }
 
 // Open is like [hostnet.Open], but opens the host on this machine. If c.Handover is not nil, the port and the
 // datapath queue their frames until the next Open, although nothing is put into that store.

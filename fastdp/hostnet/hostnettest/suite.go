@@ -166,8 +166,8 @@ func (s *suite) cleanUp() {
 	for _, port := range ports {
 		err = errors.Join(err, s.host.Detach(context.Background(), port))
 	}
-	if err != nil {
-		s.Errorf("detach all ports: %v", err)
+	if err := errors.Join(err, s.host.Expose(hostnet.Exposure{})); err != nil {
+		s.Errorf("take everything off the bridge: %v", err)
 	}
 
 	s.close()

@@ -85,12 +85,14 @@ func (s *suite) expose() {
 	expose(second)
 	s.wantAddresses("", hostnet.DefaultBridge, second)
 
-	// An exposed host keeps its devices, and the next host does not remove an address that it has not added.
+	// A host stays exposed until a later host says otherwise.
 	s.reopen(hostnet.Config{})
-	expose(first)
-	s.wantAddresses("", hostnet.DefaultBridge, first, second)
-	expose()
+	s.reopen(hostnet.Config{})
 	s.wantAddresses("", hostnet.DefaultBridge, second)
+	expose(first)
+	s.wantAddresses("", hostnet.DefaultBridge, first)
+	expose()
+	s.wantAddresses("", hostnet.DefaultBridge)
 }
 
 func (s *suite) restart() {

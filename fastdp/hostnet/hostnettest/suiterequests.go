@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/kernel/device"
@@ -43,6 +44,8 @@ func (s *suite) refusedAttach() {
 		{hostnet.Attachment{MAC: net.HardwareAddr{2, 0}}, nil},
 		{hostnet.Attachment{MAC: net.HardwareAddr{}}, nil},
 
+		{hostnet.Attachment{AllowAddresses: []netip.Prefix{{}}}, nil},
+		{hostnet.Attachment{AllowAddresses: slices.Repeat(prefixes("10.32.0.9/32"), 33)}, nil},
 		{hostnet.Attachment{Addresses: []netip.Prefix{{}}}, nil},
 		{hostnet.Attachment{Addresses: prefixes("ff02::1/64")}, nil},
 		{hostnet.Attachment{Addresses: prefixes("fe80::1/64")}, nil},

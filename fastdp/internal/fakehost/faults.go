@@ -6,16 +6,16 @@ import (
 )
 
 // An Op is an operation that can be made to fail. Package hostnettest documents the values.
-type Op string
+type Op int
 
 const (
-	OpOpen        Op = "Open"
-	OpAttach      Op = "Attach"
-	OpDetach      Op = "Detach"
-	OpPorts       Op = "Ports"
-	OpExpose      Op = "Expose"
-	OpNewDatapath Op = "NewDatapath"
-	OpOpenESP     Op = "OpenESP"
+	OpOpen Op = iota + 1
+	OpAttach
+	OpDetach
+	OpPorts
+	OpExpose
+	OpNewDatapath
+	OpOpenESP
 )
 
 // Faults holds the injected errors. The zero value has no errors. It is safe for concurrent use.
@@ -62,5 +62,5 @@ func (f *Faults) take(op Op) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("fake kernel: %s: %w", op, err)
+	return fmt.Errorf("fake kernel: %w", err)
 }

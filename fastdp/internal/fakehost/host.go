@@ -61,8 +61,8 @@ type task struct {
 // exposure holds the host's addresses on the bridge.
 type exposure struct {
 	wanted  []netip.Prefix
-	applied []netip.Prefix // by this Host; the addresses of previous runs stay on the bridge
-	failed  bool           // Run must try again
+	applied []netip.Prefix
+	failed  bool // Run must try again
 }
 
 func newHost(b *bridge, c hostnet.Config, p plan) *Host {
@@ -88,9 +88,12 @@ func newHost(b *bridge, c hostnet.Config, p plan) *Host {
 		h.status.Unisolated = err.Error()
 	}
 
+	h.exposure.wanted = b.machine.own.links[b.name].addrs // of the previous run
+	h.exposure.applied = h.exposure.wanted
+
 	h.shared = h.process != nil
 	if !h.shared {
-		h.process = newProcess(c.Handover != nil)
+		h.process = newProcess(host.Handover(c.Handover, c.Store) != nil)
 	}
 
 	h.port = &tap{Handle: h.process.NewHandle(), name: b.names.TAP, mtu: p.mtu, queue: h.sockets.tap, path: b.path}
@@ -141,6 +144,13 @@ func (h *Host) Expose(e hostnet.Exposure) error {
 		h.Wake()
 	}
 	return err
+}
+
+// DisownAddresses is like its namesake in package host.
+func (h *Host) DisownAddresses() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.exposure = exposure{}
 }
 
 // applyExposure adds as many of the wanted addresses as it can. The caller must hold h.mu.

@@ -32,6 +32,20 @@ type Attachment struct {
 	Protect         func() error
 }
 
+// maxAllowed limits Attachment.AllowAddresses, because a port's filter compares them one by one.
+const maxAllowed = 32
+
+// CheckAllowed returns an error if a.AllowAddresses is invalid.
+func (a Attachment) CheckAllowed() error {
+	switch {
+	case len(a.AllowAddresses) > maxAllowed:
+		return fmt.Errorf("attach %s: %d allowed addresses exceed the limit of %d; allow a subnet instead", a.Link.HostName, len(a.AllowAddresses), maxAllowed)
+	case slices.ContainsFunc(a.AllowAddresses, func(p netip.Prefix) bool { return !p.IsValid() }):
+		return fmt.Errorf("attach %s: invalid prefix in AllowAddresses", a.Link.HostName)
+	}
+	return nil
+}
+
 // Attach connects a container or a virtual machine, and returns its MAC address.
 func (h *Host) Attach(ctx context.Context, a Attachment) (mac net.HardwareAddr, err error) {
 	err = h.connect(ctx, a, func(to device.Attachment) (err error) {
@@ -76,9 +90,10 @@ func (h *Host) connect(ctx context.Context, a Attachment, create func(device.Att
 	to.Owner = b.Name
 	to.MTU = b.MTU
 
-	if err := cmp.Or(h.checkOpen(), to.Check(), ctx.Err()); err != nil {
+	if err := cmp.Or(h.checkOpen(), to.Check(), a.CheckAllowed(), ctx.Err()); err != nil {
 		return err
 	}
+	h.expectRun()
 	if to.PortMTU, err = b.ReadPortMTU(); err != nil {
 		return err
 	}

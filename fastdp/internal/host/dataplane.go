@@ -95,6 +95,8 @@ func (h *Host) NewDatapath(c fastdp.Config) (*fastdp.Datapath, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	h.esp.remember(c.Protector) // a failure below may leave ports guarded
 	switch err = h.setEncryption(c); {
 	case err != nil:
 	case b.Mode == wiring.ModeDirect:
@@ -106,7 +108,6 @@ func (h *Host) NewDatapath(c fastdp.Config) (*fastdp.Datapath, error) {
 		return nil, err
 	}
 
-	h.esp.remember(c.Protector)
 	h.hasDatapath.Store(true)
 	return d, nil
 }

@@ -30,6 +30,7 @@ func (h *Host) Expose(e Exposure) error {
 	}
 	h.firewall.SetWorkload(portlessWorkloads, workloadWith(e.Workloads))
 	h.ageNewcomers()
+	h.expectRun()
 
 	before := h.exposure.current().Addresses
 	err := h.exposure.set(e)
@@ -50,6 +51,28 @@ type exposure struct {
 
 	mu      sync.Mutex     // held while addresses or routes are changed
 	surplus []netip.Prefix // addresses that could not be removed yet
+	adopted bool           // want has only the addresses of the previous run
+}
+
+// adopt makes the addresses that a previous run has left on the bridge count as the current Exposure. The
+// firewall then keeps guarding their subnets, and the first call of set removes those that it does not list.
+func (x *exposure) adopt() error {
+	addrs, err := device.MarkedAddresses(x.bridge)
+	if len(addrs) > 0 {
+		x.want.Store(&Exposure{Addresses: addrs})
+		x.adopted = true
+	}
+	return err
+}
+
+// DisownAddresses makes the Host leave the addresses of previous runs alone. It is for a node, which has its own
+// records of them, and must be the first call after Open.
+func (h *Host) DisownAddresses() {
+	h.exposure.mu.Lock()
+	defer h.exposure.mu.Unlock()
+
+	h.exposure.want.Store(nil)
+	h.exposure.adopted = false
 }
 
 func (x *exposure) current() Exposure {
@@ -70,8 +93,9 @@ func (e Exposure) subnets() (list []netip.Prefix) {
 func (x *exposure) set(e Exposure) error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	old := x.want.Swap(&e)
-	if old != nil && slices.Equal(old.Addresses, e.Addresses) && slices.Equal(old.Underlay, e.Underlay) {
+	old, adopted := x.want.Swap(&e), x.adopted
+	x.adopted = false
+	if old != nil && !adopted && slices.Equal(old.Addresses, e.Addresses) && slices.Equal(old.Underlay, e.Underlay) {
 		return nil
 	}
 	if old != nil {
@@ -88,7 +112,7 @@ func (x *exposure) repair(context.Context) (device.Changes, error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	e := x.current()
-	if len(e.Addresses) == 0 && len(x.surplus) == 0 {
+	if x.adopted || len(e.Addresses) == 0 && len(x.surplus) == 0 {
 		return nil, nil
 	}
 	return x.apply(e)

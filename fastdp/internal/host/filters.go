@@ -152,6 +152,10 @@ func (h *Host) Unbacked() error {
 // Problems describes the ports that have an address in a named network without being members. The Host
 // knows only the networks that have a member here.
 func (h *Host) Problems() (list []string) {
+	if h.idle.Load() && h.run.Check() != nil {
+		list = append(list, errIdle.Error())
+	}
+
 	networks := h.gate.Networks()
 	for _, p := range h.gate.Ports() {
 		if p.Network.IsValid() {

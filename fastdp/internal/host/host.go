@@ -84,6 +84,7 @@ type Host struct {
 	firstRule sync.Once // creates the firewall rules before the first container is attached
 	closed    atomic.Bool
 
+	idle        atomic.Bool // see expectRun
 	hasDatapath atomic.Bool // NewDatapath has succeeded
 }
 
@@ -135,6 +136,9 @@ func (h *Host) keep(records []record, links wiring.Links) (err error) {
 		return err
 	}
 	h.exposure.bridge, h.exposure.log = c.Bridge, c.Log
+	if err := h.exposure.adopt(); err != nil {
+		return err
+	}
 	if err := h.openGate(records, links); err != nil {
 		return err
 	}
@@ -188,6 +192,19 @@ func (h *Host) Run(ctx context.Context) error {
 	defer cancel()
 	forgetting.Go(func() { h.forgetReused(ctx) })
 	return h.reconciler.Run(ctx)
+}
+
+// errIdle is the problem of a Host that is used, but carries no frames to other hosts and repairs nothing.
+var errIdle = errors.New("the host is not running; pass it to dataplane.Attach, and run the router")
+
+// expectRun reports errIdle unless Run is called soon.
+func (h *Host) expectRun() {
+	h.run.Expect(func(error) {
+		if !h.closed.Load() {
+			h.idle.Store(true)
+			h.cfg.Log.Warn(errIdle.Error())
+		}
+	})
 }
 
 // Close releases the bridge, and removes the devices and rules if nothing uses them.

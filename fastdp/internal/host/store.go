@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 
+	"github.com/overweave/overweave/fastdp/handover"
 	"github.com/overweave/overweave/fastdp/internal/host/wiring"
 	meshrecord "github.com/overweave/overweave/mesh/record"
 )
@@ -38,4 +39,12 @@ func SaveWiring(store meshrecord.Store, w wiring.Wiring) error {
 		return err
 	}
 	return store.Save(meshrecord.Devices, data)
+}
+
+// Handover returns the handover of a Host: the configured one, or else the one that comes with its store.
+func Handover(configured *handover.Store, store meshrecord.Store) *handover.Store {
+	if state, ok := store.(interface{ Handover() *handover.Store }); ok && configured == nil {
+		return state.Handover()
+	}
+	return configured
 }

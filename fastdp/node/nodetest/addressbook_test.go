@@ -147,3 +147,18 @@ func TestAbsentPeerIsListedOnce(t *testing.T) {
 		require.ElementsMatch(t, []string{"b:6783", "c:6783", "198.18.0.2:6783"}, unreachable())
 	})
 }
+
+func TestRefusedLaunchKeepsAddressBook(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		time.Sleep(time.Minute)
+		before := c.stopForAddressBook("b")
+		require.Contains(t, before, c.nodes["a"].Parts().Router.Self().Name.String())
+
+		_, err := c.Host("b").Join(t.Context(), node.Config{
+			Password: "secret", Ext: nodeext.Options{LaunchID: "another launch"},
+			Tune: func(s *node.Settings) { s.Host.MTU = 10 },
+		})
+		require.ErrorContains(t, err, "MTU")
+		require.Equal(t, before, c.stopForAddressBook("b"))
+	})
+}

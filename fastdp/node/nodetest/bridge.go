@@ -41,6 +41,7 @@ func (k nodeKernel) OpenHost(c hostnet.Config) (machine.Host, error) {
 	if err != nil {
 		return nil, err
 	}
+	h.DisownAddresses()
 	return &bridge{Host: h, kernel: k.kernel, crashing: k.crashing}, nil
 }
 

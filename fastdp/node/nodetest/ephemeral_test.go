@@ -1,7 +1,9 @@
 package nodetest_test
 
 import (
+	"log/slog"
 	"net/netip"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -11,6 +13,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/backup"
+	"github.com/overweave/overweave/fastdp/node/nodetest"
 	"github.com/overweave/overweave/mesh"
 )
 
@@ -227,5 +230,23 @@ func TestEphemeralHostsThatStopTogetherStay(t *testing.T) {
 		}
 		c.joinEphemeral("b")
 		c.attach("b", node.Request{ID: "alone"})
+	})
+}
+
+func TestFailedEphemeralHostDoesNotTryToLeave(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hosts := nodetest.NewNetwork(t, time.Millisecond)
+		_, err := hosts.Host("a").Join(t.Context(), node.Config{Password: "secret"})
+		require.NoError(t, err)
+
+		var log strings.Builder
+		b, err := hosts.Host("b").Join(t.Context(), node.Config{
+			Password: "another secret", Peers: []string{"a"}, Log: slog.New(slog.NewTextHandler(&log, nil)),
+			Tune: func(s *node.Settings) { s.Ephemeral = true },
+		})
+		require.NoError(t, err)
+
+		require.ErrorIs(t, b.Wait(t.Context()), mesh.ErrPassword)
+		require.NotContains(t, log.String(), "ephemeral host")
 	})
 }

@@ -25,7 +25,7 @@ func AddAddress(device string, addr netip.Prefix) (done Changes, err error) {
 	if is6(addr) {
 		prepareIPv6(device)
 	}
-	added, err := addAddress(link, addr)
+	added, err := addMarkedAddress(link, addr)
 	if err != nil {
 		return nil, failed(err, "adding %s to %s", addr, device)
 	}

@@ -36,6 +36,8 @@ func AddAddress(string, netip.Prefix) (Changes, error) { return nil, errors.ErrU
 
 func RemoveAddress(string, netip.Prefix) error { return errors.ErrUnsupported }
 
+func MarkedAddresses(string) ([]netip.Prefix, error) { return nil, errors.ErrUnsupported }
+
 func Addresses(string) ([]netip.Prefix, error) { return nil, errors.ErrUnsupported }
 
 func Attach(context.Context, Attachment) (Attached, error) { return Attached{}, errors.ErrUnsupported }

@@ -51,7 +51,7 @@ func TestRegistryNeedsView(t *testing.T) {
 		names, config := parts()
 		networks := must(network.New(config))
 		c := serverConfig(names)
-		require.ErrorContains(t, errorOf(dnsserver.New(c)), "set Config.View")
+		require.ErrorContains(t, errorOf(dnsserver.New(c)), "set dnsserver.Config.View")
 		c.View = func(netip.Addr) dnsserver.Zone { return networks.View(names, netip.Prefix{}) }
 		require.NoError(t, errorOf(dnsserver.New(c)))
 

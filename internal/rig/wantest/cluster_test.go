@@ -128,23 +128,23 @@ func (c *cluster) startOn(machine *udpsim.Host, number int, l layout) {
 
 	router := mesh.Config{Name: h.name, Password: []byte("a password for the simulation"), FullMesh: l.fullMesh, Leaf: slices.Contains(l.leaves, number)}
 	router.Store = new(record.MemStore) // so that it can announce its stop
-	config := compose.Config{
-		Sockets: sockets, Plane: dataplane.Config{Host: dataplane.PortHost(h.port)},
-		IPAM: ipam.Config{Universe: netip.MustParsePrefix("10.32.0.0/12"), Bootstrap: ipam.Seed(nameOf(2))},
-	}
 	if *logs {
-		config.Log = slog.New(slog.NewTextHandler(c.t.Output(), nil)).With("host", number)
+		router.Log = slog.New(slog.NewTextHandler(c.t.Output(), nil)).With("host", number)
 	}
 	for _, target := range c.hosts[2:min(4, len(c.hosts))] {
 		if target != nil && l.targets == nil {
 			router.Targets = append(router.Targets, target.addr.String())
 		}
 	}
-	router.NoDiscovery, router.Log = l.targets != nil && !l.discover, config.Log
-	config.Router, err = compose.NewRouter(sockets, router)
+	router.NoDiscovery = l.targets != nil && !l.discover
+
+	plane := dataplane.Config{Host: dataplane.PortHost(h.port), Log: router.Log}
+	plane.Router, err = compose.NewRouter(sockets, router)
 	require.NoError(c.t, err)
-	h.Engines, err = compose.Build(config)
+	h.Engines, err = compose.New(plane, compose.Underlay{Sockets: sockets})
 	require.NoError(c.t, err)
+	pool := ipam.Config{Universe: netip.MustParsePrefix("10.32.0.0/12"), Bootstrap: ipam.Seed(nameOf(2))}
+	require.NoError(c.t, h.AddControlPlane(compose.Config{IPAM: pool}))
 
 	c.hosts[number] = h
 	c.run(h)

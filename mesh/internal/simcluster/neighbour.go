@@ -46,12 +46,14 @@ func (c *cluster) startNeighbour(h *host) error {
 	if err != nil {
 		return err
 	}
-	engines, err := compose.Build(compose.Config{
-		Router: router, Sockets: sockets, Log: slog.New(slog.DiscardHandler),
-		Plane: dataplane.Config{Relay: true, Carriers: []dataplane.Carrier{idleOverlay{}}},
-		IPAM:  ipam.Config{Universe: c.universe, Bootstrap: c.state.seeds, Store: &h.real.store},
-	})
+
+	plane := dataplane.Config{Router: router, Relay: true, Carriers: []dataplane.Carrier{idleOverlay{}}, Log: slog.New(slog.DiscardHandler)}
+	engines, err := compose.New(plane, compose.Underlay{Sockets: sockets})
 	if err != nil {
+		return err
+	}
+	pool := ipam.Config{Universe: c.universe, Bootstrap: c.state.seeds, Store: &h.real.store}
+	if err := engines.AddControlPlane(compose.Config{IPAM: pool}); err != nil {
 		return err
 	}
 	if err := h.registerNames(engines.Names, c.universe); err != nil {

@@ -59,7 +59,10 @@ func (linux) OpenHost(c hostnet.Config) (Host, error) {
 	if err != nil {
 		return nil, err
 	}
-	return linuxHost{h, (*host.Host)(h)}, nil
+
+	engine := (*host.Host)(h)
+	engine.DisownAddresses()
+	return linuxHost{h, engine}, nil
 }
 
 // linuxHost implements Host for the running kernel. Both fields point to the same host.

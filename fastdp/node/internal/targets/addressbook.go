@@ -34,6 +34,10 @@ func HasFormerPeers(s *store.Store) bool {
 
 // LoadAddressBook returns the router's record of the address book, or nil. self is the name of this peer.
 func (l *List) LoadAddressBook(self peer.Name) ([]byte, error) {
+	if l.forgetsBook {
+		return nil, nil
+	}
+
 	var last bookRecord
 	l.store.Get(store.KeyFormerPeers, &last)
 	if last.Book != nil || len(last.Addresses) == 0 {

@@ -56,8 +56,7 @@ func TestRecordOfRelease08(t *testing.T) {
 			return r
 		}
 
-		list, err := Open(s, []string{"192.0.2.9"}, false, "")
-		require.NoError(t, err)
+		list := Open(s, []string{"192.0.2.9"}, false, "")
 		list.Router = newRouter(1, bookOnly{list}, list.Current()...)
 		neighbour := newRouter(2, nil)
 
@@ -79,8 +78,7 @@ func TestRecordOfRelease08(t *testing.T) {
 		require.True(t, HasFormerPeers(s))
 
 		// A new launch forgets the peers.
-		_, err = Open(s, nil, false, "another launch")
-		require.NoError(t, err)
+		require.NoError(t, Open(s, nil, false, "another launch").Save())
 		require.False(t, HasFormerPeers(s))
 	})
 }

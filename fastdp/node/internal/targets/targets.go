@@ -20,13 +20,15 @@ type List struct {
 	store  *store.Store
 	Router *mesh.Router // must be set before the list is changed
 
+	forgetsBook bool // the stored address book belongs to another launch
+
 	mu sync.Mutex // not held while the disk is written, because the status and the DNS server read the list
 	targetsRecord
 }
 
 // Open returns the list of the previous run, including its changes, if the configured peers and the launch ID are
-// the same as then, or if resume is set. Otherwise it returns the configured peers.
-func Open(s *store.Store, peers []string, resume bool, launchID string) (*List, error) {
+// the same as then, or if resume is set. Otherwise it returns the configured peers. It stores nothing.
+func Open(s *store.Store, peers []string, resume bool, launchID string) *List {
 	var stored storedTargets
 	known := s.Get(store.KeyTargets, &stored)
 	last := stored.record()
@@ -35,17 +37,20 @@ func Open(s *store.Store, peers []string, resume bool, launchID string) (*List, 
 	if !resume && (!known || !slices.Equal(last.Given, given) || last.Launch != launchID) {
 		last.Now = given
 	}
-	if !resume && last.Launch != launchID { // a new "weave launch" dials only the peers it names
-		if err := s.Set(store.KeyFormerPeers, bookRecord{}); err != nil {
-			return nil, err
-		}
-	}
 	l := &List{store: s, targetsRecord: targetsRecord{Given: given, Launch: launchID, Now: last.Now}}
-	return l, nil
+	l.forgetsBook = !resume && last.Launch != launchID // a new "weave launch" dials only the peers it names
+	return l
 }
 
 // Save stores the list that Open has chosen. It must precede all changes.
-func (l *List) Save() error { return l.store.Set(store.KeyTargets, l.stored()) }
+func (l *List) Save() error {
+	if l.forgetsBook {
+		if err := l.store.Set(store.KeyFormerPeers, bookRecord{}); err != nil {
+			return err
+		}
+	}
+	return l.store.Set(store.KeyTargets, l.stored())
+}
 
 // targetsRecord is the state of the list.
 type targetsRecord struct {
