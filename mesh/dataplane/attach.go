@@ -123,7 +123,8 @@ func (p *Plane) build(c Config) (err error) {
 
 // connect adds a host to the configuration of a switch.
 func connect(host Host, local overlay.Local, c *vswitch.SwitchConfig) error {
-	if c.Port = host.Port(); c.Port == nil {
+	c.Port = host.Port()
+	if c.Port == nil {
 		return errors.New("the host has no port; for a peer that only relays frames, set Config.Relay instead of Config.Host")
 	}
 	return host.Configure(local, c)

@@ -81,8 +81,11 @@ func (s *suite) containerExits() {
 
 func (s *suite) networks() {
 	s.reopen(hostnet.Config{Networks: allNetworks})
-	if why := s.host.Status().Unisolated; why != "" {
-		s.Skip(why)
+	if s.host.Status().Unisolated != "" { // as in ModeFastdp
+		netns, _ := s.NewNetNS()
+		a := hostnet.Attachment{Port: "port1", NetNS: netns, Addresses: prefixes("10.64.0.1/24"), Network: netip.MustParsePrefix("10.64.0.0/24")}
+		s.refuse(s.Context(), a, nil)
+		return
 	}
 
 	// member returns the attachment of a host in one of the first /24 subnets of the range.

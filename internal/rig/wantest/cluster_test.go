@@ -16,6 +16,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/internal/compose/simulated"
 	"github.com/overweave/overweave/internal/rig/udpsim"
@@ -144,7 +145,7 @@ func (c *cluster) startOn(machine *udpsim.Host, number int, l layout) {
 	h.Engines, err = compose.New(plane, compose.Underlay{Sockets: sockets})
 	require.NoError(c.t, err)
 	pool := ipam.Config{Universe: netip.MustParsePrefix("10.32.0.0/12"), Bootstrap: ipam.Seed(nameOf(2))}
-	require.NoError(c.t, h.AddControlPlane(compose.Config{IPAM: pool}))
+	require.NoError(c.t, h.AddControlPlane(compose.Config{IPAM: pool, Names: dns.Config{Hold: -1}}))
 
 	c.hosts[number] = h
 	c.run(h)
