@@ -62,12 +62,10 @@ func (b *builder) previewIdentity() (err error) {
 
 // previewRouter builds the router on arbitrary ports.
 func (b *builder) previewRouter() (err error) {
-	if b.sockets, err = listenAnywhere(b.settings.Mesh.Listen.Addr()); err != nil {
+	if b.sockets, err = listenAnywhere(b.settings.Mesh.Listen); err != nil {
 		return fmt.Errorf("listen for peers (%s): %w", b.options.Terms.Of(nodeext.TermListen), err)
 	}
 	b.onClose(b.sockets.Close)
-
-	b.settings.Mesh.Listen = b.sockets.Addr()
 	return b.newRouter(b.config.Peers, nil)
 }
 
@@ -134,9 +132,9 @@ func (b *builder) checkEngines(mode wiring.Mode) error {
 	return nameservice.Check(nameservice.Config{Server: s.Resolver, Listen: s.ResolverAddr, Terms: b.options.Terms}, b.engines.Names)
 }
 
-// listenAnywhere opens the sockets of the engines on free ports of an address.
-func listenAnywhere(addr netip.Addr) (*compose.Sockets, error) {
-	at := netip.AddrPortFrom(addr, 0)
+// listenAnywhere opens the sockets of the engines on free ports of the configured address.
+func listenAnywhere(configured netip.AddrPort) (*compose.Sockets, error) {
+	at := netip.AddrPortFrom(configured.Addr(), 0)
 	tcp, err := net.Listen("tcp", at.String())
 	if err != nil {
 		return nil, err
@@ -146,5 +144,13 @@ func listenAnywhere(addr netip.Addr) (*compose.Sockets, error) {
 	if err != nil {
 		return nil, errors.Join(err, tcp.Close())
 	}
-	return &compose.Sockets{TCP: tcp, UDP: udp}, nil
+	return &compose.Sockets{TCP: tcp, UDP: standIn{udp, configured}}, nil
 }
+
+// A standIn is a socket that claims to have the configured port, which the router compares with its own port.
+type standIn struct {
+	sleeve.Conn
+	addr netip.AddrPort
+}
+
+func (s standIn) LocalAddr() netip.AddrPort { return s.addr }
