@@ -76,7 +76,11 @@ func (r *Router) problems() (list []string) {
 	if err := r.names.duplicate.Load(); err != nil {
 		errs = append(errs, err)
 	}
-	if r.sw() != nil {
+
+	// The data plane starts before the mesh does, and until then its switch only seems to be idle.
+	var started bool
+	<-r.loop.Do(func() { started = r.started() })
+	if r.sw() != nil && started {
 		errs = append(errs, r.sw().Problem())
 		if len(r.keys.policy.Load().Passwords) > 0 {
 			errs = append(errs, r.sw().CheckEncryption())

@@ -29,16 +29,16 @@ import (
 	"github.com/overweave/overweave/mesh/state"
 )
 
-var (
-	subnet = netip.MustParsePrefix("10.32.0.0/12")
-	logger = slog.Default()
-)
+var subnet = netip.MustParsePrefix("10.32.0.0/12")
 
 func main() {
 	hostname, _ := os.Hostname()
 	name := flag.String("name", hostname, "DNS name of this host")
 	mode := flag.String("mode", "", "bridged_fastdp, bridged_vxlan, fastdp or bridge (default: the best for this kernel)")
 	flag.Parse()
+	if os.Getenv("PASSWORD") == "" {
+		log.Fatal("PASSWORD is not set; give all hosts the same random password")
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
@@ -48,11 +48,11 @@ func main() {
 
 	router, err := mesh.New(mesh.Config{
 		Store: st, Nickname: *name, Targets: flag.Args(), Password: []byte(os.Getenv("PASSWORD")),
-		Listen: netip.AddrPortFrom(netip.IPv4Unspecified(), mesh.DefaultPort), Log: logger,
+		Listen: netip.AddrPortFrom(netip.IPv4Unspecified(), mesh.DefaultPort), Log: slog.Default(),
 	})
 	check(err)
 
-	host, err := hostnet.Open(hostnet.Config{Peer: router.Local(), Store: st, Bridge: "ow0", Mode: hostnet.Mode(*mode), Log: logger})
+	host, err := hostnet.Open(hostnet.Config{Peer: router.Local(), Store: st, Bridge: "ow0", Mode: hostnet.Mode(*mode), Log: slog.Default()})
 	check(err)
 	defer host.Close() // the devices stay, and the kernel keeps forwarding
 
@@ -62,15 +62,15 @@ func main() {
 
 // run puts the host on the overlay, and calls serve with its address. It returns when ctx ends or a part fails.
 func run(ctx context.Context, st *state.State, router *mesh.Router, host hostnet.Wiring, carriers []dataplane.Carrier, serve service) error {
-	if _, err := dataplane.Attach(dataplane.Config{Router: router, Host: host, Carriers: carriers, Log: logger}); err != nil {
+	if _, err := dataplane.Attach(dataplane.Config{Router: router, Host: host, Carriers: carriers, Log: slog.Default()}); err != nil {
 		return err
 	}
 
-	alloc, err := ipam.New(ipam.Config{Bus: router, Universe: subnet, Store: st.Addresses, Log: logger})
+	alloc, err := ipam.New(ipam.Config{Bus: router, Universe: subnet, Store: st.Addresses, Log: slog.Default()})
 	if err != nil {
 		return err
 	}
-	names, err := dns.New(dns.Config{Bus: router, Memory: st.Names, Log: logger})
+	names, err := dns.New(dns.Config{Bus: router, Memory: st.Names, Log: slog.Default()})
 	if err != nil {
 		return err
 	}

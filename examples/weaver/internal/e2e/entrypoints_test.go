@@ -148,7 +148,7 @@ var entryPoints = []entryPoint{
 	example("counter", "", "tcp *:6783"),
 	example("presence", "", "tcp *:6783"),
 	example("kv", "-listen 0.0.0.0:6783", "tcp *:6783, unix kv.sock"), // by default it has only local peers
-	example("ethernet", "anna", meshSockets+", "+dnsSockets),
+	example("ethernet", "-name anna", meshSockets+", "+dnsSockets),
 	{
 		name:    "raft",
 		program: "raft",
