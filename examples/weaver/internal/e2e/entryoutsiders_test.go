@@ -225,7 +225,7 @@ func (o outsider) probe(t *testing.T, sockets []listeningSocket) {
 
 		probes.Go(func() {
 			switch {
-			case socket.String() == bridgeLock:
+			case strings.HasPrefix(socket.String(), lockPrefix):
 				o.checkSilent(t, address)
 			case socket.network == "udp", socket.servesDNS():
 				o.queryNames(t, socket.network, address)

@@ -52,7 +52,8 @@ const (
 // The sockets that several entry points open. Before you add a socket to a row, decide who may use it, and make
 // sure that [outsider.probe] speaks its protocol.
 const (
-	bridgeLock = "unix @overweave/weave"
+	lockPrefix = "unix @overweave/" // and the name of a bridge
+	bridgeLock = lockPrefix + "weave"
 	dnsSockets = "dns"             // TCP and UDP, at any addresses
 	dnsSink    = "udp 127.0.0.1:0" // never read; see package dnshold
 
@@ -148,7 +149,7 @@ var entryPoints = []entryPoint{
 	example("counter", "", "tcp *:6783"),
 	example("presence", "", "tcp *:6783"),
 	example("kv", "-listen 0.0.0.0:6783", "tcp *:6783, unix kv.sock"), // by default it has only local peers
-	example("ethernet", "-name anna", meshSockets+", "+dnsSockets),
+	example("ethernet", "-name anna", meshSockets+", "+lockPrefix+"ow0, "+dnsSockets),
 	{
 		name:    "raft",
 		program: "raft",
