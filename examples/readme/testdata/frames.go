@@ -20,6 +20,9 @@ func main() {
 		}
 	}()
 	got := <-tap.Written()
+	for string(got[12:14]) != "\x88\xb5" { // the switch also sends membership queries
+		got = <-tap.Written()
+	}
 	fmt.Println(string(got[overlay.HeaderLen:]))
 	done()
 }
