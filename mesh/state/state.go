@@ -121,10 +121,12 @@ func (s *State) open(c Config) error {
 	atomicfile.SyncDir(filepath.Dir(dir))
 
 	// The lock on this file protects the whole directory, so it is opened first and closed last.
-	if s.Addresses, err = s.openAllocations(filepath.Join(dir, addressesFile)); err != nil {
+	s.Addresses, err = s.openAllocations(filepath.Join(dir, addressesFile))
+	if err != nil {
 		return err
 	}
-	if s.Addresses6, err = s.openAllocations(filepath.Join(dir, addresses6File)); err != nil {
+	s.Addresses6, err = s.openAllocations(filepath.Join(dir, addresses6File))
+	if err != nil {
 		return err
 	}
 

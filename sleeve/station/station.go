@@ -210,7 +210,9 @@ func (n *Node) compose(s *compose.Sockets, found bool) error {
 	if err := e.AddControlPlane(config); err != nil {
 		return err
 	}
-	n.engines, n.sw, n.names = e, e.Switch, e.Names
+	n.engines = e
+	n.sw = e.Switch
+	n.names = e.Names
 	n.ipam, n.ipam6, n.networks = e.IPAM, e.IPAM6, e.Networks
 	n.orders, err = c.newManager(n.router)
 	if err != nil {

@@ -80,8 +80,13 @@ func (h *Host) NewDatapath(c fastdp.Config) (*fastdp.Datapath, error) {
 		return nil, fmt.Errorf("hostnet: no datapath in mode %s: %w", b.Mode, errors.ErrUnsupported)
 	}
 
-	c.Self, c.Name, c.Port, c.MTU = h.cfg.Peer.Name, b.Datapath, h.cfg.PeerPort+1, b.MTU
-	c.UserPort, c.HostPort, c.Log = b.TAP(), b.Mode == wiring.ModeDirect, cmp.Or(c.Log, h.cfg.Log)
+	c.Self = h.cfg.Peer.Name
+	c.Name = b.Datapath
+	c.Port = h.cfg.PeerPort + 1
+	c.MTU = b.MTU
+	c.UserPort = b.TAP()
+	c.HostPort = b.Mode == wiring.ModeDirect
+	c.Log = cmp.Or(c.Log, h.cfg.Log)
 	c.Bridge = ""
 	if b.Mode == wiring.ModeVXLAN {
 		c.Bridge = b.Name
