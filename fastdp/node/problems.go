@@ -52,6 +52,8 @@ func (n *Node) problems(st *Status, attachments []workload.Record, routeConflict
 		n.quotaProblems(),
 		n.rules.Problems(n.announced.Unguarded),
 	)
+	list = slices.DeleteFunc(list, diagnose.IsStarting)
+
 	for i := range list {
 		list[i].Remedy = n.terms.Reword(list[i].Remedy)
 	}

@@ -21,11 +21,6 @@ const (
 	// workloadsPerInterval workloads, which keeps the share of CPU time constant.
 	problemInterval      = 10 * time.Second
 	workloadsPerInterval = 200
-
-	// Join returns before the engines' goroutines run, and Status reports the engines as failed until they do. A
-	// watcher would keep such a false alarm until the next poll, so it gets no failures of engines during the first
-	// startupTime. The problems are polled again after that time.
-	startupTime = time.Second
 )
 
 // changes lists the objects that may have changed since a watcher last looked.
@@ -53,21 +48,12 @@ type watchers struct {
 	all      map[*watcher]bool
 	services []network.Service
 	problems []problem.Problem
-	started  time.Time     // when the node began to run
 	checked  time.Time     // when the call of Status that found the problems began
 	interval time.Duration // from checked until the next call is due
 }
 
 func newWatchers() *watchers {
 	return &watchers{running: make(chan struct{}), repoll: make(chan struct{}, 1), all: map[*watcher]bool{}, interval: problemInterval}
-}
-
-// start lets the watchers begin.
-func (ws *watchers) start() {
-	ws.mu.Lock()
-	defer ws.mu.Unlock()
-	ws.started = time.Now()
-	close(ws.running)
 }
 
 // add returns a new watcher, for which everything has changed.
@@ -150,21 +136,14 @@ func (ws *watchers) setProblems(list []problem.Problem, began time.Time, workloa
 		return
 	}
 	ws.checked, ws.interval = began, time.Duration(1+workloads/workloadsPerInterval)*problemInterval
-	own := slices.Clone(list)
-	if len(own) > 0 && began.Sub(ws.started) < startupTime {
-		own, ws.interval = slices.DeleteFunc(own, isEngineFailure), startupTime
-	}
 	if len(ws.all) > 0 {
 		chans.Wake(ws.repoll)
 	}
-	if !slices.Equal(own, ws.problems) {
+	if !slices.Equal(list, ws.problems) {
+		own := slices.Clone(list)
 		ws.problems = own
 		ws.notify(func(c *changes) { c.problems = &own })
 	}
-}
-
-func isEngineFailure(p problem.Problem) bool {
-	return slices.Contains([]problem.Code{problem.MeshFailed, problem.DatapathFailed, problem.ShortcutInactive, problem.AllocationPaused}, p.Code)
 }
 
 // pollTimer returns a channel that fires when the next call of Status is due, or nil if there are no watchers.
@@ -179,7 +158,7 @@ func (ws *watchers) pollTimer() <-chan time.Time {
 
 // pollProblems calls Status for all watchers, unless the program calls it often enough anyway.
 func (n *Node) pollProblems(ctx context.Context) error {
-	n.watchers.start()
+	close(n.watchers.running)
 	for {
 		select {
 		case <-n.watchers.pollTimer():

@@ -9,7 +9,7 @@ import (
 // from the start unless stated otherwise.
 type Datapath struct {
 	Running bool   `json:"running"`
-	Problem string `json:"problem,omitempty"` // why it does not run
+	Problem string `json:"problem,omitempty"` // why it does not work; empty during the first setup
 	Name    string `json:"name"`              // see fastdp.Config.Name
 	// Bridge is fastdp.Config.Bridge. It is empty with Open vSwitch.
 	Bridge string `json:"bridge,omitempty"`

@@ -385,6 +385,21 @@ func TestEveryProblemIsProvoked(t *testing.T) {
 	}
 }
 
+// Setup sees the state that a caller sees if it is faster than the goroutines that Join has started.
+func TestStartingEnginesAreNoProblem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &cluster{nodetest.NewNetwork(t, 0), t, map[string]*node.Node{}}
+		var st node.Status
+		c.start("a", node.Config{Setup: func(n *node.Node) error {
+			st = n.Status()
+			return nil
+		}})
+
+		require.NotEmpty(t, st.Mesh.Problems, "the router does not run yet")
+		require.Empty(t, st.ProblemDetails)
+	})
+}
+
 func TestProblemsOfHooks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{nodetest.NewNetwork(t, 0), t, map[string]*node.Node{}}

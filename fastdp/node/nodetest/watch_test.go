@@ -102,17 +102,6 @@ func TestWatchIndirectChanges(t *testing.T) {
 	})
 }
 
-// TestWatchDelaysFailuresAtStart uses a hook in place of a mesh that does not begin to run.
-func TestWatchDelaysFailuresAtStart(t *testing.T) {
-	failed := []problem.Problem{problem.MeshFailed.New("", "mesh: Run was not called")}
-	alone(t, node.Hooks{Problems: func() []problem.Problem { return failed }}, func(t *testing.T, c *cluster, n *node.Node) {
-		m := newMirror(t.Context(), t, n, nil)
-		m.requireProblems(t, nil)
-		time.Sleep(time.Second)
-		m.requireProblems(t, failed)
-	})
-}
-
 func TestWatchersShareOnePollForProblems(t *testing.T) {
 	var polls atomic.Int64
 	var broken atomic.Bool

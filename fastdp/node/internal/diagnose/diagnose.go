@@ -2,13 +2,14 @@
 package diagnose
 
 import (
-	"cmp"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/overweave/overweave/fastdp/internal/host/firewall"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/fastdp/snapshot"
+	"github.com/overweave/overweave/internal/base/lifecycle"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
@@ -49,6 +50,12 @@ func (s *Snapshot) Problems() []problem.Problem {
 	return slices.Concat(s.peers(), s.host(), s.addresses(), networkProblems(s.Networks), s.sharedSubnets())
 }
 
+// IsStarting reports whether a problem only says that an engine has not been run. That is a mistake in a program
+// that composes the engines, but a node runs all of them, in goroutines that may start after Join has returned.
+func IsStarting(p problem.Problem) bool {
+	return strings.Contains(p.Text, lifecycle.ErrNotRun.Error())
+}
+
 func (s *Snapshot) host() []problem.Problem {
 	list := slices.Concat(
 		problem.RepairFailed.NewEach(s.Faults...),
@@ -60,8 +67,8 @@ func (s *Snapshot) host() []problem.Problem {
 			list = append(list, problem.InterfaceMissing.New(w.Name, "the interface of %s is missing", w.Name))
 		}
 	}
-	if d := s.Datapath; d != nil && (!d.Running || d.Problem != "") {
-		list = append(list, problem.DatapathFailed.New("", "datapath: %s", cmp.Or(d.Problem, "not running")))
+	if d := s.Datapath; d != nil && d.Problem != "" { // without one, a datapath that does not run is still being set up
+		list = append(list, problem.DatapathFailed.New("", "datapath: %s", d.Problem))
 	}
 	if s.Encryption != nil {
 		list = append(list, problem.EncryptionFailed.NewEach(s.Encryption.Error)...)

@@ -8,7 +8,16 @@ import (
 	"github.com/overweave/overweave/fastdp/hostnet/traffic"
 	"github.com/overweave/overweave/fastdp/internal/host/firewall"
 	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/fastdp/snapshot"
 )
+
+func TestDatapathFailsOnlyWithACause(t *testing.T) {
+	s := Snapshot{Datapath: &snapshot.Datapath{}}
+	require.Empty(t, s.Problems(), "it is being set up")
+
+	s.Datapath.Problem = "the datapath is gone"
+	require.Equal(t, []problem.Problem{problem.DatapathFailed.New("", "datapath: the datapath is gone")}, s.Problems())
+}
 
 func TestFirewallSubject(t *testing.T) {
 	s := Snapshot{
