@@ -4,7 +4,7 @@ go 1.27.0
 
 require (
 	github.com/chromedp/chromedp v0.25.0
-	github.com/overweave/overweave v0.0.0-20270110075551-c89923369e91
+	github.com/overweave/overweave v0.0.0-20270110082905-d98e70af2be0
 )
 
 require (
