@@ -19,8 +19,8 @@ func (r *Router) Status() Status {
 		Name: cfg.Name, Nickname: cfg.Nickname, UID: cfg.UID, ShortID: v.graph.Own().ShortID, Listen: r.Addr(),
 		MinProtocol: cfg.MinProtocol, MaxProtocol: wire.MaxVersion,
 		Discovery: !cfg.NoDiscovery, ConnLimit: cfg.ConnLimit, TrustedSubnets: slices.Clone(cfg.TrustedSubnets),
-		Problems: r.problems(), Conflicts: r.names.status(),
-		Peers: peerStatuses(v.graph), Refused: r.gate.Refused(),
+		Conflicts: r.names.status(),
+		Peers:     peerStatuses(v.graph), Refused: r.gate.Refused(),
 		UnknownTags: d.unknownTags.Load(), Unrouted: d.unrouted.Load(), Unrelayed: d.surrogates.dropped.Load(),
 	}
 	if p := r.keys.policy.Load(); len(p.Passwords) > 0 {
@@ -33,8 +33,10 @@ func (r *Router) Status() Status {
 	}
 	st.Channels = append(st.Channels, trafficStatus(wire.TopologyChannel, &r.tree.Counters))
 
+	var started bool
 	health := map[*neighbour]linkHealth{}
 	<-r.loop.Do(func() {
+		started = r.started()
 		for _, t := range r.planner.Status() {
 			st.Targets = append(st.Targets, TargetStatus(t))
 		}
@@ -46,6 +48,8 @@ func (r *Router) Status() Status {
 		st.Clones = newestFirst(r.clones.list)
 		st.LivePeers, st.FailedPeers = r.routing.members.published.count()
 	})
+	st.Problems = r.problems(started)
+
 	for _, name := range slices.Sorted(maps.Keys(v.neighbours)) {
 		n := v.neighbours[name]
 		c := connStatus(n)
@@ -67,8 +71,8 @@ func (r roster) count() (live, failed int) {
 	return live, failed
 }
 
-// problems lists the errors that affect the router as a whole.
-func (r *Router) problems() (list []string) {
+// problems lists the errors that affect the router as a whole. started is the result of [Router.started].
+func (r *Router) problems(started bool) (list []string) {
 	if !r.running.Load() {
 		list = append(list, "mesh: "+lifecycle.ErrNotRun.Error())
 	}
@@ -78,8 +82,6 @@ func (r *Router) problems() (list []string) {
 	}
 
 	// The data plane starts before the mesh does, and until then its switch only seems to be idle.
-	var started bool
-	<-r.loop.Do(func() { started = r.started() })
 	if r.sw() != nil && started {
 		errs = append(errs, r.sw().Problem())
 		if len(r.keys.policy.Load().Passwords) > 0 {
