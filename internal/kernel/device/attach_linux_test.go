@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/gopacket"
@@ -286,15 +287,20 @@ func TestNoDescriptorIsLost(t *testing.T) {
 	a := attachment(c[0], 1)
 	bad := a
 	bad.HostName = "weave"
+
+	// Attach closes a socket in the background. A bubble ends only when that goroutine has ended too.
 	round := func() {
-		within(t, h, func() {
-			_, err := device.Attach(t.Context(), bad)
-			require.Error(t, err)
-			_, err = device.Attach(t.Context(), a)
-			require.NoError(t, err)
-			require.NoError(t, device.RemovePair(a.HostName))
+		synctest.Test(t, func(t *testing.T) {
+			within(t, h, func() {
+				_, err := device.Attach(t.Context(), bad)
+				require.Error(t, err)
+				_, err = device.Attach(t.Context(), a)
+				require.NoError(t, err)
+				require.NoError(t, device.RemovePair(a.HostName))
+			})
 		})
 	}
+
 	round()
 	before := open()
 	for range 5 {
