@@ -62,6 +62,11 @@ func (t *connTable) add(n *neighbour, now time.Time) error {
 		t.tree.Announce(now, name)
 	}
 	t.tree.Add(n.tree, fresh)
+	// Two parts of a site meet after its uplink has failed. Each still has old entries of the other part, which
+	// list dead connections. Unless they are replaced together, the lost peers seem to be reachable again.
+	if n.cutOff && t.planner.CutOff() {
+		t.tree.Send(n.tree, t.routing.members.published.alive())
+	}
 	if n.Delta {
 		t.detector.Add(name, n, n.timeout, n.leaf)
 	}

@@ -222,6 +222,28 @@ func TestOfficesStayTogetherWithoutUplinks(t *testing.T) {
 	})
 }
 
+// Host 7 meets host 8 after the uplink has failed. Its old entry of host 9, which is behind host 8, lists
+// connections to hosts that neither 7 nor 8 can suspect.
+func TestOldEntryOfIndirectHostRevivesNobody(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		office := []int{7, 8, 9}
+		co := newCompany(t, 9)
+		co.Network = meshtest.NewNetwork(50 * time.Millisecond)
+		for _, pair := range [][2]int{{7, 8}, {7, 9}, {7, 5}, {7, 6}, {8, 5}, {8, 6}} {
+			co.Cut(co.addrs[pair[0]], co.addrs[pair[1]])
+		}
+		co.open()
+
+		joins := co.countJoins(office)
+		co.uplink(office, co.Cut)
+		co.requireWhole(15*time.Second, []int{7}, []int{8, 9})
+
+		co.Heal(co.addrs[7], co.addrs[8])
+		co.requireWhole(30*time.Second, office)
+		require.Zero(t, joins.Load(), "hosts behind the failed uplink have joined")
+	})
+}
+
 // The figures in docs/reference/benchmarks.md are from this test.
 func TestSiteAmong300(t *testing.T) {
 	labtest.Heavy(t)

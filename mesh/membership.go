@@ -253,6 +253,16 @@ func (r roster) isAlive(name peer.Name) bool {
 	return alive && r.connected(r.graph.Entries()[i])
 }
 
+// alive returns the names of the peers that [Router.Peers] lists.
+func (r roster) alive() (names []peer.Name) {
+	for _, e := range r.graph.Entries() {
+		if r.isAlive(e.Name) {
+			names = append(names, e.Name)
+		}
+	}
+	return names
+}
+
 // connected reports whether any connections lead to a peer. Anti-entropy can briefly bring back the
 // entry of a peer that is gone, which must not count as a join.
 func (r roster) connected(e *topology.Entry) bool {

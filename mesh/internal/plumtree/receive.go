@@ -178,15 +178,15 @@ func (t *Tree) sendVersions(l *Link, now time.Time) {
 // reconcile sends the entries named in ours and requests the entries named in theirs.
 func (t *Tree) reconcile(l *Link, ours, theirs []peer.Name) {
 	if len(ours) > 0 {
-		<-t.loop.Do(func() { t.sendReachable(l, ours) })
+		<-t.loop.Do(func() { t.Send(l, ours) })
 	}
 	if len(theirs) > 0 {
 		l.send(wire.WantMessage(theirs))
 	}
 }
 
-// sendReachable queues the entries of the named peers, except for unreachable peers.
-func (t *Tree) sendReachable(l *Link, names []peer.Name) {
+// Send queues the entries of the named peers for one link, except for unreachable peers.
+func (t *Tree) Send(l *Link, names []peer.Name) {
 	names = slices.DeleteFunc(names, t.topo.Unreachable)
 	if len(names) == 0 {
 		return
