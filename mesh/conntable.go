@@ -64,7 +64,8 @@ func (t *connTable) add(n *neighbour, now time.Time) error {
 	t.tree.Add(n.tree, fresh)
 	// Two parts of a site meet after its uplink has failed. Each still has old entries of the other part, which
 	// list dead connections. Unless they are replaced together, the lost peers seem to be reachable again.
-	if n.cutOff && t.planner.CutOff() {
+	// No path leads through a leaf, so it can spare its line.
+	if n.cutOff && t.planner.CutOff() && !t.cfg.Leaf {
 		t.tree.Send(n.tree, t.routing.members.published.alive())
 	}
 	if n.Delta {
