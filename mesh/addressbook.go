@@ -128,8 +128,8 @@ func (m *membership) Alive(name peer.Name) bool { return m.published.isAlive(nam
 // LiveServers implements dial.Health.
 func (m *membership) LiveServers() (n int) {
 	r := m.published
-	for i, e := range r.graph.Entries() {
-		if alive, _ := r.state(i); alive && r.connected(e) && !r.graph.IsLeaf(e.Name) {
+	for e := range r.live() {
+		if !r.graph.IsLeaf(e.Name) {
 			n++
 		}
 	}

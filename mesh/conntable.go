@@ -66,7 +66,7 @@ func (t *connTable) add(n *neighbour, now time.Time) error {
 	// list dead connections. Unless they are replaced together, the lost peers seem to be reachable again.
 	// No path leads through a leaf, so it can spare its line.
 	if n.cutOff && t.planner.CutOff() && !t.cfg.Leaf {
-		t.tree.Send(n.tree, t.routing.members.published.alive())
+		t.tree.Send(n.tree, t.routing.members.published.liveNames())
 	}
 	if n.Delta {
 		t.detector.Add(name, n, n.timeout, n.leaf)

@@ -3,6 +3,7 @@ package mesh
 import (
 	"cmp"
 	"fmt"
+	"iter"
 	"net/netip"
 	"slices"
 	"time"
@@ -253,12 +254,21 @@ func (r roster) isAlive(name peer.Name) bool {
 	return alive && r.connected(r.graph.Entries()[i])
 }
 
-// alive returns the names of the peers that [Router.Peers] lists.
-func (r roster) alive() (names []peer.Name) {
-	for _, e := range r.graph.Entries() {
-		if r.isAlive(e.Name) {
-			names = append(names, e.Name)
+// live yields the entries of the peers that [Router.Peers] lists.
+func (r roster) live() iter.Seq[*topology.Entry] {
+	return func(yield func(*topology.Entry) bool) {
+		for i, e := range r.graph.Entries() {
+			if alive, _ := r.state(i); alive && r.connected(e) && !yield(e) {
+				return
+			}
 		}
+	}
+}
+
+// liveNames returns the names of those peers.
+func (r roster) liveNames() (names []peer.Name) {
+	for e := range r.live() {
+		names = append(names, e.Name)
 	}
 	return names
 }

@@ -67,10 +67,8 @@ const (
 func (r *Router) Peers() (list []Peer) {
 	var now roster
 	<-r.loop.Do(func() { now = r.routing.members.published })
-	for i, e := range now.graph.Entries() {
-		if alive, _ := now.state(i); alive && now.connected(e) {
-			list = append(list, now.peer(e))
-		}
+	for e := range now.live() {
+		list = append(list, now.peer(e))
 	}
 	return list
 }
