@@ -4,7 +4,7 @@ go 1.27.0
 
 require (
 	github.com/chromedp/chromedp v0.25.0
-	github.com/overweave/overweave v0.0.0-20270110114901-546e7408f8ec
+	github.com/overweave/overweave v0.0.0-20270110120537-93e17242f45a
 )
 
 require (
