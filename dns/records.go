@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/overweave/overweave/internal/base/index"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/presence"
 )
@@ -17,7 +18,8 @@ type records struct {
 	domain   string // lower case, with final dot
 	all      map[key]*record
 	origins  map[peer.Name]map[*record]struct{}
-	names    map[string]*node // by lower-case name, including the ancestors of registered names
+	names    map[string]*node    // by lower-case name, including the ancestors of registered names
+	nested   index.Index[string] // the live names that are not directly below the domain, by first label
 	addrs    map[netip.Addr][]*record
 	self     peer.Name
 	owners   map[string][]*record // the live records of this peer, by owner
@@ -60,6 +62,7 @@ func newRecords(domain string, self peer.Name) *records {
 		all:      map[key]*record{},
 		origins:  map[peer.Name]map[*record]struct{}{},
 		names:    map[string]*node{},
+		nested:   index.Index[string]{},
 		addrs:    map[netip.Addr][]*record{},
 		owners:   map[string][]*record{},
 		left:     map[peer.Name]bool{},
@@ -192,6 +195,7 @@ func (r *records) index(rec *record) {
 	owner := publicName(rec.key.name)
 	n := r.node(owner)
 	n.live = insert(n.live, rec)
+	r.setNested(owner, true)
 	r.changed(owner)
 	for name := range r.above(owner) {
 		r.node(name).below++
@@ -212,6 +216,7 @@ func (r *records) unindex(rec *record) {
 	owner := publicName(rec.key.name)
 	n := r.names[owner]
 	n.live = remove(n.live, rec)
+	r.setNested(owner, len(n.live) > 0)
 	r.changed(owner)
 	r.dropEmpty(owner, n)
 	for name := range r.above(owner) {
