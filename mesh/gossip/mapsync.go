@@ -265,13 +265,7 @@ func (m *Map) mergePage(from peer.Name, page *replica.Message) {
 func (m *Map) digestMessage() *replica.Message {
 	digest := m.replica.Digest()
 	if len(m.flushes) > 0 {
-		// A digest that matches no replica makes every receiver send a pull, which lists the writes
-		// that the receiver has seen.
-		for i := range digest {
-			if digest[i] != 0 {
-				digest[i]++
-			}
-		}
+		digest = digest.Flushing()
 	}
 	// Peers that only relay the channel drop gossip that they have seen before, hence the nonce.
 	return &replica.Message{Type: replica.TypeDigest, From: m.config.Bus.Self().Name, Nonce: rand.Uint64(), Digest: digest, Fresh: m.first.fresh()}

@@ -114,8 +114,8 @@ type flush struct {
 }
 
 // Flush blocks until other peers have confirmed all writes that the map held when Flush was called, so
-// that the writes survive a crash of the local peer. It does not wait for every peer. Peers confirm by
-// summarizing their whole map, so flush a batch of writes rather than each write.
+// that the writes survive a crash of the local peer. It does not wait for every peer. Flush takes at
+// least 10 ms and a round trip, so flush a batch of writes rather than each write.
 //
 // Flush fails if ctx is done, the bus stops or the map is closed first.
 // It fails immediately with [ErrUnreachable] if the bus has no other members and does not expect any (see

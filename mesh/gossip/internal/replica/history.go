@@ -41,12 +41,17 @@ func (s *intervals) add(first, last uint64) {
 type history struct {
 	writer Writer
 	seen   intervals
+	digest *uint64 // the hash of the writer's bucket, which the history keeps up to date
 
 	// The log is sorted and compacted lazily, which keeps both adding and killing an entry cheap.
 	log    []*entry
 	sorted int    // log[:sorted] is in its final order
 	dead   int    // entries in log that are dead
 	sum    uint64 // of the hashes of the live entries
+
+	// sums has the hashes of the first entries in the sorted part of the log, with zero for a dead entry.
+	// It is extended only when a pull needs it, so that writing and fetching do not pay for it.
+	sums prefixSums
 }
 
 // see marks a range as seen, and returns how many of its writes are new.
@@ -62,7 +67,9 @@ func (h *history) see(first, last uint64) (unseen uint64) {
 	}
 
 	if unseen > 0 {
+		*h.digest -= h.hashRanges(h.seen[i:j])
 		h.seen.add(first, last)
+		*h.digest += h.hashRanges(h.seen[i : i+1])
 	}
 	return unseen
 }
@@ -78,16 +85,31 @@ func (h *history) add(e *entry) {
 		h.sorted++
 	default:
 		h.sorted = h.search(e.seq)
+		h.sums = h.sums[:min(len(h.sums), h.sorted)]
+	}
+
+	if len(h.log) == cap(h.log) {
+		h.log = slices.Grow(h.log, len(h.log)) // append would copy a long log five times
 	}
 	h.log = append(h.log, e)
-	h.sum += h.hash(e.seq)
+
+	hash := h.hash(e.seq)
+	h.sum += hash
+	*h.digest += hash
 }
 
 func (h *history) kill(e *entry) {
-	if !e.dead {
-		e.dead = true
-		h.dead++
-		h.sum -= h.hash(e.seq)
+	if e.dead {
+		return
+	}
+	e.dead = true
+	h.dead++
+
+	hash := h.hash(e.seq)
+	h.sum -= hash
+	*h.digest -= hash
+	if i := int(e.position); i < len(h.sums) && h.log[i] == e {
+		h.sums.subtract(i, hash)
 	}
 }
 
@@ -107,6 +129,35 @@ func (h *history) compact() {
 		h.log = append([]*entry(nil), h.log...)
 	}
 	h.sorted, h.dead = len(h.log), 0
+	h.sums = nil
+}
+
+// bounds sorts the log, and returns the indexes between which it has the entries of a range.
+func (h *history) bounds(first, last uint64) (i, j int) {
+	h.sort()
+	return h.search(first), h.search(last + 1)
+}
+
+// sumRange returns the sum of the hashes of the live entries in a range.
+func (h *history) sumRange(first, last uint64) uint64 { return h.sumLog(h.bounds(first, last)) }
+
+// sumLog returns the sum of the hashes of the live entries in log[i:j], in amortized logarithmic time. The
+// log must be sorted.
+func (h *history) sumLog(i, j int) uint64 {
+	if j-i == len(h.log) {
+		return h.sum
+	}
+
+	for len(h.sums) < j {
+		e := h.log[len(h.sums)]
+		e.position = uint32(len(h.sums))
+		if e.dead {
+			h.sums.push(0)
+		} else {
+			h.sums.push(h.hash(e.seq))
+		}
+	}
+	return h.sums.before(j) - h.sums.before(i)
 }
 
 // live yields the live entries in a range, in order.
@@ -147,10 +198,9 @@ func (h *history) walk(first, last uint64) iter.Seq2[interval, *entry] {
 // hash returns the hash of one write.
 func (h *history) hash(seq uint64) uint64 { return mix(mix(h.writer.ID^uint64(h.writer.Owner)) + seq) }
 
-// digest returns a hash of the writes that were seen and of the writes that are live.
-func (h *history) digest() uint64 {
-	sum := h.sum
-	for _, in := range h.seen {
+// hashRanges returns what seen ranges contribute to the digest.
+func (h *history) hashRanges(seen intervals) (sum uint64) {
+	for _, in := range seen {
 		sum += mix(h.hash(in.first) + in.last)
 	}
 	return sum

@@ -12,7 +12,7 @@ const (
 	// pageSize is the size at which an update is cut. Other channels wait at most this long for a
 	// connection, which is 20 ms at 100 Mbit/s.
 	pageSize = 256 << 10
-	// summaryEntries is how many live entries one summary covers. It balances the size of a pull (12
+	// summaryEntries is how many log entries one summary covers. It balances the size of a pull (12
 	// bytes per summary) against the response to a summary that differs (up to 3 bytes per entry).
 	summaryEntries = 256
 	// maxSummaries is the number of summaries after which a pull leaves out further buckets.
@@ -22,11 +22,15 @@ const (
 // A Digest summarizes a replica. Replicas with equal digests have the same content.
 type Digest [Buckets]uint64
 
-// Digest returns the digest of the replica, in time proportional to the number of writers.
-func (r *Replica) Digest() (d Digest) {
-	for i, b := range r.buckets {
-		for _, h := range b {
-			d[i] += h.digest()
+// Digest returns the digest of the replica, in constant time.
+func (r *Replica) Digest() Digest { return r.digest }
+
+// Flushing returns the digest that a peer sends while it waits for confirmations. That digest matches no
+// replica, so every receiver sends a pull, which lists the writes that the receiver has seen.
+func (d Digest) Flushing() Digest {
+	for i := range d {
+		if d[i] != 0 {
+			d[i]++
 		}
 	}
 	return d
@@ -38,20 +42,31 @@ func (r *Replica) Digest() (d Digest) {
 // A brief pull has one summary for each range of seen writes. Its cost does not grow with the size of
 // the map, but the response may list many removals that are known already.
 func (r *Replica) Pull(theirs *Digest, random uint64, brief bool) *Message {
-	m, ours, summaries := &Message{Type: TypePull}, r.Digest(), 0
+	m := &Message{Type: TypePull}
+	flushing := r.digest.Flushing()
+	summaries := 0
 	for n := range uint64(Buckets) {
 		i := (random + n) % Buckets
-		if theirs[i] == 0 || theirs[i] == ours[i] || summaries > maxSummaries {
+		if theirs[i] == 0 || theirs[i] == r.digest[i] || summaries > maxSummaries {
 			continue
 		}
-		m.Buckets |= 1 << i
+
+		// A flushing peer with the same content needs only to learn which writes we have seen. The pull
+		// does not request such a bucket, because the next write there would make a brief summary
+		// differ, and the response would then list every removal.
+		confirming := theirs[i] == flushing[i]
+		if !confirming {
+			m.Buckets |= 1 << i
+		}
+
 		for w, h := range r.buckets[i] {
-			s := Section{w, h.summarize(brief)}
+			s := Section{w, h.summarize(brief || confirming)}
 			m.Sections = append(m.Sections, s)
 			summaries += len(s.Records)
 		}
 	}
-	if m.Buckets == 0 {
+
+	if m.Buckets == 0 && len(m.Sections) == 0 {
 		return nil
 	}
 	return m
@@ -59,39 +74,22 @@ func (r *Replica) Pull(theirs *Digest, random uint64, brief bool) *Message {
 
 // summarize covers the seen writes with ranges, each with the hash of its live entries.
 func (h *history) summarize(brief bool) (records []Record) {
-	if brief && len(h.seen) > 0 {
-		// While a map is being fetched, the first range is the large one, so its hash is derived.
-		records = []Record{{Kind: Summary, First: h.seen[0].first, Last: h.seen[0].last, Hash: h.sum}}
-		for _, in := range h.seen[1:] {
-			sum := h.sumRange(in.first, in.last)
-			records[0].Hash -= sum
-			records = append(records, Record{Kind: Summary, First: in.first, Last: in.last, Hash: sum})
-		}
-		return records
-	}
 	size := max(summaryEntries, len(h.log)/4096)
+	if brief {
+		size = len(h.log)
+	}
+
 	for _, in := range h.seen {
-		rec, n := Record{Kind: Summary, First: in.first}, 0
-		for e := range h.live(in.first, in.last) {
-			if n == size {
-				rec.Last = e.seq - 1
-				records = append(records, rec)
-				rec, n = Record{Kind: Summary, First: e.seq}, 0
-			}
-			rec.Hash += h.hash(e.seq)
-			n++
+		first := in.first
+		i, end := h.bounds(in.first, in.last)
+		for ; end-i > size; i += size {
+			next := h.log[i+size].seq
+			records = append(records, Record{Kind: Summary, First: first, Last: next - 1, Hash: h.sumLog(i, i+size)})
+			first = next
 		}
-		rec.Last = in.last
-		records = append(records, rec)
+		records = append(records, Record{Kind: Summary, First: first, Last: in.last, Hash: h.sumLog(i, end)})
 	}
 	return records
-}
-
-func (h *history) sumRange(first, last uint64) (sum uint64) {
-	for e := range h.live(first, last) {
-		sum += h.hash(e.seq)
-	}
-	return sum
 }
 
 // A Handover lists the writes that no other peer is known to have seen.

@@ -140,6 +140,7 @@ func (r *Replica) DropAbsent(now time.Time) {
 		if r.owners[w.Owner]--; r.owners[w.Owner] == 0 {
 			delete(r.owners, w.Owner)
 		}
+		*h.digest -= h.hashRanges(h.seen)
 		delete(r.ephemeral, w)
 		delete(r.buckets[w.ID%Buckets], w)
 	}

@@ -52,6 +52,7 @@ type Replica struct {
 	values     int
 	tombstones int
 	buckets    [Buckets]map[Writer]*history
+	digest     Digest
 	ephemeral  map[Writer]*history // the remote ephemeral writers in buckets
 	owners     map[peer.Name]int   // the number of writers in ephemeral, by owner
 	departed   map[peer.Name]departure
@@ -73,6 +74,7 @@ type entry struct {
 	expires    time.Time     // zero if the entry is not in Replica.expiries
 	index      int           // in Replica.expiries
 	stored     time.Duration // when the entry was inserted, relative to Replica.origin
+	position   uint32        // in history.log, while history.sums covers the entry
 	tombstone  bool
 	dead       bool
 	removed    bool // only the timestamp is kept; see timestampMemory
@@ -154,7 +156,7 @@ func (r *Replica) history(w Writer) *history {
 	if h != nil {
 		return h
 	}
-	h = &history{writer: w}
+	h = &history{writer: w, digest: &r.digest[w.ID%Buckets]}
 	if r.buckets[w.ID%Buckets] == nil {
 		r.buckets[w.ID%Buckets] = map[Writer]*history{}
 	}

@@ -67,6 +67,7 @@ func TestRandomHistories(t *testing.T) {
 			now = now.Add(time.Second)
 			r := replicas[random.IntN(4)]
 			r.Expire(now)
+			requireSums(t, r, random)
 			rec := Record{Kind: Value, Key: fmt.Sprint(random.IntN(20)), Value: fmt.Sprint(step)}
 			if random.IntN(5) == 0 {
 				_, err := r.WriteDefault(rec.Key, fmt.Sprint("default ", rec.Key, " ", random.IntN(3)), now)
