@@ -240,12 +240,20 @@ func (m *Map) answer(from peer.Name, pull *replica.Message) {
 // mergePage merges the response to a pull and requests the next page. The caller holds mu.
 func (m *Map) mergePage(from peer.Name, page *replica.Message) {
 	r := &m.repair
+	expected := r.pulling() && from == r.current.name
+
+	// The first page belongs to the batch too, because the index is built fastest when it starts empty.
+	if expected && page.More {
+		m.replica.SetFetching(true)
+	}
+
 	progress, skipped := m.replica.Merge(page.Sections, time.Now())
 	chans.Wake(m.wake)
 	r.announce = r.announce || progress // our neighbours probably lack the same writes
-	if !r.pulling() || from != r.current.name {
+	if !expected {
 		return
 	}
+
 	r.deadline, r.took = time.Time{}, time.Since(r.started)
 	switch {
 	case page.More && (progress || r.current.brief):

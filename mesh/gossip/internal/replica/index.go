@@ -15,6 +15,10 @@ const (
 	treeDegree = 32
 	// maxBatch is how many insertions are sorted together. Applying them blocks the map for about 0.5 s.
 	maxBatch = 1 << 20
+	// chunkSize is the unit in which a batch grows. Growing a single slice would allocate four times as much.
+	chunkSize = 1 << 10
+	// minRadix is the number of keys below which comparing them is faster than a radix sort.
+	minRadix = 32
 )
 
 type pair struct{ key, value string }
@@ -23,6 +27,7 @@ type pair struct{ key, value string }
 // compiling the generic tree again.
 type pairTree interface {
 	Set(key, value string) (old string, replaced bool)
+	Load(key, value string) (old string, replaced bool) // like Set, but faster for a key above all others
 	Delete(key string) (old string, found bool)
 }
 
@@ -34,7 +39,23 @@ type pairTree interface {
 type index struct {
 	tree     pairTree
 	batching bool
-	batch    []pair
+	batch    batch
+}
+
+// A batch is a list of insertions.
+type batch struct {
+	chunks []*[chunkSize]pair
+	len    int
+}
+
+func (b *batch) at(i int) *pair { return &b.chunks[i/chunkSize][i%chunkSize] }
+
+func (b *batch) add(p pair) {
+	if b.len == len(b.chunks)*chunkSize {
+		b.chunks = append(b.chunks, new([chunkSize]pair))
+	}
+	*b.at(b.len) = p
+	b.len++
 }
 
 func newIndex() index {
@@ -46,11 +67,9 @@ func (x *index) set(key, value string) {
 		x.tree.Set(key, value)
 		return
 	}
-	if len(x.batch) == cap(x.batch) {
-		x.batch = slices.Grow(x.batch, min(3*len(x.batch), maxBatch-len(x.batch))) // append would copy it five times
-	}
-	x.batch = append(x.batch, pair{key, value})
-	if len(x.batch) == maxBatch {
+
+	x.batch.add(pair{key, value})
+	if x.batch.len == maxBatch {
 		x.applyBatch()
 	}
 }
@@ -64,27 +83,33 @@ func (x *index) setBatching(on bool) {
 	x.batching = on
 	if !on {
 		x.applyBatch()
-		x.batch = nil
+		x.batch = batch{}
 	}
 }
 
 func (x *index) applyBatch() {
-	order := make([]position, len(x.batch))
+	if x.batch.len == 0 {
+		return
+	}
+
+	order := make([]position, x.batch.len)
 	for i := range order {
 		order[i].i = i
 	}
-	x.sort(order, 0)
+	x.batch.sort(order, make([]position, len(order)), 0)
+
 	for group := range slices.Chunk(order, treeDegree) {
 		// Reading several keys in a tight loop lets their cache misses overlap.
 		for n, p := range group {
-			group[n].word = word(x.batch[p.i].key, 0)
+			group[n].word = word(x.batch.at(p.i).key, 0)
 		}
 		for _, p := range group {
-			x.tree.Set(x.batch[p.i].key, x.batch[p.i].value)
+			next := x.batch.at(p.i)
+			x.tree.Load(next.key, next.value)
+			*next = pair{}
 		}
 	}
-	clear(x.batch)
-	x.batch = x.batch[:0]
+	x.batch.len = 0
 }
 
 // A position refers to a pair in the batch, and caches eight bytes of its key.
@@ -103,23 +128,66 @@ func word(key string, offset int) uint64 {
 	return binary.BigEndian.Uint64(b[:])
 }
 
-// sort is a radix sort on the key bytes from offset onwards. It leaves short runs unsorted, because the
-// order matters only for speed. Insertions of the same key keep their order.
-func (x *index) sort(order []position, offset int) {
-	if len(order) < treeDegree || offset >= 256 {
+// sort orders positions whose keys are equal up to offset. Insertions of the same key keep their order. spare
+// is scratch space of the same length as order.
+func (b *batch) sort(order, spare []position, offset int) {
+	longest := 0
+	for n, p := range order {
+		key := b.at(p.i).key
+		order[n].word = word(key, offset)
+		longest = max(longest, len(key))
+	}
+	sortWords(order, spare, 56)
+
+	// Keys that differ only in trailing zeros stay unsorted, which is harmless: the order matters only for speed.
+	if longest <= offset+8 {
 		return
 	}
-	for n, p := range order {
-		order[n].word = word(x.batch[p.i].key, offset)
-	}
-	slices.SortFunc(order, func(a, b position) int { return cmp.Or(cmp.Compare(a.word, b.word), a.i-b.i) })
 	for len(order) > 0 {
 		n := 1
 		for n < len(order) && order[n].word == order[0].word {
 			n++
 		}
-		x.sort(order[:n], offset+8)
+		if n > 1 {
+			b.sort(order[:n], spare[:n], offset+8)
+		}
 		order = order[n:]
+	}
+}
+
+// sortWords is a stable radix sort of positions whose words are equal above the byte at shift.
+func sortWords(order, spare []position, shift int) {
+	if len(order) < minRadix {
+		slices.SortStableFunc(order, func(a, b position) int { return cmp.Compare(a.word, b.word) })
+		return
+	}
+
+	var next [256]int // for each byte, first its count, and then the index for its next position
+	for _, p := range order {
+		next[byte(p.word>>shift)]++
+	}
+	start := 0
+	for digit, count := range next {
+		next[digit] = start
+		start += count
+	}
+
+	for _, p := range order {
+		digit := byte(p.word >> shift)
+		spare[next[digit]] = p
+		next[digit]++
+	}
+	copy(order, spare)
+
+	if shift == 0 {
+		return
+	}
+	start = 0
+	for _, end := range next {
+		if end-start > 1 {
+			sortWords(order[start:end], spare[start:end], shift-8)
+		}
+		start = end
 	}
 }
 
