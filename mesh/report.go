@@ -14,20 +14,27 @@ import (
 
 // Status returns a snapshot of the router. It may also be called before and after [Router.Run].
 func (r *Router) Status() Status {
+	st, graph := r.LocalStatus(), r.view.Load().graph
+	st.Peers = peerStatuses(graph)
+	st.UnicastRoutes, st.BroadcastRoutes = r.routeTables(graph)
+	return st
+}
+
+// LocalStatus is like [Router.Status], but omits Peers, UnicastRoutes and BroadcastRoutes, which grow with the mesh.
+func (r *Router) LocalStatus() Status {
 	cfg, d, v := &r.cfg, r.connector.dispatcher, r.view.Load()
 	st := Status{
 		Name: cfg.Name, Nickname: cfg.Nickname, UID: cfg.UID, ShortID: v.graph.Own().ShortID, Listen: r.Addr(),
 		MinProtocol: cfg.MinProtocol, MaxProtocol: wire.MaxVersion,
 		Discovery: !cfg.NoDiscovery, ConnLimit: cfg.ConnLimit, TrustedSubnets: slices.Clone(cfg.TrustedSubnets),
-		Conflicts: r.names.status(),
-		Peers:     peerStatuses(v.graph), Refused: r.gate.Refused(),
+		Conflicts:   r.names.status(),
+		Refused:     r.gate.Refused(),
 		UnknownTags: d.unknownTags.Load(), Unrouted: d.unrouted.Load(), Unrelayed: d.surrogates.dropped.Load(),
 	}
 	if p := r.keys.policy.Load(); len(p.Passwords) > 0 {
 		st.Encryption, st.MinSecurity = true, securityOf(p.Min)
 	}
 	st.Streams = StreamStatus(r.streams.Stats())
-	st.UnicastRoutes, st.BroadcastRoutes = r.routeTables(v.graph)
 	for _, c := range r.channels.all() {
 		st.Channels = append(st.Channels, channelStatus(c))
 	}

@@ -33,6 +33,7 @@ func (b *builder) buildEngines() (err error) {
 	})
 
 	c := compose.Config{PreferNear: s.PreferNear, Names: b.dns.TableConfig(), Networks: b.registryConfig()}
+	c.Names.OnName = b.withNameHooks(c.Names.OnName)
 	c.IPAM, c.IPAM6, err = b.allocatorConfigs()
 	if err != nil {
 		return err

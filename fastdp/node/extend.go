@@ -75,6 +75,9 @@ type Hooks struct {
 	// up to 500 a second in each direction. It is also called for up to 500 denied names a second; see
 	// [allow.Denial.Name]. Calls do not overlap. While it blocks, further reports are dropped.
 	Denied func(allow.Denial)
+	// NameChanged is called when a DNS name of the cluster may have gained or lost a record; see [dns.Config.OnName].
+	// It must not block or call the node. Note the name, and read its records later from [Parts.Names].
+	NameChanged func(name string)
 	// Problems returns the program's own problems, which Status lists after the problems of the node. It must not
 	// call Status.
 	Problems func() []problem.Problem
@@ -91,6 +94,21 @@ func (n *Node) Hook(h Hooks) {
 		panic("node: Hook called outside Config.Setup")
 	}
 	n.hooks = append(n.hooks, h)
+}
+
+// withNameHooks returns a value for dns.Config.OnName that calls own, and then the hooks that Setup is going to add.
+func (n *Node) withNameHooks(own func(name string)) func(name string) {
+	if own == nil { // DNS is disabled
+		return nil
+	}
+	return func(name string) {
+		own(name)
+		for _, h := range n.hooks {
+			if h.NameChanged != nil {
+				h.NameChanged(name)
+			}
+		}
+	}
 }
 
 // attachHooks combines the hooks that Setup is going to add.

@@ -16,13 +16,13 @@ import (
 )
 
 // problems returns the problems of all parts of the node, and the problems that hooks add. blocking and
-// firewallWarnings are the results of inspectHost.
+// firewallWarnings are the results of checkWorkloads.
 func (n *Node) problems(st *Status, attachments []workload.Record, routeConflicts []services.RouteConflict, blocking, firewallWarnings []firewall.Trouble) []problem.Problem {
 	s := &diagnose.Snapshot{
 		Mesh: st.Mesh, PortMapping: st.PortMapping, Datapath: st.Datapath, Encryption: st.Encryption,
 		IPAM: st.IPAM, IPAM6: st.IPAM6, Networks: st.Networks, AddressTrouble: st.AddressTrouble, IPv6Off: st.IPv6Off,
-		DiskTrouble: n.store.Trouble(),
-		Faults:      slices.Concat(st.Host.Problems, st.Host.Faults), Firewall: blocking, FirewallWarnings: firewallWarnings,
+		DiskTrouble: n.store.Trouble(), Member: n.engines.Router.Member,
+		Faults: slices.Concat(st.Host.Problems, st.Host.Faults), Firewall: blocking, FirewallWarnings: firewallWarnings,
 	}
 	for _, att := range attachments {
 		s.Workloads = append(s.Workloads, diagnose.Workload{

@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/internal/host/firewall"
 	"github.com/overweave/overweave/fastdp/ipsec"
+	"github.com/overweave/overweave/fastdp/node/internal/diagnose"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/fastdp/shortcut"
@@ -43,7 +44,7 @@ type Status struct {
 	Conflicts      []Conflict     `json:",omitempty"`
 
 	// Presence lists the other members of the mesh, the hosts outside it that still answer, and the hosts
-	// that still own anything. It is sorted by peer name, and is never nil.
+	// that still own anything. It is sorted by peer name, and is never nil if its section is selected.
 	Presence []snapshot.PeerPresence
 
 	Routes         []network.Route `json:",omitempty"` // of all networks and gateways
@@ -74,35 +75,115 @@ type Conflict struct {
 	Owner    string // a description, such as "db on host2"
 }
 
-// Status returns the state of the node. It reads the host's devices, so do not call it for every packet or request.
-func (n *Node) Status() Status {
-	e, began := n.engines, time.Now()
+// Status returns the complete state of the node. Its cost grows with the cluster and with the host's workloads, so
+// use [Node.StatusOf] where a part is enough.
+func (n *Node) Status() Status { return n.StatusOf(snapshot.AllSections()) }
+
+// StatusOf is like [Node.Status], but leaves the sections that are not selected empty. It reads the host's devices,
+// so do not call it for every packet.
+//
+//	problems := n.StatusOf(snapshot.Sections{Problems: true}).ProblemDetails
+func (n *Node) StatusOf(want snapshot.Sections) Status {
+	began := time.Now()
+	st := n.hostStatus()
+	n.addEngines(&st, want)
+
+	if want.Peers {
+		st.Presence = n.presence(&st)
+	}
+	if want.Problems {
+		n.addProblems(&st, began)
+	}
+
+	// Drop the sections that were needed only to derive presence and problems.
+	if !want.Connections && !want.Peers {
+		st.Mesh = mesh.Status{Name: st.Mesh.Name, Nickname: st.Mesh.Nickname}
+		st.Datapath = nil
+		st.Shortcut = nil
+		st.Encryption = nil
+	}
+	if !want.Allocators {
+		st.IPAM, st.IPAM6 = nil, nil
+	}
+	if !want.Networks {
+		st.Networks = nil
+	}
+	if !want.Routes {
+		st.Routes = nil
+	}
+	return st
+}
+
+// hostStatus returns the parts of the status that belong to no section.
+func (n *Node) hostStatus() Status {
+	e, self := n.engines, n.engines.Router.Self()
 	st := Status{
-		Peers: n.targets.Current(), IPv6Off: n.ipv6Off,
-		Mesh: e.Router.Status(), Switch: e.SwitchStatus(), NAT: e.Sleeve.NAT(),
+		Mesh:        mesh.Status{Name: self.Name, Nickname: self.Nickname},
+		Host:        n.host.Status(),
+		IPv6Off:     n.ipv6Off,
+		NAT:         e.Sleeve.NAT(),
 		PortMapping: statusOf(e.Mapper, (*portmap.Mapper).Status),
-		Datapath:    statusOf(n.tunnels.Datapath, (*fastdp.Datapath).Status),
-		Shortcut:    statusOf(n.tunnels.Shortcut, (*shortcut.Shortcut).Status),
-		Encryption:  statusOf(n.tunnels.Protector, (*ipsec.Protector).Status),
-		IPAM:        statusOf(e.IPAM, (*ipam.Allocator).Status),
-		IPAM6:       statusOf(e.IPAM6, (*ipam.BlockAllocator).Status),
-		Networks:    statusOf(e.Networks, (*network.Registry).Status),
 		Names:       statusOf(n.dns.Table, (*dns.Table).Status),
 		Resolver:    statusOf(n.dns.Server, (*dnsserver.Server).Status),
 	}
+
+	st.Host.Fallback = cmp.Or(st.Host.Fallback, n.fallback)
+	st.Host.Firewall.Warnings = nil // only checkWorkloads can tell which obstacles affect a workload
+	st.Addresses, st.AddressTrouble = n.hostAddrs.Actual()
+	bridge, _ := n.machine.Lookup(st.Host.Bridge) // the host's faults report a missing bridge
+	st.BridgeMTU = bridge.MTU
+	return st
+}
+
+// addEngines adds the status of the engines that the selected sections show, or are derived from.
+func (n *Node) addEngines(st *Status, want snapshot.Sections) {
+	e, derived := n.engines, want.Peers || want.Problems
+	if want.Allocators || derived {
+		st.IPAM = statusOf(e.IPAM, (*ipam.Allocator).Status)
+		st.IPAM6 = statusOf(e.IPAM6, (*ipam.BlockAllocator).Status)
+	}
+	if want.Routes || derived {
+		st.Routes = e.Networks.Routes()
+	}
+	if want.Networks || want.Problems {
+		st.Networks = statusOf(e.Networks, (*network.Registry).Status)
+	}
+
+	if want.Connections || want.Peers {
+		st.Peers = n.targets.Current()
+		st.Switch = e.SwitchStatus()
+	}
+	if !want.Connections && !derived {
+		return
+	}
+	st.Datapath = statusOf(n.tunnels.Datapath, (*fastdp.Datapath).Status)
+	st.Shortcut = statusOf(n.tunnels.Shortcut, (*shortcut.Shortcut).Status)
+	st.Encryption = statusOf(n.tunnels.Protector, (*ipsec.Protector).Status)
+
+	if !want.Peers {
+		st.Mesh = e.Router.LocalStatus()
+	}
+	if want.Peers || (want.Problems && diagnose.NeedsTopology(st.Mesh, st.IPAM)) {
+		st.Mesh = e.Router.Status()
+	}
+}
+
+// addProblems adds the section Problems, and passes the problems to the watchers. st must have the results of
+// addEngines, which were read after the time began.
+func (n *Node) addProblems(st *Status, began time.Time) {
 	for _, c := range n.attachments.Extras.Conflicts() {
 		st.Conflicts = append(st.Conflicts, Conflict(c))
 	}
-	st.Routes = e.Networks.Routes()
-	st.Presence = n.presence(&st)
-	routeConflicts := n.routeConflicts(&st)
+	routeConflicts := n.routeConflicts(st)
 	for _, c := range routeConflicts {
 		st.RouteConflicts = append(st.RouteConflicts, c.Workload+": "+c.Text)
 	}
+
 	attachments := n.attachments.List()
-	blocking, firewallWarnings := n.inspectHost(&st, attachments)
-	st.ProblemDetails = n.problems(&st, attachments, routeConflicts, blocking, firewallWarnings)
+	blocking, firewallWarnings := n.checkWorkloads(st, attachments)
+	st.ProblemDetails = n.problems(st, attachments, routeConflicts, blocking, firewallWarnings)
 	n.watchers.setProblems(st.ProblemDetails, began, len(attachments))
+
 	for _, p := range st.ProblemDetails {
 		if p.Warning {
 			st.Warnings = append(st.Warnings, p.Text)
@@ -110,7 +191,6 @@ func (n *Node) Status() Status {
 			st.Problems = append(st.Problems, p.Text)
 		}
 	}
-	return st
 }
 
 func statusOf[Engine, S any](engine *Engine, status func(*Engine) S) *S {
@@ -120,10 +200,9 @@ func statusOf[Engine, S any](engine *Engine, status func(*Engine) S) *S {
 	return new(status(engine))
 }
 
-// inspectHost adds the actual state of the host's devices to st. It returns the obstacles in the firewall that
+// checkWorkloads adds the actual state of the workloads' ports to st. It returns the obstacles in the firewall that
 // affect a workload, and the remaining obstacles.
-func (n *Node) inspectHost(st *Status, attachments []workload.Record) (blocking, warnings []firewall.Trouble) {
-	st.Host = n.host.Status()
+func (n *Node) checkWorkloads(st *Status, attachments []workload.Record) (blocking, warnings []firewall.Trouble) {
 	if host := n.host.Public(); host != nil {
 		st.GuardDrops = host.GuardDrops()
 	}
@@ -140,10 +219,6 @@ func (n *Node) inspectHost(st *Status, attachments []workload.Record) (blocking,
 	blocking, warnings = firewall.Triage(n.host.FirewallTrouble(), needs)
 	st.Host.Firewall.Warnings = firewall.Texts(blocking)
 
-	st.Host.Fallback = cmp.Or(st.Host.Fallback, n.fallback)
-	st.Addresses, st.AddressTrouble = n.hostAddrs.Actual()
-	bridge, _ := n.machine.Lookup(st.Host.Bridge) // the host's faults report a missing bridge
-	st.BridgeMTU = bridge.MTU
 	ports, err := n.host.Ports()
 	if err != nil {
 		st.Host.Faults = append(st.Host.Faults, err.Error())

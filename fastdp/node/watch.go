@@ -10,6 +10,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -46,8 +47,8 @@ type Event struct {
 // A slow consumer never blocks the node, and never misses the final state of an object. Instead, it skips
 // intermediate states, and objects that came and went. The loop body may call any method of the Node.
 //
-// Workloads, networks and services are reported at once. Problems are reported after each call of [Node.Status].
-// While it is being watched, the node makes that call every 10 seconds, plus 10 seconds for every 200 workloads.
+// Workloads, networks and services are reported at once. Problems are reported whenever [Node.StatusOf] has
+// looked for them. While it is being watched, the node does so every 10 seconds, plus 10 seconds for every 200 workloads.
 func (n *Node) Watch(ctx context.Context) iter.Seq[Event] {
 	return func(yield func(Event) bool) {
 		select {
@@ -59,7 +60,11 @@ func (n *Node) Watch(ctx context.Context) iter.Seq[Event] {
 		}
 		w := n.watchers.add()
 		defer n.watchers.remove(w)
-		if ctx.Err() != nil || n.do(ctx, func(context.Context) error { n.Status(); return nil }) != nil {
+		findProblems := func(context.Context) error {
+			n.StatusOf(snapshot.Sections{Problems: true})
+			return nil
+		}
+		if ctx.Err() != nil || n.do(ctx, findProblems) != nil {
 			return
 		}
 		seen := &reported{n: n, workloads: map[string]Workload{}}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/ipam/network"
 )
@@ -156,13 +157,13 @@ func (ws *watchers) pollTimer() <-chan time.Time {
 	return time.After(max(time.Until(ws.checked.Add(ws.interval)), ws.interval/2)) // pause even after a very slow call
 }
 
-// pollProblems calls Status for all watchers, unless the program calls it often enough anyway.
+// pollProblems checks for problems on behalf of all watchers, unless the program does so often enough anyway.
 func (n *Node) pollProblems(ctx context.Context) error {
 	close(n.watchers.running)
 	for {
 		select {
 		case <-n.watchers.pollTimer():
-			n.Status()
+			n.StatusOf(snapshot.Sections{Problems: true})
 		case <-n.watchers.repoll:
 		case <-ctx.Done():
 			return nil

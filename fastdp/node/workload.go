@@ -157,6 +157,35 @@ func (n *Node) Workload(id string) (w Workload, ok bool) {
 	return n.describe(att, n.machine.Present(att)), true
 }
 
+// Search returns the workloads that a person may mean by text, sorted by ID. Unlike [Node.Workloads], its cost does
+// not depend on the number of workloads. It finds a workload by:
+//
+//   - its ID, its port, or one of its addresses
+//   - the ID of a container that uses it, or at least the first 8 digits of a hexadecimal ID
+//   - its network namespace, given as in [Request.NetNS]
+//   - the name of its pod, with or without "NAMESPACE/"
+//   - the first labels of one of its Names
+//
+// The result may include workloads whose names only begin alike. It also includes the host's own
+// interfaces in named networks; see [Node.HostInterfaces].
+func (n *Node) Search(text string) (list []Workload) {
+	for _, att := range n.attachments.Search(text) {
+		if !n.isSuperseded(att) && (!att.IsHost() || att.Phase != workload.Pending) {
+			list = append(list, n.describe(att, n.machine.Present(att)))
+		}
+	}
+	return list
+}
+
+// isSuperseded reports whether withoutSuperseded would delete a record from the list of all records.
+func (n *Node) isSuperseded(att workload.Record) bool {
+	related := []workload.Record{att}
+	for _, addr := range att.Addresses {
+		related = append(related, n.attachments.WithAddress(addr.Addr())...)
+	}
+	return !slices.ContainsFunc(withoutSuperseded(related), func(other workload.Record) bool { return other.ID == att.ID })
+}
+
 // Find returns the ID of the workload in a network namespace. It fails if the namespace has several workloads.
 func (n *Node) Find(netns string) (id string, err error) { return n.attachments.Find(netns) }
 

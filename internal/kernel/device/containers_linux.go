@@ -1,6 +1,7 @@
 package device
 
 import (
+	"errors"
 	"slices"
 
 	"github.com/vishvananda/netlink"
@@ -21,6 +22,37 @@ func Containers(bridge string) ([]Container, error) {
 	}
 	index := links[master].Index
 	return ContainersBehind(slices.DeleteFunc(links, func(l Link) bool { return l.Master != index })), nil
+}
+
+// ContainersIn is like [Containers] for one network namespace. It looks at no other namespace and no other port, and
+// does not set Container.PID.
+func ContainersIn(netns, bridge string) ([]Container, error) {
+	master, err := Lookup(bridge)
+	if errors.Is(err, ErrNoDevice) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	names, err := Ports(netns)
+	if err != nil {
+		return nil, err
+	}
+	ns, err := namespace.OpenContainer(netns)
+	if err != nil {
+		return nil, err
+	}
+	defer ns.Close()
+
+	ports := map[int]string{}
+	for _, name := range names {
+		// A port that cannot be read has been removed meanwhile.
+		if l, err := Lookup(name); err == nil && l.Master == master.Index && l.PeerNetNS == ns.ID() {
+			ports[l.Peer] = name
+		}
+	}
+	return containersIn(ns, Container{NetNS: netns}, ports), nil
 }
 
 // ContainersBehind is like [Containers] for the given ports of the host. If any of them leads to another namespace,

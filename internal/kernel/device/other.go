@@ -48,6 +48,8 @@ func Ports(netns string) ([]string, error) { return nil, errors.ErrUnsupported }
 
 func Containers(bridge string) ([]Container, error) { return nil, errors.ErrUnsupported }
 
+func ContainersIn(netns, bridge string) ([]Container, error) { return nil, errors.ErrUnsupported }
+
 func ContainersBehind([]Link) []Container { return nil }
 
 func HiddenContainers([]Link, []Container) []Container { return nil }

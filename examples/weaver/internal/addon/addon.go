@@ -200,7 +200,7 @@ func (a *Addon) prepare(ctx context.Context) error {
 		}
 	}
 	if err := a.daemon.Ready(ctx); err != nil {
-		r, _ := a.daemon.Report(ctx) // empty if there is no answer
+		r, _ := a.daemon.ReportOf(ctx, api.Query{Allocators: true, Problems: true}) // empty if there is no answer
 		if noRing := a.health.get().noRing; noRing != nil {
 			err = noRing
 		} else if r.IPAM != nil && r.IPAM.NotGiving != "" {
@@ -211,7 +211,7 @@ func (a *Addon) prepare(ctx context.Context) error {
 		}
 		return err
 	}
-	if r, err := a.daemon.Report(ctx); err == nil && len(r.Bridge.Addresses) > 0 {
+	if r, err := a.daemon.ReportOf(ctx, api.Query{}); err == nil && len(r.Bridge.Addresses) > 0 {
 		addrs := map[string]string{kube.OverlayAddressAnnotation: r.Bridge.Addresses[0].Addr().String()}
 		if i := slices.IndexFunc(r.Bridge.Addresses, func(p netip.Prefix) bool { return p.Addr().Is6() && p.Addr().IsGlobalUnicast() }); i >= 0 {
 			addrs[kube.OverlayAddress6Annotation] = r.Bridge.Addresses[i].Addr().String()

@@ -10,6 +10,7 @@ import (
 
 	core "k8s.io/api/core/v1"
 
+	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/policy/kube"
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/ipam"
@@ -68,7 +69,7 @@ func hasRing(allocator *ipam.Allocator) bool { return len(allocator.Status().Ent
 
 // tryFounding creates the ring if this node wins the claim. Otherwise it returns what the node waits for.
 func (a *Addon) tryFounding(ctx context.Context, allocator *ipam.Allocator, search *ringSearch) error {
-	report, err := a.daemon.Report(ctx)
+	report, err := a.daemon.ReportOf(ctx, api.Query{Peers: true})
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 
 	failures "k8s.io/apimachinery/pkg/api/errors"
 
+	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/base/chans"
 )
@@ -46,7 +47,7 @@ func (n *nodes) reclaim(ctx context.Context) {
 
 // daemonHasRing reports whether the daemon has an address ring that it can rely on, or needs no ring.
 func (a *Addon) daemonHasRing(ctx context.Context) bool {
-	r, err := a.daemon.Report(ctx)
+	r, err := a.daemon.ReportOf(ctx, api.Query{Allocators: true})
 	if err != nil || r.IPAM == nil {
 		return err == nil
 	}
@@ -75,7 +76,7 @@ func scheduleReclaims(ctx context.Context, deleted <-chan struct{}, attempt func
 // reclaimOnce registers this node, and reclaims the space of registered ones that are gone, unless the mesh still reaches them. All nodes do
 // so at the same time. So each reserves its share in one update, since an update fails if another node was faster.
 func (n *nodes) reclaimOnce(ctx context.Context) error {
-	report, err := n.daemon.Report(ctx)
+	report, err := n.daemon.ReportOf(ctx, api.Query{Peers: true})
 	if err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/examples/weaver/internal/status"
 	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/mesh"
 )
 
@@ -22,7 +23,7 @@ const maxSkew = 10 * time.Second
 // queryReport returns the daemon's report, without the firewall problems that have been solved since, and
 // without the connections of the leaves that were switched off.
 func queryReport(ctx context.Context, c *Config) (api.Report, error) {
-	r, err := c.Client.Report(ctx)
+	r, err := c.Client.ReportOf(ctx, api.Query{Sections: snapshot.AllSections(), Attachments: true, Services: true})
 
 	// Such a connection takes a minute to time out, and would look like a closed port until then.
 	peers := paths.ByPeer(r)

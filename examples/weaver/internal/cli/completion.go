@@ -41,11 +41,11 @@ func addCompletions(cmd *cobra.Command) {
 	case "status":
 		cmd.ValidArgsFunction = words(statusParts...)
 	case "forget":
-		cmd.ValidArgsFunction = fromReport(func(r api.Report) []string { return r.Targets })
+		cmd.ValidArgsFunction = fromReport(api.Query{Connections: true}, func(r api.Report) []string { return r.Targets })
 	case "rmpeer":
-		cmd.ValidArgsFunction = fromReport(unreachablePeers)
+		cmd.ValidArgsFunction = fromReport(api.Query{Peers: true, Allocators: true}, unreachablePeers)
 	case "trace", "inspect", "flows", "ps":
-		cmd.ValidArgsFunction = fromReport(containerNames)
+		cmd.ValidArgsFunction = fromReport(api.Query{Attachments: true, Names: true}, containerNames)
 	case "attach", "detach", "check-env": // the argument can be a path
 	default:
 		cmd.ValidArgsFunction = cobra.NoFileCompletions
@@ -53,7 +53,7 @@ func addCompletions(cmd *cobra.Command) {
 }
 
 // fromReport returns a completion that picks its candidates from the daemon's report.
-func fromReport(pick func(api.Report) []string) cobra.CompletionFunc {
+func fromReport(q api.Query, pick func(api.Report) []string) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) {
 		client, err := newClient(cmd.Flag("http-addr").Value.String())
 		if err != nil {
@@ -61,7 +61,7 @@ func fromReport(pick func(api.Report) []string) cobra.CompletionFunc {
 		}
 		ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
 		defer cancel()
-		r, _ := client.Report(ctx) // without a daemon, the empty report has no candidates
+		r, _ := client.ReportOf(ctx, q) // without a daemon, the empty report has no candidates
 		names := slices.DeleteFunc(pick(r), func(name string) bool { return !shellSafe.MatchString(name) })
 		slices.Sort(names)
 		return slices.Compact(names), cobra.ShellCompDirectiveNoFileComp

@@ -74,7 +74,7 @@ func (f finder) Find(ctx context.Context, ref string) (container.Container, erro
 	if _, err := namespace.Resolve(ref); errDocker == nil || err == nil {
 		return c, errDocker
 	}
-	report, _ := f.client.Report(ctx) // empty without a daemon
+	report, _ := f.client.ReportOf(ctx, match.Query(ref)) // empty without a daemon
 	found, err := match.Container(report, ref)
 	if errors.Is(err, api.ErrNotAttached) {
 		return c, errDocker

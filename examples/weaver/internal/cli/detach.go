@@ -65,7 +65,7 @@ func detachContainer(ctx context.Context, client *api.Client, ref string, keep b
 	case unknown == nil:
 		return err
 	}
-	report, err := client.Report(ctx)
+	report, err := client.ReportOf(ctx, match.Query(ref))
 	if err != nil {
 		return err
 	}

@@ -11,7 +11,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/internal/match"
 	"github.com/overweave/overweave/examples/weaver/internal/status"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
@@ -67,7 +66,7 @@ type listedNetwork struct {
 func newNetworkList() *cobra.Command {
 	var asJSON *bool
 	cmd := networkCommand("list", "List the named networks", cobra.NoArgs, func(cmd *cobra.Command, client *api.Client, _ []string) error {
-		report, err := client.Report(cmd.Context())
+		report, err := client.ReportOf(cmd.Context(), api.Query{Networks: true, Problems: true, Attachments: true})
 		if err != nil {
 			return err
 		}
@@ -83,14 +82,11 @@ func newNetworkList() *cobra.Command {
 
 func listNetworks(report api.Report) (list []listedNetwork) {
 	all := cmp.Or(report.Networks, new(network.Status))
+	attached := status.Attached(report)
 	for _, n := range all.Networks {
 		listed := listedNetwork{Network: n, Duplicate: slices.Contains(all.Yielded, n), InDoubt: slices.Contains(all.Doubtful, n)}
 		listed.Conflict = slices.ContainsFunc(all.Conflicts, func(pair [2]network.Network) bool { return slices.Contains(pair[:], n) })
-		for _, att := range match.Workloads(report) {
-			if att.NetworkID == n.ID {
-				listed.Attached++
-			}
-		}
+		listed.Attached = attached[n.ID]
 		list = append(list, listed)
 	}
 	return list

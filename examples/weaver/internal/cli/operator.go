@@ -171,7 +171,7 @@ func knownPeers(ctx context.Context, client security.Client) (keyring.Survey, er
 	if err != nil {
 		return known, err
 	}
-	report, err := client.API.Report(ctx)
+	report, err := client.API.ReportOf(ctx, api.Query{Allocators: true})
 	if err != nil {
 		return known, err
 	}

@@ -60,14 +60,14 @@ func printWorkloads(ctx context.Context, cmd *cobra.Command, h weave.Host, refs 
 	if err != nil {
 		return err
 	}
-	links, err := device.Links()
-	if err != nil {
-		return err
-	}
 
-	report, errReport := h.Client.Report(ctx)
+	report, errReport := h.Client.ReportOf(ctx, workloadQuery(interfaces, refs))
 	if errors.Is(errReport, context.Canceled) {
 		return errReport
+	}
+	links, err := workloadDevices(report, refs)
+	if err != nil {
+		return err
 	}
 
 	view := newWorkloadView(report, links)
@@ -80,6 +80,36 @@ func printWorkloads(ctx context.Context, cmd *cobra.Command, h weave.Host, refs 
 	}
 	_, err = io.WriteString(escape.Raw(cmd.OutOrStdout()), text)
 	return err
+}
+
+// workloadQuery selects what the table needs to describe some interfaces, and the attachments that refs name.
+func workloadQuery(interfaces []weave.Interface, refs []string) api.Query {
+	if len(refs) == 0 {
+		return api.Query{Attachments: true, LocalNames: true}
+	}
+
+	q := match.Query(refs...)
+	for _, iface := range interfaces {
+		q.Containers = append(q.Containers, iface.Attachment)
+		for _, addr := range iface.Addresses {
+			q.Containers = append(q.Containers, addr.Addr().String())
+		}
+	}
+	return q
+}
+
+// workloadDevices returns all devices of the host, or only the ports of the report's attachments if there are refs.
+func workloadDevices(report api.Report, refs []string) (links []device.Link, err error) {
+	if len(refs) == 0 {
+		return device.Links()
+	}
+
+	for _, att := range report.Attachments {
+		if link, err := device.Lookup(att.Port); err == nil { // an unplugged workload has no port
+			links = append(links, link)
+		}
+	}
+	return links, nil
 }
 
 // A workloadRow is one line of the table. Its texts are not escaped.

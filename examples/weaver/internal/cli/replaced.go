@@ -14,7 +14,7 @@ import (
 // printReplacedPeers follows "status ipam" on a terminal, where a rebuilt host has two lines. It
 // says which peer is dead, and how to remove it.
 func printReplacedPeers(ctx context.Context, client *api.Client, out io.Writer) error {
-	report, err := client.Report(ctx)
+	report, err := client.ReportOf(ctx, api.Query{Problems: true})
 	if err != nil {
 		return err
 	}

@@ -32,7 +32,7 @@ if it is attached with --routes exit.`,
 func newRouteList() *cobra.Command {
 	var asJSON *bool
 	cmd := networkCommand("list", "List the routes of all hosts", cobra.NoArgs, func(cmd *cobra.Command, client *api.Client, _ []string) error {
-		report, err := client.Report(cmd.Context())
+		report, err := client.ReportOf(cmd.Context(), api.Query{Routes: true, Problems: !*asJSON})
 		if err != nil {
 			return err
 		}
@@ -118,7 +118,7 @@ instead.`
 
 // warnOfGateway says which restrictions have outlasted "route unrestrict" because the host has routes.
 func warnOfGateway(cmd *cobra.Command, client *api.Client) error {
-	report, err := client.Report(cmd.Context())
+	report, err := client.ReportOf(cmd.Context(), api.Query{})
 	if err != nil || !report.Bridge.Firewall.Restricted {
 		return err
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/install"
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
 	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
+	"github.com/overweave/overweave/fastdp/snapshot"
 )
 
 var errOverridden = errors.New("a drop-in replaces the command line of " + install.Unit + ", so the settings in " +
@@ -156,7 +157,7 @@ func reportOf(ctx context.Context, daemon launch.Config) (api.Report, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	return api.NewClient(daemon.HTTPAddr).Report(ctx)
+	return api.NewClient(daemon.HTTPAddr).ReportOf(ctx, api.Query{Sections: snapshot.AllSections(), Attachments: true})
 }
 
 // runningDaemon returns the configuration of the old daemon, as far as is needed to reach it.

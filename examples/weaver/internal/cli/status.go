@@ -22,7 +22,7 @@ import (
 
 func newStatus() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "status [problems|connections|paths|peers|dns|ipam|targets]",
+		Use:   "status [problems|connections|paths|peers|dns|services|ipam|targets]",
 		Short: "Show the health of this host and its peers",
 		Long: `Show the health of this host and its peers.
 
@@ -43,7 +43,8 @@ that scripts can rely on. An argument selects one part of the status.`,
 		forPerson := part == "" && !*details && isTerminal(os.Stdout)
 
 		// The problems are formatted here, because they include the problems of the service, which the daemon does not know.
-		if !*asJSON && !forPerson && part != "problems" {
+		// The services are formatted here too, because a daemon of release 0.9 lacks that part.
+		if !*asJSON && !forPerson && part != "problems" && part != "services" {
 			err := printStatusText(cmd, client, part)
 			if err == nil && part == "connections" && (*details || isTerminal(os.Stdout)) {
 				return printConnectionPaths(ctx, client, out)
@@ -51,7 +52,16 @@ that scripts can rely on. An argument selects one part of the status.`,
 			return err
 		}
 
-		report, err := client.Report(ctx)
+		var report api.Report
+		var err error
+		switch {
+		case *asJSON:
+			report, err = client.Report(ctx)
+		case forPerson:
+			report, err = client.ReportOf(ctx, api.Query{Peers: true, Problems: true, Attachments: true})
+		default:
+			report, err = client.ReportOf(ctx, status.Parts[part].Query)
+		}
 		if err != nil {
 			return err
 		}
@@ -67,7 +77,7 @@ that scripts can rely on. An argument selects one part of the status.`,
 		case forPerson:
 			_, err = io.WriteString(escape.Raw(out), overview(report, painter(colourAllowed())))
 		default:
-			_, err = io.WriteString(out, status.Parts[part](report))
+			_, err = io.WriteString(out, status.Parts[part].Text(report))
 		}
 		return err
 	})
@@ -100,7 +110,7 @@ func printStatusText(cmd *cobra.Command, client *api.Client, part string) error 
 // printConnectionPaths adds the paths of the connected peers to the list of connections. The figures
 // are not part of that list, because scripts parse its lines.
 func printConnectionPaths(ctx context.Context, client *api.Client, out io.Writer) error {
-	r, err := client.Report(ctx)
+	r, err := client.ReportOf(ctx, status.Parts["paths"].Query)
 	if err != nil || len(r.Router.Connections) == 0 {
 		return err
 	}
@@ -108,6 +118,6 @@ func printConnectionPaths(ctx context.Context, client *api.Client, out io.Writer
 	r.Router.Peers = slices.DeleteFunc(r.Router.Peers, func(p mesh.PeerStatus) bool {
 		return !slices.ContainsFunc(r.Router.Connections, func(c mesh.ConnStatus) bool { return c.Name == p.Name })
 	})
-	_, err = io.WriteString(out, "\n"+status.Parts["paths"](r))
+	_, err = io.WriteString(out, "\n"+status.Parts["paths"].Text(r))
 	return err
 }

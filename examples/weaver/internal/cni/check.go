@@ -42,11 +42,11 @@ func check(ctx context.Context, args *skel.CmdArgs) error {
 	if err := c.delegate.call(ctx, commandCheck, args); err != nil {
 		return err
 	}
-	report, err := c.client().Report(ctx)
+	id := c.id(args.ContainerID, args.IfName)
+	report, err := c.client().ReportOf(ctx, api.Query{Containers: []string{id}})
 	if err != nil {
 		return c.failure(err)
 	}
-	id := c.id(args.ContainerID, args.IfName)
 	i := slices.IndexFunc(report.Attachments, func(att api.Attachment) bool { return att.ID == id })
 	if i < 0 {
 		return fmt.Errorf("the daemon does not know %s", id)
@@ -158,7 +158,7 @@ func status(ctx context.Context, args *skel.CmdArgs) error {
 	if cninode.StampIsFresh(c.Socket) { // only the Kubernetes add-on writes the stamp
 		return nil
 	}
-	report, err := c.client().Report(ctx)
+	report, err := c.client().ReportOf(ctx, api.Query{Allocators: true})
 	if err == nil && c.Socket == ClusterSocket {
 		err = c.client().Ready(ctx)
 	}

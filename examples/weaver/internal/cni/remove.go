@@ -98,7 +98,7 @@ func (n network) wasAdded(args *skel.CmdArgs) bool {
 // awaitDaemon returns a CNI error if the daemon cannot be reached.
 func (n network) awaitDaemon(ctx context.Context) error {
 	err := awaitAddon(func() error {
-		_, err := n.client().Report(ctx)
+		_, err := n.client().ReportOf(ctx, api.Query{})
 		return err
 	})
 	if err != nil {
@@ -169,7 +169,7 @@ func (n network) known(ctx context.Context) (map[types.GCAttachment]bool, error)
 		return nil, err
 	}
 
-	report, err := n.client().Report(ctx)
+	report, err := n.client().ReportOf(ctx, api.Query{Attachments: true})
 	if err != nil {
 		return nil, n.failure(err)
 	}

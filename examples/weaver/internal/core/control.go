@@ -71,13 +71,15 @@ func (s controlAPI) routes() *http.ServeMux {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /attach", s.attach)
 	mux.HandleFunc("POST /detach", Handle(s.detachRequest, func(api.DetachRequest) string { return busyElsewhere }))
-	mux.HandleFunc("GET /report", func(w http.ResponseWriter, _ *http.Request) { httpapi.WriteJSON(w, s.Report()) })
+	mux.HandleFunc("GET /report", s.report)
 	mux.HandleFunc("GET /ready", func(w http.ResponseWriter, _ *http.Request) {
 		if err := ready(s.Services); err != nil {
 			http.Error(w, status.OneLine(err.Error()), http.StatusServiceUnavailable)
 		}
 	})
-	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, status.Summary(s.Overview())) })
+	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = io.WriteString(w, status.Summary(s.ReportOf(status.SummaryQuery)))
+	})
 	mux.HandleFunc("GET /status/{part}", s.statusPart)
 	mux.HandleFunc("POST /connect", handleErrors(s.connect))
 	mux.HandleFunc("POST /forget", handleErrors(s.forget))
@@ -152,13 +154,13 @@ func statusOf(err error) int {
 
 func (s controlAPI) statusPart(w http.ResponseWriter, r *http.Request) {
 	part := r.PathValue("part")
-	render, ok := status.Parts[strings.ToLower(input.Trim(part))]
+	section, ok := status.Parts[strings.ToLower(input.Trim(part))]
 	if !ok {
 		parts := slices.Sorted(maps.Keys(status.Parts))
 		http.Error(w, fmt.Sprintf("unknown status section %q (valid: %s)", part, strings.Join(parts, ", ")), http.StatusNotFound)
 		return
 	}
-	_, _ = io.WriteString(w, render(s.Report()))
+	_, _ = io.WriteString(w, section.Text(s.ReportOf(section.Query)))
 }
 
 // connect handles a request to connect to peers.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/nodeext"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/internal/base/group"
 	"github.com/overweave/overweave/mesh"
 )
@@ -35,7 +36,7 @@ func Run(ctx context.Context, c Config, features ...Binding) error {
 	if err != nil {
 		return err
 	}
-	host := s.Node.Status().Host
+	host := s.Node.StatusOf(snapshot.Sections{}).Host
 	c.Log.Info("started", "version", c.Version, "bridge", host.Bridge, "mode", host.Mode, "encrypted", len(c.Password) > 0)
 	logProtection(c)
 	ctx, stop := context.WithCancel(ctx)
@@ -60,8 +61,7 @@ func Run(ctx context.Context, c Config, features ...Binding) error {
 
 // Open starts a node with join, and initializes the features without running them. The caller must close the result.
 func Open(ctx context.Context, c Config, join func(context.Context, node.Config) (*node.Node, error), features ...Binding) (*Services, error) {
-	s := &Services{Startup: Startup{Config: c, Log: c.Log}}
-	s.Hooks.Report = append(s.Hooks.Report, reportProcess(time.Now()))
+	s := &Services{Startup: Startup{Config: c, Log: c.Log}, started: time.Now()}
 	config := nodeConfig(c, func(addr netip.Addr) bool { return s.Hooks.HostExists != nil && s.Hooks.HostExists(addr) })
 	config.Setup = func(n *node.Node) error { return s.init(n, features) }
 	config.Ext.Prepare = func(state nodeext.State) (*nodeext.Import, error) { return s.prepare(state, features) }
@@ -74,7 +74,7 @@ func Open(ctx context.Context, c Config, join func(context.Context, node.Config)
 
 func (s *Services) init(n *node.Node, features []Binding) error {
 	s.Node, s.Parts, s.Attachments = n, n.Parts(), Attachments{s}
-	s.Mode, s.Owners = n.Status().Host.Mode, newOwnerRegistry(n, s.Ext.Foreign)
+	s.Mode, s.Owners = n.StatusOf(snapshot.Sections{}).Host.Mode, newOwnerRegistry(n, s.Ext.Foreign)
 	s.Mux = controlAPI{s}.routes()
 	n.Hook(node.Hooks{Problems: s.problems})
 	for _, b := range features {

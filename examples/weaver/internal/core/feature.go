@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
@@ -136,11 +137,13 @@ type Services struct {
 	Mux         *http.ServeMux // routes of the control socket
 
 	Hooks Hooks
+
+	started time.Time
 }
 
 // Hooks let features extend the core. Add hooks only while the feature is initialized. Node.Hook adds the hooks for attachments.
 type Hooks struct {
-	// Report adds to the report from which status, check, watch and the metrics are derived.
+	// Report adds to the reports whose query selects Problems. Status, check, watch and the metrics use such reports.
 	Report []func(*api.Report)
 	// Ready returns an error while a new container would not get a working network.
 	Ready []func() error

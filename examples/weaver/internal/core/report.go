@@ -1,42 +1,38 @@
 package core
 
 import (
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
+	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/fastdp/snapshot"
 )
 
 // Report returns the complete state of the daemon.
 func (s *Services) Report() api.Report {
-	r := s.Overview()
-	if r.DNS != nil {
-		r.DNS.Entries = s.Names.Entries()
-	}
-	return r
+	return s.ReportOf(api.Query{Sections: snapshot.AllSections(), Attachments: true, Services: true, Names: true})
 }
 
-// Overview is like Report, but omits the DNS records, of which there may be very many.
-func (s *Services) Overview() api.Report {
-	st, c := s.Node.Status(), s.Config
+// ReportOf returns the parts of the daemon's state that a query selects.
+func (s *Services) ReportOf(q api.Query) api.Report {
+	st, c := s.Node.StatusOf(q.Sections), s.Config
 	r := api.Report{
-		Version: c.Version, Router: st.Mesh, Switch: st.Switch, NAT: st.NAT, PortMapping: st.PortMapping,
+		Version: c.Version, Started: s.started, Outdated: replaced("self"),
+		Router: st.Mesh, Switch: st.Switch, NAT: st.NAT, PortMapping: st.PortMapping,
 		Bridge: bridgeStatus(st, !c.NoMasquerade), Datapath: st.Datapath, Shortcut: st.Shortcut, Encryption: st.Encryption,
-		IPAM: st.IPAM, IPv6: st.IPAM6, IPv6Off: st.IPv6Off, Attachments: s.Attachments.List(), Targets: st.Peers, Gaps: slices.Clone(c.Gaps),
-		Workloads: &st.Workloads, Presence: st.Presence,
+		IPAM: st.IPAM, IPv6: st.IPAM6, IPv6Off: st.IPv6Off, Targets: st.Peers, Presence: st.Presence,
+		Routes: st.Routes, RouteConflicts: st.RouteConflicts,
 	}
-	r.Problems, r.Conflicts = append([]problem.Problem{}, st.ProblemDetails...), problems.Conflicts(st.ProblemDetails) // never nil
-	if s.Networks != nil {
-		r.Routes, r.RouteConflicts = st.Routes, st.RouteConflicts
-		if r.Services = s.Networks.Services(); len(st.Networks.Networks) > 0 {
-			r.Networks = st.Networks
-		}
+	if st.Networks != nil && len(st.Networks.Networks) > 0 {
+		r.Networks = st.Networks
 	}
 	if server := st.Resolver; server != nil {
 		r.DNS = &api.DNSStatus{Domain: s.Names.Domain(), Upstreams: server.Upstreams, TTL: max(c.DNSTTL, 0), Table: *st.Names, Server: *server}
@@ -44,20 +40,62 @@ func (s *Services) Overview() api.Report {
 			r.DNS.Address = server.Address.String()
 		}
 	}
-	for _, hook := range s.Hooks.Report {
-		hook(&r)
+	s.addLists(&r, q)
+
+	if q.Problems {
+		r.Problems = append([]problem.Problem{}, st.ProblemDetails...) // never nil
+		r.Conflicts = problems.Conflicts(st.ProblemDetails)
+		r.Workloads = &st.Workloads
+		r.Gaps = slices.Clone(c.Gaps)
+		for _, hook := range s.Hooks.Report {
+			hook(&r)
+		}
 	}
 	return r
+}
+
+// addLists adds the attachments, services and DNS records that a query selects.
+func (s *Services) addLists(r *api.Report, q api.Query) {
+	attachments, records := s.search(q.Containers)
+	if r.Router.Peers == nil {
+		r.Router.Peers = s.origins(records)
+	}
+
+	r.Attachments = attachments
+	if q.Attachments {
+		r.Attachments = s.Attachments.List()
+	}
+	if q.Services && s.Networks != nil {
+		r.Services = s.Networks.Services()
+	}
+
+	switch {
+	case r.DNS == nil:
+	case q.Names:
+		r.DNS.Entries = s.Names.Entries()
+	case q.LocalNames:
+		remote := slices.DeleteFunc(records, func(e dns.Entry) bool { return e.Origin == r.Router.Name })
+		r.DNS.Entries = append(remote, s.Names.EntriesFrom(r.Router.Name)...)
+	default:
+		r.DNS.Entries = records
+	}
+}
+
+// report handles a request for the report.
+func (s controlAPI) report(w http.ResponseWriter, r *http.Request) {
+	// A query from a later release may ask for a part in a way that this release does not know. The
+	// complete report has that part in any case.
+	var q api.Query
+	if err := decodeBody(strings.NewReader(r.URL.Query().Get(api.QueryParameter)), &q); err != nil {
+		httpapi.WriteJSON(w, s.Report())
+		return
+	}
+	httpapi.WriteJSON(w, s.ReportOf(q))
 }
 
 // problems returns the problems of the core.
 func (s *Services) problems() []problem.Problem {
 	return slices.Concat(problems.OfProgram(replaced("self")), problems.OfGaps(s.Config.Gaps))
-}
-
-// reportProcess returns the hook that describes the daemon's process.
-func reportProcess(started time.Time) func(*api.Report) {
-	return func(r *api.Report) { r.Started, r.Outdated = started, replaced("self") }
 }
 
 // replaced reports whether the program file of a process no longer exists, or another one has its path.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/fastdp/node/nodeext"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/ipam"
 )
 
@@ -41,7 +42,7 @@ func (s controlAPI) attachWaitsFor(r api.AttachRequest, wait string) string {
 		}
 	}
 	if (r.DefaultRoute || r.FallbackRoute) && s.Node.Ready() != nil {
-		return "the host's own overlay address, which is the container's gateway: " + cmp.Or(s.Node.Status().AddressTrouble, "the allocation is still pending")
+		return "the host's own overlay address, which is the container's gateway: " + cmp.Or(s.Node.StatusOf(snapshot.Sections{}).AddressTrouble, "the allocation is still pending")
 	}
 	return busyElsewhere
 }
@@ -64,7 +65,7 @@ func (s controlAPI) missingHosts(st ipam.Status) string {
 // unconnectedHosts lists the configured peers that are not connected, with the reasons.
 func (s controlAPI) unconnectedHosts() string {
 	var hosts []string
-	for _, t := range s.Router.Status().Targets {
+	for _, t := range s.Router.LocalStatus().Targets {
 		if t.Direct && !t.Self && (t.State == "waiting" || t.State == "attempting") {
 			hosts = append(hosts, fmt.Sprintf("%s (%s)", t.Address, cmp.Or(t.Reason, "no response yet")))
 		}

@@ -14,8 +14,10 @@ import (
 	"strconv"
 	"sync"
 
+	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/bugreport"
 	"github.com/overweave/overweave/examples/weaver/internal/daemonrpc"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/mesh/gossip"
 )
 
@@ -31,7 +33,8 @@ func (s *Service) files(ctx context.Context, r reportRequest) bugreport.Files {
 	s.events.Look()
 	list, _ := s.events.After(0)
 	files := bugreport.Host(ctx, r.Key)
-	maps.Copy(files, bugreport.Daemon(bugreport.Contents{Report: s.cfg.Report(), Events: list, Log: s.cfg.History.Lines()}, r.Key))
+	report := s.cfg.Report(api.Query{Sections: snapshot.AllSections(), Attachments: true, Services: true, Names: true})
+	maps.Copy(files, bugreport.Daemon(bugreport.Contents{Report: report, Events: list, Log: s.cfg.History.Lines()}, r.Key))
 	return files
 }
 

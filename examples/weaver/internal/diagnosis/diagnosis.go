@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/daemonrpc"
 	"github.com/overweave/overweave/examples/weaver/internal/events"
@@ -35,8 +36,8 @@ type Config struct {
 	Bus      gossip.Bus // must not be running yet
 	Switch   *vswitch.Switch
 	Policies *enforce.Enforcer // nil if none are enforced
-	Report   func() api.Report // returns the complete report
-	Overview func() api.Report // returns the report without DNS entries, which is cheaper
+	Report   func(api.Query) api.Report
+	Names    *dns.Table // nil if DNS is disabled; pass its changes to Service.NameChanged
 	Log      *slog.Logger
 	History  *events.Log // the daemon's log
 	// AwaitCaptures, if not nil, is called when a trace has opened its packet sockets. It returns
@@ -54,6 +55,7 @@ type Service struct {
 	rpc       *daemonrpc.Service
 	agent     *trace.Agent
 	events    *events.Recorder
+	names     changedNames
 	talks     *traffic.Talks
 	describer *topology.Describer
 	collector *topology.Collector
@@ -79,18 +81,18 @@ func New(c Config) (*Service, error) {
 	s := &Service{cfg: c, rpc: service, talks: traffic.NewTalks(c.Log)}
 	service.Outage = s.outage
 	s.agent = trace.NewAgent(trace.Config{
-		Bus: c.Bus, RPC: service, Report: c.Overview, Switch: c.Switch, Policies: c.Policies, Log: c.Log, Resolve: s.resolve,
+		Bus: c.Bus, RPC: service, Report: c.Report, Switch: c.Switch, Policies: c.Policies, Log: c.Log, Resolve: s.resolve,
 		AwaitCaptures: c.AwaitCaptures, Decide: c.Decide, GuardedPeerPort: c.GuardedPeerPort,
 	})
 	s.events = events.NewRecorder(s.state)
 	c.History.Record(s.events)
 	s.describer = topology.NewDescriber(s.talks)
-	s.collector = topology.NewCollector(c.Bus, service, func() []mesh.PeerStatus { return c.Overview().Router.Peers })
-	s.collector.Presence = func() []snapshot.PeerPresence { return c.Overview().Presence }
+	s.collector = topology.NewCollector(c.Bus, service, func() []mesh.PeerStatus { return c.Report(api.Query{Peers: true}).Router.Peers })
+	s.collector.Presence = func() []snapshot.PeerPresence { return c.Report(api.Query{Peers: true}).Presence }
 	s.idle = time.AfterFunc(sampleTime, s.talks.Close)
 	rpc.Handle(service.Service, topology.Method, func(context.Context, peer.Name, struct{}) (any, error) { return s.Describe(), nil })
 	rpc.Handle(service.Service, methodAbout, func(context.Context, peer.Name, struct{}) (any, error) {
-		return about{Version: c.Version, Now: time.Now(), MTU: c.Overview().Bridge.MTU}, nil
+		return about{Version: c.Version, Now: time.Now(), MTU: c.Report(api.Query{}).Bridge.MTU}, nil
 	})
 	rpc.Handle(service.Service, methodReport, func(ctx context.Context, _ peer.Name, r reportRequest) (any, error) { return pack(s.files(ctx, r)) })
 	return s, nil
@@ -138,7 +140,7 @@ func (s *Service) Trace(ctx context.Context, r trace.Request) (trace.Result, err
 // containers' packets, and sampling stops 20 seconds after the last call.
 func (s *Service) Describe() topology.Host {
 	s.idle.Reset(sampleTime)
-	return s.describer.Describe(time.Now(), s.cfg.Overview())
+	return s.describer.Describe(time.Now(), s.cfg.Report(topology.HostQuery))
 }
 
 // Topology implements ui.Source.

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/daemonrpc"
 	"github.com/overweave/overweave/examples/weaver/internal/status"
 	"github.com/overweave/overweave/mesh/peer"
@@ -38,7 +39,7 @@ const (
 func (s *Service) Neighbours(ctx context.Context) []Neighbour {
 	ctx, cancel := context.WithTimeoutCause(ctx, neighbourTime, rpc.ErrNoAnswer)
 	defer cancel()
-	connections := s.cfg.Overview().Router.Connections
+	connections := s.cfg.Report(api.Query{Connections: true}).Router.Connections
 	list := make([]Neighbour, len(connections))
 	var wg sync.WaitGroup
 	for i, c := range connections {
@@ -64,7 +65,7 @@ func (s *Service) Neighbours(ctx context.Context) []Neighbour {
 
 // outage implements daemonrpc.Service.Outage.
 func (s *Service) outage(name peer.Name) string {
-	for _, c := range s.cfg.Overview().Router.Connections {
+	for _, c := range s.cfg.Report(api.Query{Connections: true}).Router.Connections {
 		if c.Name == name && c.State == "relayed" {
 			return "the direct path is down, and frames are " + status.Detour(c)
 		}

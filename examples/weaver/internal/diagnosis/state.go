@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/netip"
 	"regexp"
-	"slices"
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
@@ -15,7 +14,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/status"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
-	"github.com/overweave/overweave/internal/base/dnsalias"
 	"github.com/overweave/overweave/mesh/vswitch"
 )
 
@@ -28,12 +26,12 @@ const beforeHello = "before_hello"
 
 // state returns the state of the daemon from which events are derived.
 func (s *Service) state() events.State {
-	r := s.cfg.Report()
+	r := s.cfg.Report(api.Query{Connections: true, Problems: true, Attachments: true})
 	st := events.State{
-		Hosts: map[string]string{}, Links: map[string]events.Link{}, Containers: map[string]string{}, Names: map[string]string{},
+		Hosts: map[string]string{}, Links: map[string]events.Link{}, Containers: map[string]string{}, Names: s.names.take(s.cfg.Names),
 		Labels: map[string]string{}, Drops: map[string]uint64{}, Problems: status.Problems(r),
 	}
-	for _, p := range r.Router.Peers {
+	for _, p := range s.cfg.Bus.Members() {
 		st.Hosts[p.Name.String()] = cmp.Or(p.Nickname, p.Name.String())
 	}
 	for _, reason := range faulty {
@@ -58,18 +56,6 @@ func (s *Service) state() events.State {
 			addrs = append(addrs, a.Addr().String())
 		}
 		st.Containers[att.ID], st.Labels[att.ID] = strings.Join(addrs, " "), label(att)
-	}
-	if r.DNS != nil {
-		addrs := map[string][]string{}
-		for _, e := range r.DNS.Entries {
-			if e.Live() {
-				addrs[e.Hostname] = append(addrs[e.Hostname], e.Addr.String())
-			}
-		}
-		for name, list := range addrs {
-			slices.Sort(list)
-			st.Names[name] = strings.Join(slices.Compact(list), " ")
-		}
 	}
 	return st
 }
@@ -108,21 +94,4 @@ func denial(state *policy.State, d enforce.Denied) events.Event {
 	explanation := strings.TrimPrefix(d.String(), enforce.Summary(d.Denial))
 	text := fmt.Sprintf("%s connection from %s to %s was denied:%s", policy.Protocol(d.Protocol), name(d.Source, 0), name(d.Destination, d.Port), explanation)
 	return events.Event{Kind: events.KindDrop, Bad: true, Addr: d.Destination.String(), Reason: "network policy", Text: text}
-}
-
-// resolve returns the addresses of a name in the cluster's DNS, given with or without the domain.
-func (s *Service) resolve(name string) (addrs []netip.Addr) {
-	d := s.cfg.Report().DNS
-	if d == nil {
-		return nil
-	}
-	name = strings.TrimSuffix(name, ".") + "."
-	name = dnsalias.Canonical(strings.ToLower(name), d.Domain)
-	for _, e := range d.Entries {
-		if e.Live() && (strings.EqualFold(e.Hostname, name) || strings.EqualFold(e.Hostname, name+d.Domain)) {
-			addrs = append(addrs, e.Addr)
-		}
-	}
-	slices.SortFunc(addrs, netip.Addr.Compare)
-	return slices.Compact(addrs)
 }

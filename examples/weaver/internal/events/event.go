@@ -58,9 +58,12 @@ type State struct {
 	Links      map[string]Link   // links by peer name
 	Containers map[string]string // addresses by attachment ID
 	Labels     map[string]string // names that people know containers by, by attachment ID; optional
-	Names      map[string]string // addresses by DNS name
 	Drops      map[string]uint64 // numbers of dropped frames, by reason
 	Problems   []string
+
+	// Names has the addresses of DNS names. A cluster may have very many names, so only the first State lists them
+	// all. Each later State lists the names that may have changed, with "" for a name that no longer exists.
+	Names map[string]string
 }
 
 // Link is the data path to a neighbour.

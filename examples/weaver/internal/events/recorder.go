@@ -29,8 +29,9 @@ type Recorder struct {
 	wake     chan struct{}
 	watchers atomic.Int32
 
-	looking sync.Mutex // guards before
-	before  *State     // of the last look; nil before the first
+	looking sync.Mutex        // guards the two fields below
+	before  *State            // of the last look; nil before the first
+	names   map[string]string // the addresses of all DNS names at the last look
 
 	mu     sync.Mutex // guards the fields below
 	events []Event    // the last ones
@@ -42,7 +43,7 @@ type Recorder struct {
 // must not be modified afterwards.
 func NewRecorder(state func() State) *Recorder {
 	first := uint64(time.Now().UnixMilli()) // clients that stay connected over a restart skip lower IDs than the last
-	return &Recorder{state: state, wake: make(chan struct{}, 1), next: first, added: make(chan struct{})}
+	return &Recorder{state: state, wake: make(chan struct{}, 1), names: map[string]string{}, next: first, added: make(chan struct{})}
 }
 
 // Poke makes the recorder look for changes soon. It does not block.
@@ -69,11 +70,34 @@ func (r *Recorder) Look() {
 	r.looking.Lock()
 	defer r.looking.Unlock()
 	now := r.state()
+	previous, current := r.updateNames(now.Names)
+
 	if r.before != nil {
+		r.before.Names, now.Names = previous, current
 		list := compare(*r.before, now)
 		r.Add(list[:min(len(list), maxPerChange)]...)
 	}
+	now.Names = nil
 	r.before = &now
+}
+
+// updateNames applies State.Names to the list of all names. It returns the previous and the current addresses of the
+// names that may have changed.
+func (r *Recorder) updateNames(changed map[string]string) (previous, current map[string]string) {
+	previous, current = map[string]string{}, map[string]string{}
+	for name, addrs := range changed {
+		if was, known := r.names[name]; known {
+			previous[name] = was
+		}
+
+		if addrs == "" {
+			delete(r.names, name)
+			continue
+		}
+		r.names[name] = addrs
+		current[name] = addrs
+	}
+	return previous, current
 }
 
 // intervals returns the time until the next look for changes, and the time after Poke.

@@ -13,6 +13,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/ipam/network"
 )
@@ -67,6 +68,14 @@ type Route struct {
 type Policies struct {
 	Ingress []string `json:"ingress,omitempty"`
 	Egress  []string `json:"egress,omitempty"`
+}
+
+// Query selects what [Container] needs for a request.
+func Query(r Request) api.Query {
+	q := match.Query(input.Trim(r.Container))
+	q.Sections = snapshot.Sections{Connections: true, Routes: true, Problems: true}
+	q.Services = true
+	return q
 }
 
 // Container describes the container that a request names. It must run in the daemon's network namespace.

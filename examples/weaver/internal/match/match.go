@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/base/dnsalias"
+	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
@@ -25,6 +27,26 @@ const minPrefix = 8
 // interfaces in named networks as attachments.
 func Workloads(report api.Report) []api.Attachment {
 	return filter(report.Attachments, func(att api.Attachment) bool { return !overlayip.IsHostInterface(att.ID) })
+}
+
+// Query selects the parts of a report that the functions of this package need for some texts.
+func Query(texts ...string) (q api.Query) {
+	for _, text := range texts {
+		q.Containers = append(q.Containers, text)
+
+		// The daemon may have another working directory, other mounts or other process IDs. It knows the ports
+		// in any case.
+		path, err := namespace.Resolve(text)
+		if err != nil {
+			continue
+		}
+		ports, _ := device.Ports(path) // without permission, the path has to be enough
+		if absolute, err := filepath.Abs(path); err == nil && absolute != text {
+			q.Containers = append(q.Containers, absolute)
+		}
+		q.Containers = append(q.Containers, ports...)
+	}
+	return q
 }
 
 // Attachments returns the attachments of this host that text names. The first kind of name that

@@ -127,8 +127,8 @@ func (c container) setup(ctx context.Context, path string) (*status, error) {
 		return nil, err
 	}
 	var report api.Report
-	if r.Network == "" || len(c.Endpoint.Addrs) > 0 {
-		if report, err = client.Report(ctx); err != nil {
+	if static := len(c.Endpoint.Addrs) > 0; static || r.Network == "" {
+		if report, err = client.ReportOf(ctx, api.Query{Allocators: static && r.Network == "", Networks: static && r.Network != ""}); err != nil {
 			return nil, err
 		}
 	}

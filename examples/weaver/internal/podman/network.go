@@ -127,7 +127,7 @@ func create(ctx context.Context, data []byte) (config map[string]any, err error)
 	if err != nil {
 		return nil, err
 	}
-	report, err := client.Report(ctx)
+	report, err := client.ReportOf(ctx, api.Query{Allocators: true})
 	if err != nil {
 		return nil, err
 	}

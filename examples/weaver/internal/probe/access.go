@@ -29,11 +29,13 @@ func (r *run) anyRestricted(ctx context.Context, backends []netip.Addr) bool {
 		return local
 	}
 	hosts := map[peer.Name]bool{}
-	for _, e := range r.cfg.Names.Entries() {
-		if e.Live() && e.Origin != r.report.Router.Name && slices.Contains(backends, e.Addr) {
+	for _, addr := range backends {
+		for _, e := range r.cfg.Names.Search(addr.String()) {
 			hosts[e.Origin] = true
 		}
 	}
+	delete(hosts, r.report.Router.Name)
+
 	ctx, cancel := context.WithTimeout(ctx, r.patience)
 	defer cancel()
 	var found atomic.Bool

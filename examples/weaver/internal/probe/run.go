@@ -90,7 +90,8 @@ func (s *Service) Test(ctx context.Context, timeout time.Duration) ([]Result, er
 	opening := ctx // without a probe there are no results, so the caller decides how long to wait for it
 	ctx, cancel := context.WithTimeout(ctx, timeout-closeTime-closeTime/2)
 	defer cancel()
-	r := &run{Service: s, report: s.cfg.Report(), patience: max(timeout/5, minPatience)}
+	report := s.cfg.Report(api.Query{Connections: true, Networks: true, Attachments: true, Services: true})
+	r := &run{Service: s, report: report, patience: max(timeout/5, minPatience)}
 	var mu sync.Mutex
 	var results []Result
 	r.collect = func(result Result) {
@@ -211,11 +212,10 @@ func (r *run) testPeer(ctx context.Context, conn mesh.ConnStatus) {
 		return
 	}
 	if errOpen != nil && r.cfg.Names != nil { // perhaps Weave Net: try its containers
-		for _, entry := range r.cfg.Names.Entries() {
-			if entry.Origin == conn.Name && entry.Live() {
-				targets = append(targets, entry.Addr)
-			}
+		for _, entry := range r.cfg.Names.EntriesFrom(conn.Name) {
+			targets = append(targets, entry.Addr)
 		}
+		slices.SortFunc(targets, netip.Addr.Compare) // each check tries the same container
 	}
 	var wg sync.WaitGroup
 	for _, v6 := range []bool{false, true} {

@@ -43,7 +43,7 @@ type Config struct {
 	Host         *hostnet.Host
 	Pools        func() overlayip.Pools
 	RPC          *daemonrpc.Service // must not be running yet
-	Report       func() api.Report
+	Report       func(api.Query) api.Report
 	Names        *dns.Table // nil if DNS is disabled
 	DockerBridge string
 }
@@ -83,7 +83,7 @@ func New(c Config) *Service {
 		}
 	}
 	rpc.Handle(c.RPC.Service, methodOpen, func(ctx context.Context, _ peer.Name, q openRequest) (any, error) {
-		report, joined := c.Report(), network.Network{}
+		report, joined := c.Report(api.Query{Networks: true, Attachments: true}), network.Network{}
 		if q.Network != "" {
 			list := joinedNetworks(report)
 			i := slices.IndexFunc(list, func(n network.Network) bool { return n.ID == q.Network })
@@ -104,7 +104,7 @@ func New(c Config) *Service {
 		return nil, nil
 	})
 	rpc.Handle(c.RPC.Service, methodRestricted, func(_ context.Context, _ peer.Name, addrs []netip.Addr) (any, error) {
-		return hasInboundRules(c.Report(), addrs), nil
+		return hasInboundRules(c.Report(api.Query{Attachments: true}), addrs), nil
 	})
 	return s
 }

@@ -25,7 +25,7 @@ func TestConflicts(t *testing.T) {
 	require.Contains(t, Problems(r), line)
 
 	w := httptest.NewRecorder()
-	MetricsHandler(func() api.Report { return r }).ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
+	MetricsHandler(func(api.Query) api.Report { return r }).ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
 	require.Contains(t, w.Body.String(), `weaver_conflict_info{kind="address",other_owner="db on host2",owner="web on host1",subject="10.32.0.1"} 1`)
 	require.Contains(t, w.Body.String(), `weaver_conflicts{kind="peer_name"} 1`)
 	require.Contains(t, w.Body.String(), `weaver_conflicts{kind="ring"} 0`)

@@ -50,7 +50,7 @@ func TestUntrustedTextIsEscaped(t *testing.T) {
 	r.Router.Name, r.Router.Targets[0].State = 2, "waiting" // all other names are 1
 	r.Router.Connections[0].Link.Overlay = "sleeve"
 	metrics := httptest.NewRecorder()
-	MetricsHandler(func() api.Report { return r }).ServeHTTP(metrics, httptest.NewRequest(http.MethodGet, "/metrics", nil))
+	MetricsHandler(func(api.Query) api.Report { return r }).ServeHTTP(metrics, httptest.NewRequest(http.MethodGet, "/metrics", nil))
 	require.Equal(t, http.StatusOK, metrics.Code, metrics.Body.String())
 
 	outputs := map[string]string{
@@ -58,7 +58,7 @@ func TestUntrustedTextIsEscaped(t *testing.T) {
 		"problems": strings.Join(Problems(r), "\n"), "metrics": metrics.Body.String(),
 	}
 	for name, render := range Parts {
-		outputs[name] = render(r)
+		outputs[name] = render.Text(r)
 		outputs["weave "+name], _, _ = WeaveNetPart(r, name)
 	}
 	for name, text := range outputs {

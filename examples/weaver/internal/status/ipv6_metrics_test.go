@@ -14,7 +14,7 @@ import (
 func TestIPv6Metrics(t *testing.T) {
 	scrape := func(s *ipam.BlockStatus) string {
 		w := httptest.NewRecorder()
-		MetricsHandler(func() api.Report { return api.Report{IPv6: s} }).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/metrics", nil))
+		MetricsHandler(func(api.Query) api.Report { return api.Report{IPv6: s} }).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/metrics", nil))
 		return w.Body.String()
 	}
 	require.NotContains(t, scrape(nil), "weaver_ipv6")

@@ -85,21 +85,21 @@ func describe(name, help string, labels ...string) *prometheus.Desc {
 }
 
 // MetricsHandler serves the metrics of the daemon and of the process. It calls report at each scrape.
-func MetricsHandler(report func() api.Report) http.Handler {
+func MetricsHandler(report func(api.Query) api.Report) http.Handler {
 	r := prometheus.NewRegistry()
 	r.MustRegister(collector{report}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return promhttp.HandlerFor(r, promhttp.HandlerOpts{})
 }
 
 // collector converts a report to metrics, at each scrape.
-type collector struct{ report func() api.Report }
+type collector struct{ report func(api.Query) api.Report }
 
 // Describe implements [prometheus.Collector]. It sends no descriptions, because the series depend on the enabled services.
 func (collector) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements [prometheus.Collector].
 func (c collector) Collect(out chan<- prometheus.Metric) {
-	r := c.report()
+	r := c.report(api.Query{Peers: true, Allocators: true, Problems: true})
 	collectConnections(out, r.Router)
 	gauge(out, descPeers, float64(r.Router.LivePeers), "live")
 	gauge(out, descPeers, float64(r.Router.FailedPeers), "failed")

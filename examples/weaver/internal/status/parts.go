@@ -8,17 +8,23 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
 )
 
-// Parts maps each argument of `weave status` to the function that formats that part. The layouts
-// are specified in section 8.2 of docs/protocol/weavenet-http-api.md, except for "paths" and
-// "problems", which Weave Net does not have.
-var Parts = map[string]func(api.Report) string{
-	"targets":     targetsText,
-	"connections": connectionsText,
-	"paths":       pathsText,
-	"peers":       peersText,
-	"dns":         dnsText,
-	"ipam":        ipamText,
-	"problems":    problemsText,
+// A Part is a part of the status.
+type Part struct {
+	Query api.Query // selects what Text needs
+	Text  func(api.Report) string
+}
+
+// Parts has the part for each argument of `weave status`. The layouts are specified in section 8.2 of
+// docs/protocol/weavenet-http-api.md, except for "paths", "problems" and "services", which Weave Net does not have.
+var Parts = map[string]Part{
+	"targets":     {api.Query{Connections: true}, targetsText},
+	"connections": {api.Query{Peers: true}, connectionsText},
+	"paths":       {api.Query{Peers: true}, pathsText},
+	"peers":       {api.Query{Peers: true}, peersText},
+	"dns":         {api.Query{Names: true}, dnsText},
+	"ipam":        {api.Query{Allocators: true}, ipamText},
+	"problems":    {api.Query{Problems: true}, problemsText},
+	"services":    {api.Query{Services: true}, servicesText},
 }
 
 func peersText(r api.Report) string { return peerLines(r, true) }

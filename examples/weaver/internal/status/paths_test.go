@@ -67,7 +67,7 @@ office (leaf)  relayed via hub  32 ms  0 %   none        hub can read the traffi
 	require.Contains(t, connectionsText(r), "mtu=1400\n   relayed via hub: "+why)
 
 	metrics := httptest.NewRecorder()
-	MetricsHandler(func() api.Report { return r }).ServeHTTP(metrics, httptest.NewRequest("GET", "/", nil))
+	MetricsHandler(func(api.Query) api.Report { return r }).ServeHTTP(metrics, httptest.NewRequest("GET", "/", nil))
 	for _, series := range []string{
 		`weaver_path_state{host="office",peer="00:00:00:00:00:03",state="relayed",via="hub"} 1`,
 		`weaver_path_reason{host="office",peer="00:00:00:00:00:03",reason="costlier"} 1`,

@@ -29,7 +29,7 @@ func TestPresenceInMetricsAndTexts(t *testing.T) {
 	}
 
 	response := httptest.NewRecorder()
-	MetricsHandler(func() api.Report { return r }).ServeHTTP(response, httptest.NewRequest("GET", "/metrics", nil))
+	MetricsHandler(func(api.Query) api.Report { return r }).ServeHTTP(response, httptest.NewRequest("GET", "/metrics", nil))
 	metrics := response.Body.String()
 	for _, line := range []string{
 		`weaver_hosts{presence="present"} 2`,

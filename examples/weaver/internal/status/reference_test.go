@@ -41,7 +41,7 @@ func TestReference(t *testing.T) {
 	r.Presence[0].State = "present"
 	r.Presence[0].Since = time.Now()
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(collector{func() api.Report { return r }})
+	registry.MustRegister(collector{func(api.Query) api.Report { return r }})
 	families, err := registry.Gather()
 	require.NoError(t, err)
 

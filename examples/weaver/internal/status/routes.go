@@ -73,10 +73,11 @@ func describeGateways(route network.Route) string {
 
 func routeSummary(r api.Report) string {
 	text := field("Service", "routes")
-	for _, route := range r.Routes {
+	listed, more := abridge(r.Routes, "route list")
+	for _, route := range listed {
 		text += field("Route", fmt.Sprintf("%s via %s", route, describeGateways(route)))
 	}
-	return text + trouble(append(routeProblems(r), routeConflicts(r)...)...)
+	return text + more + trouble(append(routeProblems(r), routeConflicts(r)...)...)
 }
 
 // isHostInterface reports whether an attachment is the host's own membership in a named network.

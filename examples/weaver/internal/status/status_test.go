@@ -42,7 +42,7 @@ func TestOwnTarget(t *testing.T) {
 		{Address: "10.0.0.1:6783", State: "never", Self: true, Reason: "connected to ourselves"}, {Address: "10.0.0.2:6783", Direct: true, State: "waiting", Reason: "connection refused"},
 	}}}
 	out := httptest.NewRecorder()
-	MetricsHandler(func() api.Report { return r }).ServeHTTP(out, httptest.NewRequest(http.MethodGet, "/metrics", nil))
+	MetricsHandler(func(api.Query) api.Report { return r }).ServeHTTP(out, httptest.NewRequest(http.MethodGet, "/metrics", nil))
 	require.Contains(t, out.Body.String(), `weave_connections{encryption="",state="failed",type="unknown"} 1`)
 
 	r.Problems = nodetest.Diagnose(r.Router, nil)

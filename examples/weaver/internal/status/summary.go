@@ -13,8 +13,23 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/fastdp/hostnet/traffic"
 	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/mesh"
 )
+
+// SummaryQuery selects what [Summary] needs.
+var SummaryQuery = api.Query{Sections: snapshot.AllSections(), Attachments: true, Services: true}
+
+// maxListed is the number of networks, of routes and of services that the summary lists.
+const maxListed = 20
+
+// abridge returns the items that the summary lists, and a line that says where to find the remaining items.
+func abridge[T any](all []T, command string) (listed []T, more string) {
+	if len(all) <= maxListed {
+		return all, ""
+	}
+	return all[:maxListed], field("More", fmt.Sprintf("%d; `weaver %s` lists all", len(all)-maxListed, command))
+}
 
 // Summary returns the status summary, in the format of Weave Net: section 8.1 of docs/protocol/weavenet-http-api.md.
 func Summary(r api.Report) string {

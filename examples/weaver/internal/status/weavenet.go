@@ -8,6 +8,9 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 )
 
+// WeaveNetSummaryQuery selects what [WeaveNetSummary] needs.
+var WeaveNetSummaryQuery = api.Query{Peers: true, Allocators: true}
+
 // WeaveNetSummary is like [Summary], but prints only the lines that Weave Net prints. The proxy
 // argument lists the addresses of the Docker API proxy, and is nil if the proxy is disabled.
 func WeaveNetSummary(r api.Report, proxy []string) string {
@@ -49,9 +52,9 @@ func WeaveNetPart(r api.Report, part string) (text string, service, known bool) 
 			return "", false, true
 		}
 	}
-	render, known := Parts[part]
+	section, known := Parts[part]
 	if !known {
 		return "", false, false
 	}
-	return render(r), true, true
+	return section.Text(r), true, true
 }

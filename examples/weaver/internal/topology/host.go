@@ -84,6 +84,9 @@ type Describer struct {
 // NewDescriber returns a Describer that takes the traffic between addresses from talks.
 func NewDescriber(talks *traffic.Talks) *Describer { return &Describer{talks: talks} }
 
+// HostQuery selects what [Describer.Describe] needs.
+var HostQuery = api.Query{Peers: true, Allocators: true, Problems: true, Attachments: true}
+
 // Describe builds a host's description from its report. Rates cover the time since the previous
 // call.
 func (d *Describer) Describe(now time.Time, r api.Report) Host {

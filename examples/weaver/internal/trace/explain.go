@@ -11,6 +11,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/paths"
 	"github.com/overweave/overweave/examples/weaver/policy"
+	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -32,7 +33,7 @@ func (e *explanation) add(p Point, devices ...string) {
 
 // explain returns how this host handles the packets of a trace. It asks the same functions that decide about them.
 func (a *Agent) explain(r watchRequest) *explanation {
-	e, report := &explanation{switched: -1}, a.Report()
+	e, report := &explanation{switched: -1}, a.Report(api.Query{Sections: snapshot.AllSections(), Attachments: true})
 	self := a.Bus.Self().Name
 	connection := policy.Connection{Source: r.From.Addr, Destination: r.To.Addr, Protocol: policy.Protocol(r.Number), Port: r.Port}
 	if r.From.Peer == self {

@@ -38,7 +38,7 @@ func TestLocateOnPeer(t *testing.T) {
 			return []Endpoint{web}, nil
 		})
 
-		agent := NewAgent(Config{Bus: bus, RPC: calls, Report: func() api.Report { return api.Report{} }})
+		agent := NewAgent(Config{Bus: bus, RPC: calls, Report: func(api.Query) api.Report { return api.Report{} }})
 		go func() { _ = network.Run(t.Context()) }()
 		synctest.Wait()
 

@@ -36,7 +36,7 @@ func inOverlay(r api.Report, addr netip.Addr) bool {
 // followRoute makes the active gateway the last host of a trace to an address that no container has. It returns
 // false, and sets the summary, if the route has no gateway.
 func (a *Agent) followRoute(result *Result) bool {
-	route, found := routeTo(a.Report(), result.From.Network, result.To.Addr)
+	route, found := routeTo(a.Report(api.Query{Routes: true}), result.From.Network, result.To.Addr)
 	if !found {
 		return true
 	}

@@ -24,7 +24,7 @@ func (a *Agent) chooseBackend(from Endpoint, to string, v6 bool) (backend, servi
 	if (v6 || addr.Is6()) && from.Addr6.IsValid() {
 		sender = from.Addr6
 	}
-	report := a.Report()
+	report := a.Report(api.Query{Networks: true, Services: true})
 	targets := []netip.Addr{addr}
 	if !addr.IsValid() {
 		targets = a.lookup(report, sender, text)

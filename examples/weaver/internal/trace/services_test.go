@@ -23,7 +23,7 @@ func TestChooseBackend(t *testing.T) {
 		return s
 	}
 	shop := network.Network{ID: "1", Name: "shop", Subnet: netip.MustParsePrefix("10.32.0.0/24")}
-	a := Agent{Config: Config{Report: func() api.Report {
+	a := Agent{Config: Config{Report: func(api.Query) api.Report {
 		return api.Report{DNS: &api.DNSStatus{Domain: "weave.local."}, Services: []network.Service{
 			service("app.eu", "10.32.0.100", "10.32.0.2"), service("app", "10.32.0.101", "10.32.0.3"), service("db.eu", "10.32.0.102", "10.32.0.4"),
 			vacant("plain", "10.32.0.103"), vacant("gone", "10.32.0.104"),

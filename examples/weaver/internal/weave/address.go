@@ -46,10 +46,10 @@ func (h Host) hostDefaults(ctx context.Context, args []string, prime bool) ([]st
 	if len(args) > 0 || !h.Client.Strict {
 		return args, nil
 	}
-	r, err := h.Client.Report(ctx)
+	r, err := h.Client.ReportOf(ctx, api.Query{Allocators: true})
 	if err == nil && r.IPv6 != nil && !r.IPv6.Range.IsValid() && prime {
 		if err = h.Prime(ctx); err == nil {
-			r, err = h.Client.Report(ctx)
+			r, err = h.Client.ReportOf(ctx, api.Query{Allocators: true})
 		}
 	}
 	if err != nil || r.IPv6 == nil || !r.IPv6.Range.IsValid() {

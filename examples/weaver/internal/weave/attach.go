@@ -75,7 +75,7 @@ func (h Host) Attach(ctx context.Context, a Attachment) ([]netip.Prefix, error) 
 // freeUnused frees the addresses of a container that could not be attached, except the addresses that it
 // had before. It asks the daemon for them, because a request that was canceled may have allocated an address.
 func (h Host) freeUnused(ctx context.Context, c container.Container, before []netip.Addr) error {
-	if found, err := h.interfacesOf(c); err != nil || len(found) > 0 {
+	if found, err := device.ContainersIn(c.NetNS, h.Bridge); err != nil || len(found) > 0 {
 		return nil // it may be using the addresses, or has ended, which the daemon notices itself
 	}
 

@@ -15,6 +15,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/container"
+	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 )
 
@@ -203,7 +204,7 @@ func (h Host) changeNames(ctx context.Context, method string, n Names) error {
 
 // addressesOf returns the addresses of a container on the overlay.
 func (h Host) addressesOf(c container.Container) (list []netip.Addr, err error) {
-	found, err := h.interfacesOf(c)
+	found, err := device.ContainersIn(c.NetNS, h.Bridge)
 	for _, iface := range found {
 		for _, addr := range iface.Addresses {
 			list = append(list, addr.Addr())

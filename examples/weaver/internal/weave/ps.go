@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 
@@ -55,61 +54,84 @@ func (h Host) Interfaces(ctx context.Context, refs []string) (list []Interface, 
 	if err != nil {
 		return nil, err
 	}
-	all, err := device.Containers(h.Bridge) // it looks into all network namespaces
-	if err != nil {
-		return nil, err
-	}
 	if len(refs) == 0 {
-		guests, err := h.guests(ctx, "")
-		return slices.Concat([]Interface{bridge}, h.describeAll(ctx, all), guests), err
+		return h.allInterfaces(ctx, bridge)
 	}
-	var known map[string]api.Attachment
-	if h.Client != nil && h.Client.Strict { // the output of the weave command does not change
-		known = h.attachmentsByPort(ctx)
-	}
+
 	for _, ref := range refs {
 		if ref == exposeOwner {
 			list = append(list, bridge)
 			continue
 		}
-		if guests, _ := h.guests(ctx, ref); ref != "" && len(guests) > 0 { // device.Containers has reported any error
-			list = append(list, guests...)
-			continue
-		}
-		c, err := h.findRunning(ctx, ref)
-		if errors.Is(err, container.ErrUnknown) || errors.Is(err, ErrNotRunning) || errors.Is(err, namespace.ErrOwn) {
-			continue
-		}
+		found, err := h.interfacesNamed(ctx, ref)
 		if err != nil {
 			return nil, err
 		}
-		found, err := within(all, c)
-		if err != nil {
-			return nil, err
-		}
-		for _, iface := range found {
-			att := known[iface.Port]
-			list = append(list, Interface{
-				Container: ref, MAC: iface.MAC, Addresses: h.shown(iface.Addresses, iface.Addresses6), AllowFrom: att.AllowFrom, AllowTo: att.AllowTo,
-				Attachment: att.ID,
-			})
-		}
+		list = append(list, found...)
 	}
 	return list, nil
 }
 
-func (h Host) attachmentsByPort(ctx context.Context) map[string]api.Attachment {
-	report, _ := h.Client.Report(ctx) // empty without a daemon
+// allInterfaces returns the bridge, followed by the interfaces of all containers and guests.
+func (h Host) allInterfaces(ctx context.Context, bridge Interface) ([]Interface, error) {
+	containers, err := device.Containers(h.Bridge) // it looks into all network namespaces
+	if err != nil {
+		return nil, err
+	}
+	report, _ := h.Client.ReportOf(ctx, api.Query{Attachments: true}) // empty without a daemon
+
+	guests, err := h.allGuests(report.Attachments)
+	return slices.Concat([]Interface{bridge}, h.describeAll(containers, byPort(report.Attachments)), guests), err
+}
+
+// interfacesNamed returns the interfaces of the guest or the running container that ref names, if there is one.
+func (h Host) interfacesNamed(ctx context.Context, ref string) (list []Interface, err error) {
+	if guests := h.guestsNamed(ctx, ref); len(guests) > 0 {
+		return guests, nil
+	}
+
+	c, err := h.findRunning(ctx, ref)
+	if errors.Is(err, container.ErrUnknown) || errors.Is(err, ErrNotRunning) || errors.Is(err, namespace.ErrOwn) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	found, err := device.ContainersIn(c.NetNS, h.Bridge)
+	if err != nil {
+		return nil, err
+	}
+
+	var known map[string]api.Attachment
+	if h.Client != nil && h.Client.Strict { // the output of the weave command does not change
+		var q api.Query
+		for _, iface := range found {
+			q.Containers = append(q.Containers, iface.Port)
+		}
+		report, _ := h.Client.ReportOf(ctx, q) // empty without a daemon
+		known = byPort(report.Attachments)
+	}
+
+	for _, iface := range found {
+		att := known[iface.Port]
+		list = append(list, Interface{
+			Container: ref, MAC: iface.MAC, Addresses: h.shown(iface.Addresses, iface.Addresses6), AllowFrom: att.AllowFrom, AllowTo: att.AllowTo,
+			Attachment: att.ID,
+		})
+	}
+	return list, nil
+}
+
+func byPort(attachments []api.Attachment) map[string]api.Attachment {
 	known := map[string]api.Attachment{}
-	for _, att := range report.Attachments {
+	for _, att := range attachments {
 		known[att.Port] = att
 	}
 	return known
 }
 
-// describeAll names the interfaces, and sorts them by name.
-func (h Host) describeAll(ctx context.Context, found []device.Container) []Interface {
-	known := h.attachmentsByPort(ctx)
+// describeAll names the interfaces, and sorts them by name. known has the attachments by port.
+func (h Host) describeAll(found []device.Container, known map[string]api.Attachment) []Interface {
 	list := make([]Interface, len(found))
 	for i, c := range found {
 		att := known[c.Port]
@@ -160,27 +182,4 @@ func (i Interface) line() string {
 		line += " parked"
 	}
 	return line + "\n"
-}
-
-// interfacesOf returns the interfaces of a container that are connected to the bridge.
-func (h Host) interfacesOf(c container.Container) (list []device.Container, err error) {
-	all, err := device.Containers(h.Bridge)
-	if err != nil {
-		return nil, err
-	}
-	return within(all, c)
-}
-
-// within returns the interfaces that are in the network namespace of a container.
-func within(all []device.Container, c container.Container) (list []device.Container, err error) {
-	own, err := os.Stat(c.NetNS)
-	if err != nil {
-		return nil, err
-	}
-	for _, iface := range all {
-		if other, err := os.Stat(iface.NetNS); err == nil && os.SameFile(own, other) {
-			list = append(list, iface)
-		}
-	}
-	return list, nil
 }

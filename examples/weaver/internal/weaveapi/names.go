@@ -9,6 +9,7 @@ import (
 	"net/netip"
 
 	"github.com/overweave/overweave/dns"
+	"github.com/overweave/overweave/examples/weaver/api"
 )
 
 func (s server) addNames(mux *http.ServeMux) {
@@ -26,7 +27,7 @@ func (s server) addNames(mux *http.ServeMux) {
 	}))
 }
 
-func (s server) dnsAddress() string { return s.Report().DNS.Address }
+func (s server) dnsAddress() string { return s.Report(api.Query{}).DNS.Address }
 
 // parseIP returns the address in the path, the zero value if there is none.
 func parseIP(r *http.Request) (netip.Addr, error) {

@@ -5,8 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"regexp"
+	"slices"
+	"strings"
 	"time"
 
+	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
 	"github.com/overweave/overweave/examples/weaver/internal/status"
 )
@@ -24,11 +28,12 @@ func (s server) proxy() []string {
 }
 
 func (s server) status(w http.ResponseWriter, _ *http.Request) {
-	write(w, status.WeaveNetSummary(s.Report(), s.proxy()))
+	write(w, status.WeaveNetSummary(s.Report(status.WeaveNetSummaryQuery), s.proxy()))
 }
 
 func (s server) statusPart(w http.ResponseWriter, r *http.Request) {
-	text, service, known := status.WeaveNetPart(s.Report(), r.PathValue("part"))
+	part := r.PathValue("part")
+	text, service, known := status.WeaveNetPart(s.Report(status.Parts[part].Query), part)
 	switch {
 	case !known:
 		http.NotFound(w, r)
@@ -44,7 +49,7 @@ func (s server) statusPart(w http.ResponseWriter, r *http.Request) {
 func (s server) report(w http.ResponseWriter, r *http.Request) {
 	if r.Header.Get("Accept") == "application/json" && !r.URL.Query().Has("format") {
 		w.Header().Set("Content-Type", "application/json")
-		text, err := json.MarshalIndent(s.describe(), "", "    ")
+		text, err := json.MarshalIndent(s.describe(true), "", "    ")
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
@@ -65,7 +70,7 @@ func (s server) report(w http.ResponseWriter, r *http.Request) {
 	}
 	text, err := func() (string, error) {
 		defer func() { <-s.templates }()
-		return httpapi.ExecuteTemplate(r.Context(), formats[0], s.describe())
+		return httpapi.ExecuteTemplate(r.Context(), formats[0], s.describe(mayUseRecords(formats[0])))
 	}()
 	switch {
 	case errors.Is(err, httpapi.ErrTemplateSyntax), errors.Is(err, httpapi.ErrTemplateLimit):
@@ -97,8 +102,23 @@ type Report struct {
 // Proxy is the report's section about the Docker API proxy.
 type Proxy struct{ Addresses []string }
 
-func (s server) describe() Report {
-	r := s.Report()
+// fieldAction matches a template's action that only prints a field, such as {{.Router.Name}}.
+var fieldAction = regexp.MustCompile(`\{\{\s*((?:\.\w+)+)\s*\}\}`)
+
+// mayUseRecords reports whether the result of a template can depend on the DNS records, of which there may be very
+// many. Scripts usually ask for a single field.
+func mayUseRecords(template string) bool {
+	actions := fieldAction.FindAllStringSubmatch(template, -1)
+	if len(actions) != strings.Count(template, "{{") {
+		return true
+	}
+	return slices.ContainsFunc(actions, func(action []string) bool {
+		return action[1] == ".DNS" || strings.HasPrefix(action[1], ".DNS.Entries")
+	})
+}
+
+func (s server) describe(withRecords bool) Report {
+	r := s.Report(api.Query{Peers: true, Allocators: true, Names: withRecords})
 	out := Report{Ready: true, Version: r.Version, Router: router(r)}
 	if r.IPAM != nil {
 		out.IPAM = addressSpace(r.IPAM)

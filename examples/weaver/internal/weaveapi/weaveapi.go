@@ -20,8 +20,8 @@ import (
 
 // Config holds the parts of the daemon that the API exposes.
 type Config struct {
-	// Report returns the state of the daemon.
-	Report func() api.Report
+	// Report returns parts of the state of the daemon.
+	Report func(api.Query) api.Report
 	// IPAM allocates addresses, and Names holds the DNS records. If either is nil, its routes are
 	// not registered.
 	IPAM  *ipam.Allocator

@@ -45,7 +45,7 @@ func newConfig(t *testing.T) Config {
 		cancel()
 		require.NoError(t, errors.Join(<-done, <-done))
 	})
-	report := func() api.Report {
+	report := func(api.Query) api.Report {
 		st := addresses.Status()
 		return api.Report{
 			Version: "devel", IPAM: &st, DNS: &api.DNSStatus{Domain: names.Domain(), Address: "127.0.0.1:15353", Entries: names.Entries(), Table: names.Status()},

@@ -35,6 +35,7 @@ type Table struct {
 	byNetwork       index.Index[string] // by network ID
 	byNetworkSubnet index.Index[netip.Prefix]
 	byContainer     index.Index[string] // see OfContainer
+	bySearchKey     index.Index[string] // see Manager.Search
 	unlocated       index.Index[string] // by the path of a namespace whose identity is not known yet
 }
 
@@ -60,6 +61,7 @@ func newTable(s *store.Store) *Table {
 		byNetwork:       index.Index[string]{},
 		byNetworkSubnet: index.Index[netip.Prefix]{},
 		byContainer:     index.Index[string]{},
+		bySearchKey:     index.Index[string]{},
 		unlocated:       index.Index[string]{},
 	}
 }
@@ -166,6 +168,7 @@ func (t *Table) reindex(att workload.Record, member bool) {
 		return
 	}
 
+	t.indexSearchKeys(att, member)
 	t.byKind.Set(att.Kind(), att.ID, member)
 	t.byNetwork.Set(att.NetworkID, att.ID, member)
 	t.byNetworkSubnet.Set(att.NetworkSubnet(), att.ID, member)

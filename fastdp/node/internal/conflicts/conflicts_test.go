@@ -55,7 +55,12 @@ var names = []peer.Name{1 << 41, 1<<41 + 1}
 
 // snapshotOf returns the state of a peer that knows host1 and host2.
 func snapshotOf(self peer.Name, st *ipam.Status) *diagnose.Snapshot {
-	return &diagnose.Snapshot{IPAM: st, Mesh: mesh.Status{Name: self, Peers: []mesh.PeerStatus{{Name: names[0], Nickname: "host1"}, {Name: names[1], Nickname: "host2"}}}}
+	member := func(name peer.Name) (gossip.Member, bool) {
+		nickname, known := map[peer.Name]string{names[0]: "host1", names[1]: "host2"}[name]
+		return gossip.Member{Name: name, Nickname: nickname}, known
+	}
+	peers := []mesh.PeerStatus{{Name: names[0], Nickname: "host1"}, {Name: names[1], Nickname: "host2"}}
+	return &diagnose.Snapshot{IPAM: st, Mesh: mesh.Status{Name: self, Peers: peers}, Member: member}
 }
 
 func (n host) conflicts() []problem.Problem {

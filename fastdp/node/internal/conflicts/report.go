@@ -117,12 +117,8 @@ func hostName(s *diagnose.Snapshot, name peer.Name) string {
 	if name == 0 {
 		return "an unknown peer"
 	}
-	for _, p := range s.Mesh.Peers {
-		if p.Name == name && p.Nickname != "" {
-			return p.Nickname
-		}
-	}
-	return name.String()
+	member, _ := s.Member(name) // zero if the peer has left
+	return cmp.Or(member.Nickname, name.String())
 }
 
 // duplicate is an address that is in use on this host although it belongs to another peer.

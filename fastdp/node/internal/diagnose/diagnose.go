@@ -13,12 +13,14 @@ import (
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/sleeve/portmap"
 )
 
 // A Snapshot is the state of a host. The status of an engine is nil if the host does not use that engine.
 type Snapshot struct {
-	Mesh        mesh.Status
+	Mesh        mesh.Status // see NeedsTopology
 	PortMapping *portmap.Status
 	Datapath    *snapshot.Datapath
 	Encryption  *snapshot.Encryption
@@ -26,6 +28,9 @@ type Snapshot struct {
 	IPAM6       *ipam.BlockStatus
 	Networks    *network.Status
 	Workloads   []Workload
+
+	// Member looks up a peer, which Mesh need not list.
+	Member func(peer.Name) (gossip.Member, bool)
 
 	Faults           []string           // repairs that are failing
 	Firewall         []firewall.Trouble // obstacles that affect workloads

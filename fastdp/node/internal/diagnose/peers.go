@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -30,6 +31,21 @@ func (s *Snapshot) peers() []problem.Problem {
 		list = append(list, problem.PortNotMapped.New("", "the port is not mapped: %s", m.Reason))
 	}
 	return list
+}
+
+// NeedsTopology reports whether the problems of a host depend on the fields that [mesh.Router.LocalStatus] omits.
+// On a healthy host they do not, which saves copying the connections of all peers. ring may be nil.
+func NeedsTopology(m mesh.Status, ring *ipam.Status) bool {
+	if len(m.Conflicts) > 0 || slices.ContainsFunc(m.Targets, hasFailed) {
+		return true
+	}
+	return ring != nil && slices.ContainsFunc(ring.Peers, mayBeReplaced)
+}
+
+// hasFailed reports whether the last attempt to connect to a configured target has failed.
+func hasFailed(t mesh.TargetStatus) bool {
+	failed := t.Reason != "" && t.State != "connected" && t.State != "suspended"
+	return failed && t.Direct && !t.Self
 }
 
 // refusalLifetime is how long a refusal counts as current. It exceeds the longest pause between two attempts to
@@ -83,8 +99,7 @@ func unreachable(m mesh.Status, t mesh.TargetStatus) problem.Problem {
 // cannot be dialed, but it dials out, and other peers relay to it. A discovered address always
 // belongs to such a host, because discovery only learns the addresses of current members.
 func isMissing(m mesh.Status, t mesh.TargetStatus) bool {
-	failed := t.Reason != "" && t.State != "connected" && t.State != "suspended"
-	if !failed || !t.Direct || t.Self {
+	if !hasFailed(t) {
 		return false
 	}
 	if t.Nickname != "" {

@@ -24,8 +24,7 @@ func replacedPeers(m mesh.Status, ring *ipam.Status) (list []problem.Problem) {
 
 	var running map[string]peer.Name
 	for _, former := range ring.Peers {
-		// A laptop runs several stations under one nickname.
-		if former.Reachable || former.Nickname == "" || former.Peer.IsStation() {
+		if !mayBeReplaced(former) {
 			continue
 		}
 
@@ -43,6 +42,12 @@ func replacedPeers(m mesh.Status, ring *ipam.Status) (list []problem.Problem) {
 		list = append(list, p)
 	}
 	return list
+}
+
+// mayBeReplaced reports whether a running host with the same nickname would be the successor of an owner of addresses.
+func mayBeReplaced(owner ipam.PeerSpace) bool {
+	// A laptop runs several stations under one nickname.
+	return !owner.Reachable && owner.Nickname != "" && !owner.Peer.IsStation()
 }
 
 // runningHosts returns a reachable host for each nickname.

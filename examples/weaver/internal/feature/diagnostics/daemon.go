@@ -9,6 +9,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/fastdp/shortcut"
 	"github.com/overweave/overweave/mesh/vswitch"
@@ -27,7 +28,7 @@ type Daemon interface {
 	Shortcut() *shortcut.Shortcut
 	Names() *dns.Table
 	Pools() overlayip.Pools
-	Report() api.Report
-	Overview() api.Report
+	ReportOf(api.Query) api.Report
+	Hook(node.Hooks)
 	Decide(allow.Connection) allow.Decision
 }

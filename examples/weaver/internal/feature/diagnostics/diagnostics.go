@@ -24,6 +24,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/ui"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
+	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/base/group"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 )
@@ -82,7 +83,7 @@ func (f *Feature) Prepare(s *core.Startup) (err error) {
 func (f *Feature) Init(s Daemon) (err error) {
 	f.service, err = diagnosis.New(diagnosis.Config{
 		Version: s.Config().Version, Bus: s.Router(), Switch: s.Switch(), Policies: f.policies(), Decide: s.Decide,
-		Report: withoutEnded(s.Host().Ports, s.Report), Overview: withoutEnded(s.Host().Ports, s.Overview), Log: s.Log(), History: f.history,
+		Report: withoutEnded(s.Host().Ports, s.ReportOf), Names: s.Names(), Log: s.Log(), History: f.history,
 		GuardedPeerPort: func() uint16 { return s.Host().Status().Firewall.GuardedPeerPort },
 		AwaitCaptures: func(ctx context.Context) {
 			if s.Shortcut() != nil { // packet sockets on the containers' ports must see all frames
@@ -93,17 +94,18 @@ func (f *Feature) Init(s Daemon) (err error) {
 	if err != nil {
 		return err
 	}
-	f.log, f.exporter, f.pageServer = s.Log(), status.MetricsHandler(s.Overview), ui.Resume(pageSource{f.service, s.Mux()}, pageToken(s))
+	f.log, f.exporter, f.pageServer = s.Log(), status.MetricsHandler(s.ReportOf), ui.Resume(pageSource{f.service, s.Mux()}, pageToken(s))
+	s.Hook(node.Hooks{NameChanged: f.service.NameChanged})
 	f.service.Register(s.Mux())
 	s.Mux().Handle("GET /metrics", f.exporter)
 	s.Mux().HandleFunc("GET /ui", func(w http.ResponseWriter, _ *http.Request) { httpapi.WriteJSON(w, f.pageURL()) })
 	s.Mux().HandleFunc("POST /trace", core.Handle(f.extend(f.service.Trace), func(trace.Request) string { return "the packet" }))
-	report, enforcer := inspectable(s.Host().Ports, s.Report), f.policies()
+	report, enforcer := inspectable(s.Host().Ports, s.ReportOf), f.policies()
 	s.Mux().HandleFunc("POST /inspect", core.Handle(func(ctx context.Context, r inspect.Request) (inspect.Result, error) {
-		return inspect.Container(ctx, r, report(), enforcer)
+		return inspect.Container(ctx, r, report(inspect.Query(r)), enforcer)
 	}, func(inspect.Request) string { return "the kernel" }))
 	f.probes = probe.New(probe.Config{
-		Host: s.Host(), Pools: s.Pools, RPC: f.service.RPC(), Report: s.Overview, Names: s.Names(), DockerBridge: cmp.Or(s.Config().DockerBridge, "docker0"),
+		Host: s.Host(), Pools: s.Pools, RPC: f.service.RPC(), Report: s.ReportOf, Names: s.Names(), DockerBridge: cmp.Or(s.Config().DockerBridge, "docker0"),
 	})
 	s.Mux().HandleFunc("POST /probe", func(w http.ResponseWriter, r *http.Request) {
 		timeout, _ := time.ParseDuration(r.URL.Query().Get("timeout")) // zero selects the default
@@ -163,24 +165,29 @@ func pageToken(n core.Records) (token string) {
 }
 
 // withoutEnded returns a function that leaves out of reports the containers that have ended, whose addresses are still reserved.
-func withoutEnded(listPorts func() ([]string, error), report func() api.Report) func() api.Report {
+func withoutEnded(listPorts func() ([]string, error), report func(api.Query) api.Report) func(api.Query) api.Report {
 	return filterEnded(listPorts, report, func(api.Attachment) bool { return false })
 }
 
 // inspectable is like withoutEnded, but keeps parked workloads.
-func inspectable(listPorts func() ([]string, error), report func() api.Report) func() api.Report {
+func inspectable(listPorts func() ([]string, error), report func(api.Query) api.Report) func(api.Query) api.Report {
 	return filterEnded(listPorts, report, func(att api.Attachment) bool { return att.Parked })
 }
 
-func filterEnded(listPorts func() ([]string, error), report func() api.Report, keep func(api.Attachment) bool) func() api.Report {
-	return func() api.Report {
-		r := report()
+func filterEnded(listPorts func() ([]string, error), report func(api.Query) api.Report, keep func(api.Attachment) bool) func(api.Query) api.Report {
+	return func(q api.Query) api.Report {
+		r := report(q)
+		if len(r.Attachments) == 0 {
+			return r
+		}
+
 		ports, err := listPorts()
 		if err != nil {
 			return r
 		}
 		r.Attachments = slices.DeleteFunc(r.Attachments, func(att api.Attachment) bool {
-			return !keep(att) && !slices.Contains(ports, att.Port) && namespace.Gone(att.NetNS)
+			_, hasPort := slices.BinarySearch(ports, att.Port)
+			return !keep(att) && !hasPort && namespace.Gone(att.NetNS)
 		})
 		return r
 	}

@@ -14,22 +14,22 @@ import (
 func TestWithoutEnded(t *testing.T) {
 	list := []api.Attachment{{ID: "ended", NetNS: "/proc/0/ns/net", Port: "p1"}, {ID: "runs", NetNS: "/proc/self/ns/net", Port: "p2"}}
 	ports := func() ([]string, error) { return []string{"lo"}, nil }
-	report := withoutEnded(ports, func() api.Report {
+	report := withoutEnded(ports, func(api.Query) api.Report {
 		return api.Report{Bridge: api.BridgeStatus{Missing: []string{"runs"}}, Attachments: append(list, api.Attachment{ID: "works", Port: "lo"})}
 	})
-	require.Equal(t, []string{"runs", "works"}, []string{report().Attachments[0].ID, report().Attachments[1].ID})
+	require.Equal(t, []string{"runs", "works"}, []string{report(api.Query{}).Attachments[0].ID, report(api.Query{}).Attachments[1].ID})
 
-	waits := withoutEnded(ports, func() api.Report { return api.Report{Attachments: list[1:]} })
-	require.Len(t, waits().Attachments, 1, "it waits for an address, and has lost no interface")
+	waits := withoutEnded(ports, func(api.Query) api.Report { return api.Report{Attachments: list[1:]} })
+	require.Len(t, waits(api.Query{}).Attachments, 1, "it waits for an address, and has lost no interface")
 }
 
 func TestParkedGuestIsInspectable(t *testing.T) {
 	parked := api.Attachment{ID: "vm", Port: "p1", TAP: true, Parked: true}
 	ended := api.Attachment{ID: "ended", Port: "p2", NetNS: "/proc/0/ns/net"}
 	ports := func() ([]string, error) { return nil, nil }
-	report := func() api.Report { return api.Report{Attachments: []api.Attachment{parked, ended}} }
-	require.Equal(t, []api.Attachment{parked}, inspectable(ports, report)().Attachments)
-	require.Empty(t, withoutEnded(ports, report)().Attachments)
+	report := func(api.Query) api.Report { return api.Report{Attachments: []api.Attachment{parked, ended}} }
+	require.Equal(t, []api.Attachment{parked}, inspectable(ports, report)(api.Query{}).Attachments)
+	require.Empty(t, withoutEnded(ports, report)(api.Query{}).Attachments)
 }
 
 // TestPageToken checks that the URL of the topology page stays the same after a restart, if there is a state file.

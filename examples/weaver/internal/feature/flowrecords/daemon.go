@@ -26,6 +26,6 @@ type Daemon interface {
 	IPAM6() *ipam.BlockAllocator
 	Networks() *network.Registry
 	HostAddresses() []netip.Prefix
-	Report() api.Report
+	ReportOf(api.Query) api.Report
 	Hook(node.Hooks)
 }

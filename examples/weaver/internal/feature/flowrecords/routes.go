@@ -52,7 +52,7 @@ func (f *Feature) containers(names ...string) map[string][]flowlog.Endpoint {
 	if names = slices.DeleteFunc(names, func(name string) bool { return name == "" }); len(names) == 0 {
 		return nil
 	}
-	report, found := f.core.Report(), map[string][]flowlog.Endpoint{}
+	report, found := f.core.ReportOf(match.Query(names...)), map[string][]flowlog.Endpoint{}
 	for _, name := range names {
 		add := func(addr netip.Addr) {
 			found[name] = append(found[name], flowlog.Endpoint{Addr: addr, Identity: f.directory.lookup(addr).Identity})

@@ -9,5 +9,5 @@ import (
 // Daemon is the part of core.Daemon that this feature uses.
 type Daemon interface {
 	Log() *slog.Logger
-	Overview() api.Report
+	ReportOf(api.Query) api.Report
 }

@@ -8,6 +8,8 @@ import (
 	"os"
 	"strconv"
 	"time"
+
+	"github.com/overweave/overweave/examples/weaver/api"
 )
 
 // Config describes the service manager. The zero value disables notifications.
@@ -46,8 +48,8 @@ func (*Feature) Name() string { return "systemd" }
 
 // Init connects the feature to the daemon.
 func (f *Feature) Init(s Daemon) error {
-	// The overview collects the status of every part of the daemon, so it blocks if any part is stuck.
-	f.log, f.probe = s.Log(), func() { s.Overview() }
+	// This report needs the status of every part of the daemon, so it blocks if any part is stuck.
+	f.log, f.probe = s.Log(), func() { s.ReportOf(api.Query{Connections: true, Problems: true}) }
 	return nil
 }
 

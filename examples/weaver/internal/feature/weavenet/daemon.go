@@ -23,8 +23,7 @@ type Daemon interface {
 	IPAM() *ipam.Allocator
 	IPAM6() *ipam.BlockAllocator
 	Names() *dns.Table
-	Report() api.Report
-	Overview() api.Report
+	ReportOf(api.Query) api.Report
 	Connect(replace bool, peers ...string) error
 	Forget(peers ...string) error
 	TakeOver(ctx context.Context, peer string) (uint64, error)

@@ -52,7 +52,7 @@ func (f *Feature) publicRoutes(summary http.Handler) *http.ServeMux {
 	mux := http.NewServeMux()
 	mux.Handle("/status", summary)
 	mux.Handle("GET /ready", f.core.Mux())
-	mux.Handle("GET /metrics", status.MetricsHandler(f.core.Overview))
+	mux.Handle("GET /metrics", status.MetricsHandler(f.core.ReportOf))
 	return mux
 }
 

@@ -98,7 +98,7 @@ func (f *Feature) Prepare(s *core.Startup) (err error) {
 func (f *Feature) Init(s Daemon) error {
 	f.core = s
 	f.mux = weaveapi.NewMux(weaveapi.Config{
-		Report: s.Report, IPAM: s.IPAM(), IPv6: s.IPAM6(), Names: s.Names(), AddName: s.Ext().WeaveNet.AddName,
+		Report: s.ReportOf, IPAM: s.IPAM(), IPv6: s.IPAM6(), Names: s.Names(), AddName: s.Ext().WeaveNet.AddName,
 		Host: apiHost{s.Ext().WeaveNet, s}, ProxyAddresses: f.proxyAddresses, Log: s.Log(),
 		Unrestrict: s.Ext().WeaveNet.Unrestrict,
 		Allocated:  s.Ext().WeaveNet.AddWorkload,
