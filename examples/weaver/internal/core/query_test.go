@@ -192,6 +192,7 @@ func TestSmallQueriesDoNotGrow(t *testing.T) {
 			return testing.AllocsPerRun(10, func() { here.ReportOf(q) }), len(text)
 		}
 
+		launch(t, hosts, "first", "here")
 		here.fill(t, 0, 3)
 		fewAllocations, fewBytes := cost()
 

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -8,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/dns"
+	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
@@ -34,7 +36,8 @@ func (s *Services) ReportOf(q api.Query) api.Report {
 	if st.Networks != nil && len(st.Networks.Networks) > 0 {
 		r.Networks = st.Networks
 	}
-	if server := st.Resolver; server != nil {
+	if s.Names != nil {
+		server := cmp.Or(st.Resolver, new(dnsserver.Status)) // a simulated host has the table, but no server
 		r.DNS = &api.DNSStatus{Domain: s.Names.Domain(), Upstreams: server.Upstreams, TTL: max(c.DNSTTL, 0), Table: *st.Names, Server: *server}
 		if server.Address.IsValid() { // invalid while the server is waiting for a bridge to get an address
 			r.DNS.Address = server.Address.String()
