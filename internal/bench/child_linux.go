@@ -35,6 +35,8 @@ func runChild(ctx context.Context, kind, config, profile string) error {
 		"wireguard":    configured(runWireGuard),
 		"cluster":      configured(runCluster),
 		"instructions": configured(runCounter),
+		"others":       configured(runOthers),
+		"calls":        configured(runCalls),
 		"victim":       configured(runVictim),
 	}[kind]
 	if run == nil {
@@ -68,6 +70,8 @@ type child struct {
 	in   io.WriteCloser
 	says *json.Decoder
 	errs bytes.Buffer // to be read after wait
+
+	killed bool
 }
 
 // start starts a child process in a namespace, or beside this process if ns is nil. The child is killed when
@@ -119,10 +123,18 @@ func (p *child) stop() error {
 	_, _ = p.in.Close(), p.Signal(syscall.SIGTERM) // if it has ended already, wait says how
 	kill := time.AfterFunc(childGrace, func() { _ = p.Kill() })
 	defer kill.Stop()
-	if exit, ok := errors.AsType[*exec.ExitError](p.wait()); ok {
+	if exit, ok := errors.AsType[*exec.ExitError](p.wait()); ok && !p.killed {
 		return p.failed(exit)
 	}
 	return nil
+}
+
+// kill ends the process at once. Unlike after [os.Process.Kill], stop does not report that as a failure.
+func (p *child) kill() error {
+	p.killed = true
+	err := p.Kill()
+	_ = p.wait() // reports the signal
+	return err
 }
 
 func (p *child) failed(err error) error {

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/netip"
@@ -21,6 +22,23 @@ func processCPU(pid int) time.Duration {
 	var t unix.Timespec
 	_ = unix.ClockGettime(int32(^pid<<3|scheduled), &t) // a process that has exited fails the measurement anyway
 	return time.Duration(t.Nano())
+}
+
+// quietWindow outlasts the short delays with which a daemon batches the work that follows a change.
+const quietWindow = 300 * time.Millisecond
+
+// awaitQuiet waits until a process has used less than 2 % of a core for a whole window. cpu returns
+// the CPU time of the process.
+func awaitQuiet(ctx context.Context, cpu func() time.Duration, window time.Duration) error {
+	for {
+		before := cpu()
+		if err := pause(ctx, window); err != nil {
+			return fmt.Errorf("wait for the process to become quiet: %w", err)
+		}
+		if cpu()-before < window/50 {
+			return nil
+		}
+	}
 }
 
 func cpuTime(processes []*child) (sum time.Duration) {

@@ -7,7 +7,6 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
@@ -191,17 +190,9 @@ func (s *denseSite) runPlugins(ctx context.Context, command string, n int) (opCo
 	if s.plugins == "" {
 		return opCost{}, nil
 	}
-	const config = `{"cniVersion": "1.0.0", "name": "baseline", "type": "bridge",
-		"ipam": {"type": "host-local", "subnet": "10.88.0.0/16", "dataDir": %q}}`
-	w := s.cniWorkloads[n]
-	cmd := s.cniHost.Command(ctx, filepath.Join(s.plugins, "bridge"))
-	cmd.Stdin = strings.NewReader(fmt.Sprintf(config, filepath.Join(s.dir, "cni")))
-	cmd.Env = append(os.Environ(),
-		"CNI_COMMAND="+command, "CNI_CONTAINERID="+w.Name(), "CNI_NETNS="+w.Path(), "CNI_IFNAME=eth0", "CNI_PATH="+s.plugins)
+
+	plugin := cniPlugin{s.cniHost, filepath.Join(s.plugins, "bridge"), referenceConfig(s.dir)}
 	began := time.Now()
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return opCost{}, fmt.Errorf("CNI %s: %w: %s", command, err, out)
-	}
-	// The times of the process include its child, host-local.
-	return opCost{millis(time.Since(began)), millis(cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime())}, nil
+	done, err := plugin.call(ctx, command, s.cniWorkloads[n])
+	return opCost{millis(time.Since(began)), millis(done.client)}, err
 }

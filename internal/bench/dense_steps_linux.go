@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"net"
@@ -19,10 +20,6 @@ import (
 )
 
 const (
-	// The daemon is quiet when it uses less than 2 % of a core for quietWindow.
-	quietWindow = 300 * time.Millisecond
-	quietCPU    = quietWindow / 50
-
 	denseQueries = 2000
 	flowPort     = 7
 	flowTimeout  = 10 * time.Millisecond // the resolution with which flows are timed
@@ -34,15 +31,7 @@ func (s *denseSite) cpu() time.Duration { return processCPU(s.measured.Pid) }
 
 // awaitQuiet waits until the daemon has finished the work that follows a request.
 func (s *denseSite) awaitQuiet(ctx context.Context) error {
-	for {
-		before := s.cpu()
-		if err := pause(ctx, quietWindow); err != nil {
-			return fmt.Errorf("wait for the daemon to become quiet: %w", err)
-		}
-		if s.cpu()-before < quietCPU {
-			return nil
-		}
-	}
+	return awaitQuiet(ctx, s.cpu, quietWindow)
 }
 
 // measure returns the cost of an operation. The daemon must be quiet.
@@ -118,23 +107,40 @@ func (s *denseSite) measureQueries(ctx context.Context) (float64, error) {
 		return 0, err
 	}
 	defer conn.Close()
-	name := dnsmessage.MustNewName(s.workloads[5].Name() + ".weave.local.")
-	m := dnsmessage.Message{Questions: []dnsmessage.Question{{Name: name, Type: dnsmessage.TypeA, Class: dnsmessage.ClassINET}}}
-	query, err := m.Pack()
-	if err != nil {
-		return 0, err
-	}
 	before := s.cpu()
 	for range denseQueries {
-		response, err := askUDP(conn, query, figureGrace)
-		if err != nil {
+		if err := resolve(conn, s.workloads[5].Name()); err != nil {
 			return 0, err
-		}
-		if m.Unpack(response) != nil || len(m.Answers) != 1 {
-			return 0, fmt.Errorf("%s does not resolve", name)
 		}
 	}
 	return 1000 * millis(s.cpu()-before) / denseQueries, nil
+}
+
+// addressQuery returns a query for the IPv4 addresses of a name in the overlay's domain.
+func addressQuery(label string) ([]byte, error) {
+	question := dnsmessage.Question{Name: dnsmessage.MustNewName(qualified(label)), Type: dnsmessage.TypeA, Class: dnsmessage.ClassINET}
+	return (&dnsmessage.Message{Questions: []dnsmessage.Question{question}}).Pack()
+}
+
+// checkAnswer returns an error unless a DNS response has an answer.
+func checkAnswer(response []byte) error {
+	if len(response) < 12 || binary.BigEndian.Uint16(response[6:]) == 0 { // the number of answers
+		return fmt.Errorf("response without an address: %x", response)
+	}
+	return nil
+}
+
+// resolve asks a DNS server for a name in the overlay's domain, which must have an address.
+func resolve(server net.Conn, label string) error {
+	query, err := addressQuery(label)
+	if err != nil {
+		return err
+	}
+	response, err := askUDP(server, query, figureGrace)
+	if err != nil {
+		return err
+	}
+	return checkAnswer(response)
 }
 
 // askUDP sends a datagram, and returns the next datagram that arrives.

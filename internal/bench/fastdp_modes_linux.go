@@ -175,7 +175,7 @@ func setupFastDP(mtu int, bridged, encrypt bool) func(context.Context, *pair) er
 }
 
 // attachFastDP connects a container to the datapath of its host, straight or by a bridge.
-func (p *pair) attachFastDP(ctx context.Context, i int, n *node, bridged bool) error {
+func (p *pair) attachFastDP(ctx context.Context, i int, n *datapathNode, bridged bool) error {
 	join := func(name string) error { return n.dp.AddPort(ctx, name) }
 	if !bridged {
 		return p.addContainer(ctx, i, fastdpDevice, join)

@@ -18,8 +18,8 @@ import (
 
 const fastdpDevice = "datapath"
 
-// node is fastdp on a host, with the switch that chooses it.
-type node struct {
+// A datapathNode is fastdp on a host, with the switch that chooses it.
+type datapathNode struct {
 	name peer.Name
 	addr netip.AddrPort
 	odp  odp.Config // reaches the host's datapath
@@ -29,14 +29,14 @@ type node struct {
 }
 
 // openNode starts fastdp on a host and waits until it runs. It runs until the pair is closed.
-func (p *pair) openNode(ctx context.Context, host int, encrypt bool) (*node, error) {
+func (p *pair) openNode(ctx context.Context, host int, encrypt bool) (*datapathNode, error) {
 	ns, err := namespace.Open(p.hosts[host].Path())
 	if err != nil {
 		return nil, err
 	}
 	p.add(ns.Close)
 	name, running := hostPeer(host), context.WithoutCancel(ctx)
-	n := &node{name: name, addr: netip.AddrPortFrom(p.underlay[host], mesh.DefaultPort), odp: odp.Config{NetNS: ns.Fd()}, fwd: vswitch.NewForwarder(name)}
+	n := &datapathNode{name: name, addr: netip.AddrPortFrom(p.underlay[host], mesh.DefaultPort), odp: odp.Config{NetNS: ns.Fd()}, fwd: vswitch.NewForwarder(name)}
 	cfg := fastdp.Config{Self: name, Forwarder: n.fwd, Name: fastdpDevice, MTU: p.mtu, ODP: n.odp}
 	if encrypt {
 		if cfg.Protector, err = p.protector(running, ns); err != nil {

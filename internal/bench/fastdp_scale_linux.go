@@ -69,7 +69,7 @@ func measureScale(ctx context.Context, macs int) (r *scaleResult, err error) {
 
 // heartbeats has the simulated peers say every few seconds that they are there, from their addresses, all of which are at the
 // second host.
-func (p *pair) heartbeats(ctx context.Context, to *node) error {
+func (p *pair) heartbeats(ctx context.Context, to *datapathNode) error {
 	far := p.hosts[1]
 	err := far.Do(func() error {
 		lo, err := netlink.LinkByName("lo")
@@ -117,7 +117,7 @@ func scaleAddr(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 99, 0, byt
 func scalePeer(i int) peer.Name { return peer.MustParse(fmt.Sprintf("0a:00:00:00:01:%02x", i)) }
 
 // simulate makes a link to a peer that is not there, but says that it hears us.
-func (n *node) simulate(i int) (*vswitch.Bundle, error) {
+func (n *datapathNode) simulate(i int) (*vswitch.Bundle, error) {
 	b, err := n.sw.Prepare(overlay.Params{
 		Self: n.name, Remote: scalePeer(i), Local: n.addr, RemoteAddr: netip.AddrPortFrom(scaleAddr(i), 40000),
 		ConnUID: uint64(i), Features: map[string]string{vswitch.FeatureKey: n.sw.Offer()},
@@ -129,7 +129,7 @@ func (n *node) simulate(i int) (*vswitch.Bundle, error) {
 	return b, err
 }
 
-func (n *node) scale(ctx context.Context, h *lab.Host, macs int) (r *scaleResult, err error) {
+func (n *datapathNode) scale(ctx context.Context, h *lab.Host, macs int) (r *scaleResult, err error) {
 	r = &scaleResult{MACs: macs, Peers: scalePeers, NewPeers: 1}
 	peers := make([]peer.Name, 0, scalePeers+r.NewPeers)
 	for i := range scalePeers {
@@ -174,13 +174,13 @@ func (n *node) scale(ctx context.Context, h *lab.Host, macs int) (r *scaleResult
 	return r, nil
 }
 
-func (n *node) touched() uint64 {
+func (n *datapathNode) touched() uint64 {
 	counts := n.dp.Status().Counts
 	return counts["flows_replaced"] + counts["flows_removed"]
 }
 
 // speak sends a frame to every address until the flows have counted so many for each, or no more than they do.
-func (n *node) speak(ctx context.Context, in, macs, times int) (counts map[odp.MAC]uint64, err error) {
+func (n *datapathNode) speak(ctx context.Context, in, macs, times int) (counts map[odp.MAC]uint64, err error) {
 	for i := range macs {
 		if _, err := unix.Write(in, pairFrame(pairMAC(3, i), pairMAC(2, 0))); err != nil {
 			return nil, err
@@ -218,7 +218,7 @@ func (n *node) speak(ctx context.Context, in, macs, times int) (counts map[odp.M
 }
 
 // flowCounts returns how many packets the flows of the datapath have counted, by the destination that they are for.
-func (n *node) flowCounts(ctx context.Context) (map[odp.MAC]uint64, error) {
+func (n *datapathNode) flowCounts(ctx context.Context) (map[odp.MAC]uint64, error) {
 	c, err := odp.Open(ctx, n.odp)
 	if err != nil {
 		return nil, err

@@ -30,6 +30,7 @@ type measurement struct {
 
 func measurements() []measurement {
 	return []measurement{
+		{"breadth", "every command, CNI call and main SDK call at a usual size and at ten times that size, sorted by growth", runBreadth},
 		{"dense", "one real daemon with 50 and 500 workloads, next to the CNI plugins: attach, idle, DNS, backend changes and restart", runDense},
 		{"dns", "the daemon's DNS server next to dnsmasq: queries per CPU-second for local and outside names", runDNS},
 		{"failover", "how long traffic stops when a path, a relay or a daemon fails", runFailover},

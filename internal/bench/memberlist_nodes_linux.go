@@ -69,12 +69,23 @@ func (n *clusterNode) startMesh(ctx context.Context) error {
 	return err
 }
 
-// startMemberlist starts a peer with memberlist's LAN defaults. Its first error in joining goes to failed.
+// memberlistConfig returns memberlist's LAN defaults, with encryption, for the peer with an index.
+func memberlistConfig(index int) *memberlist.Config {
+	addr := clusterAddress(index)
+	c := memberlist.DefaultLANConfig()
+	c.Name = "host" + strconv.Itoa(index)
+	c.SecretKey = []byte(clusterKey)
+	c.LogOutput = io.Discard
+	c.BindAddr = addr.Addr().String()
+	c.BindPort = int(addr.Port())
+	c.AdvertisePort = c.BindPort
+	return c
+}
+
+// startMemberlist starts a peer of memberlist. Its first error in joining goes to failed.
 func (n *clusterNode) startMemberlist(failed chan<- error) error {
 	d := &memberlistDelegate{node: n}
-	c, addr := memberlist.DefaultLANConfig(), clusterAddress(n.index)
-	c.Name, c.SecretKey, c.LogOutput = "host"+strconv.Itoa(n.index), []byte(clusterKey), io.Discard
-	c.BindAddr, c.BindPort, c.AdvertisePort = addr.Addr().String(), int(addr.Port()), int(addr.Port())
+	c := memberlistConfig(n.index)
 	c.Delegate, c.Events = d, d
 	d.queue.NumNodes, d.queue.RetransmitMult = func() int { return int(n.members.Load()) }, c.RetransmitMult
 	list, err := memberlist.Create(c)

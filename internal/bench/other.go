@@ -11,6 +11,7 @@ import (
 var errLinux = errors.New("this measurement needs Linux")
 
 func runChild(context.Context, string, string, string) error     { return errLinux }
+func runBreadth(context.Context, []string, io.Writer) error      { return errLinux }
 func runDense(context.Context, []string, io.Writer) error        { return errLinux }
 func runDNS(context.Context, []string, io.Writer) error          { return errLinux }
 func runFailover(context.Context, []string, io.Writer) error     { return errLinux }

@@ -52,16 +52,25 @@ type pair struct {
 	stacks     [2]stackConfig // of the loads in the containers
 }
 
+// openLab returns an empty lab and a temporary directory, which last until the group is closed.
+func (g *group) openLab() (l *lab.Lab, dir string, err error) {
+	if dir, err = os.MkdirTemp("", "overweave-bench-"); err != nil {
+		return nil, "", err
+	}
+	g.add(func() error { return os.RemoveAll(dir) })
+
+	if l, err = lab.New(); err != nil {
+		return nil, "", err
+	}
+	g.add(l.Close)
+	return l, dir, nil
+}
+
 // open creates the hosts and their link. The caller must close the pair, even after an error.
 func (p *pair) open() (err error) {
-	if p.dir, err = os.MkdirTemp("", "overweave-bench-"); err != nil {
+	if p.lab, p.dir, err = p.openLab(); err != nil {
 		return err
 	}
-	p.add(func() error { return os.RemoveAll(p.dir) })
-	if p.lab, err = lab.New(); err != nil {
-		return err
-	}
-	p.add(p.lab.Close)
 
 	subnet := netip.MustParsePrefix("10.99.0.0/24")
 	if p.mode.ipv6 {

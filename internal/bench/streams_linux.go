@@ -114,8 +114,6 @@ func streamRate(ctx context.Context, open streamOpener, warmUp, window time.Dura
 }
 
 func (p streamPath) openTLS(ctx context.Context, _ *group) (net.Listener, net.Conn, error) {
-	server := httptest.NewTLSServer(nil) // only for its certificate
-	server.Close()
 	l, err := p.to.Listen("tcp", netip.AddrPortFrom(p.addr, 0).String())
 	if err != nil {
 		return nil, nil, err
@@ -124,7 +122,15 @@ func (p streamPath) openTLS(ctx context.Context, _ *group) (net.Listener, net.Co
 	if err != nil {
 		return nil, nil, errors.Join(err, l.Close())
 	}
-	return tls.NewListener(l, server.TLS), tls.Client(c, &tls.Config{InsecureSkipVerify: true}), nil
+	l, c = secureWithTLS(l, c)
+	return l, c, nil
+}
+
+// secureWithTLS wraps a listener and a connection to it.
+func secureWithTLS(l net.Listener, c net.Conn) (net.Listener, net.Conn) {
+	server := httptest.NewTLSServer(nil) // only for its certificate
+	server.Close()
+	return tls.NewListener(l, server.TLS), tls.Client(c, &tls.Config{InsecureSkipVerify: true})
 }
 
 func (p streamPath) openMesh(ctx context.Context, g *group) (net.Listener, net.Conn, error) {

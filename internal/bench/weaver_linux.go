@@ -50,9 +50,11 @@ type weaverConfig struct {
 	profile  string        // the file for a CPU profile
 
 	// These fields apply only to a weaver command.
-	program    string
-	policyFile string
-	defaultDNS bool // the DNS server chooses its addresses; DNSListen must be empty
+	program      string
+	policyFile   string
+	passwordFile string   // instead of Password
+	operator     peer.Key // signs revocations and rotations
+	defaultDNS   bool     // the DNS server chooses its addresses; DNSListen must be empty
 
 	kernelPath string // the path on which the kernel must forward; "any" accepts all
 	oneHost    bool   // both containers are on the first host
@@ -128,7 +130,9 @@ func (c weaverConfig) commandLine() []string {
 
 	add(c.Host.IsValid(), "--host="+c.Host.String())
 	add(c.Password != "", "--password="+c.Password)
-	add(c.Password == "", "--min-security=none")
+	add(c.passwordFile != "", "--password-file="+c.passwordFile)
+	add(c.Password == "" && c.passwordFile == "", "--min-security=none")
+	add(c.operator != peer.Key{}, "--operator-key="+c.operator.String())
 	add(c.Overlay != "", "--overlays="+c.Overlay)
 	add(c.Mode != "", "--mode="+c.Mode)
 	add(c.Shortcut != "", "--shortcut="+c.Shortcut)
