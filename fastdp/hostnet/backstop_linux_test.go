@@ -221,7 +221,7 @@ func TestBackstopOnlyWithNetworks(t *testing.T) {
 		return
 	}
 	var exist atomic.Bool
-	h, _ := start(t, hostnet.Config{Networks: allNetworks, NetworksExist: exist.Load, NoRAGuard: true})
+	h, stop := start(t, hostnet.Config{Networks: allNetworks, NetworksExist: exist.Load, NoRAGuard: true})
 	attach(t, h, "plain", "10.32.0.2/12")
 	attach(t, h, "shaped", "10.32.0.3/12")
 	tc(t, "qdisc add dev shaped ingress")
@@ -229,7 +229,7 @@ func TestBackstopOnlyWithNetworks(t *testing.T) {
 	require.Zero(t, filters())
 
 	exist.Store(true)
-	h.Wake()
+	h.WakeTasks()
 	eventually(t, "the filters appear", func() bool { return filters() == 3 })
 	if lab.TCX.Probe() != nil {
 		eventually(t, "the gap is reported", func() bool { return strings.Contains(h.Status().Unbacked, "port shaped: ") })
@@ -238,9 +238,16 @@ func TestBackstopOnlyWithNetworks(t *testing.T) {
 	require.Empty(t, h.Status().Faults)
 
 	exist.Store(false)
-	h.Wake()
-	eventually(t, "the filters disappear", func() bool { return filters() == 0 && h.Status().Unbacked == "" })
-	eventually(t, "our qdisc disappears", func() bool { return !strings.Contains(tc(t, "qdisc show"), "clsact") })
+	h.WakeTasks()
+	eventually(t, "the gap is no longer reported", func() bool { return h.Status().Unbacked == "" })
+	attach(t, h, "later", "10.32.0.4/12")
+	require.NotContains(t, tc(t, "qdisc show dev later"), "clsact")
+	require.Equal(t, 3, filters(), "the filters wait for the next network")
+
+	stop()
+	defer start(t, hostnet.Config{}) // which cleans up
+	require.Zero(t, filters())
+	require.NotContains(t, tc(t, "qdisc show"), "clsact")
 	require.Contains(t, tc(t, "qdisc show dev shaped"), "qdisc ingress")
 	require.Empty(t, tc(t, "filter show dev shaped ingress"))
 }

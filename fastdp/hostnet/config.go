@@ -95,8 +95,9 @@ type Config struct {
 	// without them, [Status.Unisolated] says so, and Attach refuses members.
 	Networks netip.Prefix
 	// NetworksExist reports whether the cluster has named networks. While it returns false and the host has no
-	// members, the ports get no backstop, and Close removes the rules for Networks. Nil counts as true. It is
-	// called concurrently by Run, Attach and Close, so it must be quick. Call [Host.Wake] when its result changes.
+	// members, new ports get no backstop, the other ports lose it after ten minutes, and Close removes the rules
+	// for Networks. Nil counts as true. It is called concurrently by Run, Attach and Close, so it must be quick.
+	// Call [Host.WakeTasks] when its result changes.
 	NetworksExist func() bool
 	// NoBackstop turns off the tc filters and routing rules that enforce the guards and keep networks apart while the
 	// nftables rules are missing, as after "nft flush ruleset". See also [Attachment.IngressQdisc] and [Status.Unbacked].

@@ -150,6 +150,10 @@ func (h *Host) keep(records []record, links wiring.Links) (err error) {
 	}
 	h.adoptWorkloads(records)
 	h.reconciler.Add("addresses of the host", h.exposure.repair)
+	h.Maintain("cluster", func(context.Context) ([]string, error) { // WakeTasks then covers it
+		h.followCluster()
+		return nil, nil
+	})
 	h.reconciler.Loop.Add("bridge ports", h.markPorts)
 	h.devices = h.reconciler.AddGroup("port", h.deviceNames, h.portTask)
 	h.watchUplinks(links)

@@ -28,7 +28,6 @@ func (h *Host) markPorts(context.Context) ([]string, error) {
 		return nil, err
 	}
 	h.followPeerGuard()
-	h.followCluster()
 	if now := (portSettings{true, links.ByName[h.bridge.Name].Index, mtu}); now != h.shared {
 		h.shared = now
 		h.devices.MarkAll()

@@ -45,6 +45,7 @@ type attempt struct {
 	request
 	current  bool                // the attempt has finished, and Watch has seen no change since
 	gap      error               // see IsGap
+	isolated bool                // see IsIsolated
 	programs [2][]ebpf.ProgramID // the tcx programs that the attempt has seen on each hook
 }
 
@@ -74,6 +75,28 @@ func (k *Keeper) HasChecks(p Port) bool {
 
 	last := k.applied[slot{p.Index, Checks}]
 	return last != nil && last.port == p && last.current && last.gap == nil
+}
+
+// IsIsolated reports whether the last call of SetChecks for a device has succeeded with [Port.Isolated].
+func (k *Keeper) IsIsolated(index int) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	last := k.applied[slot{index, Checks}]
+	return last != nil && last.isolated
+}
+
+// Unisolated returns the names of the devices for which SetChecks was called, and IsIsolated is false.
+func (k *Keeper) Unisolated() (names []string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	for key, a := range k.applied {
+		if key.role == Checks && !a.isolated {
+			names = append(names, a.port.Name)
+		}
+	}
+	return names
 }
 
 // SetSeal is like SetChecks for the eBPF programs that run after the checks.
@@ -128,6 +151,7 @@ func (k *Keeper) set(p Port, codes [2]code) (repaired bool, err error) {
 		now.gap = err
 	}
 	now.current = err == nil || IsGap(err)
+	now.isolated = err == nil && p.Isolated
 	k.applied[key] = now
 	if seal := k.applied[slot{p.Index, Seal}]; seal != nil && key.role == Checks && changed {
 		seal.current = false // the seal's position depends on the checks

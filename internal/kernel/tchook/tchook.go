@@ -35,6 +35,8 @@ type Port struct {
 	Placement Placement
 	// Counted includes the port in [Keeper.Drops].
 	Counted bool
+	// Isolated says that the checks include the isolation of named networks; see [Keeper.IsIsolated].
+	Isolated bool
 	// Origin optionally describes everything from which the caller has compiled the programs; see [Keeper.HasChecks].
 	Origin string
 }

@@ -100,8 +100,8 @@ func (k *Keeper) backstopped(p Port) Restriction {
 	return p.restriction()
 }
 
-// filtered returns the stateless checks that a port has in tc.
-func (k *Keeper) filtered(p Port) checks.Port {
+// filtered returns the stateless checks that a port's device has in tc.
+func (k *Keeper) filtered(p Port, index int) checks.Port {
 	c, demands := p.facts(), k.backstopped(p)
 	c.DHCP = p.DHCP
 	c.Spoof = demands.Sent && p.MAC != nil // the seal relies on the guard
@@ -124,7 +124,7 @@ func (k *Keeper) filtered(p Port) checks.Port {
 		c.PeerPort = k.peerGuard.Port
 		c.Exposed = k.peerGuard.Own
 	}
-	if k.networksExist || p.Network.IsValid() {
+	if p.Network.IsValid() || k.isolatesOutsider(index) {
 		c.Range = k.isolated
 	}
 	return c
@@ -164,9 +164,10 @@ func placeSeal(p Port) tchook.Placement {
 }
 
 func (k *Keeper) setChecks(p Port, index int) (repaired bool, err error) {
-	c := k.filtered(p)
+	c := k.filtered(p, index)
 	port := tchook.Port{Name: p.Name, Index: index, Placement: placeChecks(p, c), Origin: fmt.Sprint(c)}
 	port.Counted = c.RA || c.Spoof || len(c.AddressRanges) > 0
+	port.Isolated = c.Range.IsValid()
 	if k.hooks.HasChecks(port) { // otherwise the sweeps of an idle host would mostly compile
 		return false, nil
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"time"
 
 	"github.com/google/nftables"
 
@@ -40,9 +41,13 @@ type Keeper struct {
 	tables                     nft.Group
 	guardTable, isolationTable *nft.Owner
 	isolated                   netip.Prefix // the range of all networks, or zero without isolation
-	networksExist              bool
 	peerGuard                  PeerGuard
 	warnedOfClamp              bool
+
+	// See SetNetworksExist. Until its first call, networksExist is true as a precaution.
+	networksExist bool
+	networksKnown bool
+	lingerUntil   time.Time // until then, the devices that have the isolation's tc filters keep them
 
 	// checkReceived keeps the isolation's second hook after the last member has left, until the cluster has no networks.
 	// Otherwise a network's frame could enter the bridge under the old rules, and leave it under the new rules.

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/fastdp/internal/host/gate/checks"
@@ -63,7 +64,7 @@ func TestChecksInTC(t *testing.T) {
 		test.port.Attached = true
 		test.port.MAC = mac
 		test.want.MAC = mac
-		require.Equal(t, test.want, k.filtered(test.port), test.name)
+		require.Equal(t, test.want, k.filtered(test.port, 1), test.name)
 	}
 }
 
@@ -259,13 +260,61 @@ func TestIsolationNeedsSecondHookOnlyForMembers(t *testing.T) {
 	requireIsolated(false)
 }
 
-func TestFirstNetworkRechecksAllPorts(t *testing.T) {
+func TestNetworksRecheckOnlyPortsWithoutIsolation(t *testing.T) {
+	if !runsHere(t) {
+		return
+	}
 	var rechecked []string
-	k := &Keeper{cfg: Config{Recheck: func(name string) { rechecked = append(rechecked, name) }}}
+	r := newRig(t, Config{Networks: allNetworks, Recheck: func(name string) { rechecked = append(rechecked, name) }})
+	k := r.keeper
 
-	k.SetNetworksExist(true)
-	k.SetNetworksExist(true)
-	require.Equal(t, []string{""}, rechecked)
+	announce := func(exist bool) []string {
+		rechecked = nil
+		k.SetNetworksExist(exist)
+		return rechecked
+	}
+	// isolated filters a port, as a sweep does, and asks the kernel. Only the isolation checks received frames.
+	isolated := func(e *endpoint) bool {
+		_, err := k.Filter(e.Name, e.index)
+		require.NoError(t, err)
+
+		link, err := netlink.LinkByIndex(e.index)
+		require.NoError(t, err)
+		filters, err := netlink.FilterList(link, netlink.HANDLE_MIN_EGRESS)
+		require.NoError(t, err)
+		return len(filters) > 0
+	}
+
+	t.Log("the precaution of a start does not linger")
+	require.True(t, isolated(r.a))
+	require.Equal(t, []string{""}, announce(false))
+	require.False(t, isolated(r.a))
+	require.False(t, isolated(r.b))
+
+	require.ElementsMatch(t, []string{"a", "b"}, announce(true))
+	require.Empty(t, announce(true))
+	require.True(t, isolated(r.a))
+	require.True(t, isolated(r.b))
+
+	t.Log("networks that come and go touch no port")
+	for _, exist := range []bool{false, true, false} {
+		require.Empty(t, announce(exist))
+		require.True(t, isolated(r.a))
+	}
+
+	t.Log("a new port is treated as in a cluster that never had a network")
+	c := r.attach(newEndpoint("c", 3))
+	require.False(t, isolated(c))
+	require.Equal(t, []string{"c"}, announce(true))
+	require.True(t, isolated(c))
+
+	t.Log("the filters end after the linger time, and return with the next network")
+	require.Empty(t, announce(false))
+	k.lingerUntil = k.lingerUntil.Add(-lingerTime)
+	require.False(t, isolated(r.a))
+	require.Equal(t, []string{"a"}, announce(true))
+	require.True(t, isolated(r.a))
+	require.True(t, isolated(r.b))
 }
 
 func TestOpenRefusesProtectionThatCannotWork(t *testing.T) {

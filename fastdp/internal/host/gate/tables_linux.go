@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"time"
 
 	"github.com/overweave/overweave/fastdp/internal/host/gate/checks"
 	"github.com/overweave/overweave/fastdp/internal/host/gate/nftchecks"
@@ -51,7 +52,7 @@ func (k *Keeper) describeIsolation(b *nft.Batch) {
 
 	ports := func(yield func(checks.Port) bool) {
 		for _, p := range k.ports {
-			if !yield(p.facts()) {
+			if p.Network.IsValid() && !yield(p.facts()) {
 				return
 			}
 		}
@@ -81,20 +82,53 @@ func (k *Keeper) isolationEdits(before, after Port) []nft.Edit {
 	}}}
 }
 
+// lingerTime is how long the ports keep the isolation's tc filters after the cluster's last network has ended.
+// A Compose project or a CI job often creates the next network soon, and every host would then replace the filters
+// of all its ports again. That takes about a millisecond for each port, which is negligible once in this time.
+const lingerTime = 10 * time.Minute
+
 // SetNetworksExist says whether the cluster may have named networks. While it has none, the ports of the default
 // network need no tc filters for the isolation, so most hosts never get those filters.
+//
+// A first network has only the devices rechecked that lack the filters. After the last network, a device that has
+// the filters loses them in the first call of Filter after lingerTime.
 func (k *Keeper) SetNetworksExist(exist bool) {
+	for _, name := range k.setNetworksExist(exist) {
+		k.cfg.Recheck(name)
+	}
+}
+
+// setNetworksExist returns the arguments for Config.Recheck.
+func (k *Keeper) setNetworksExist(exist bool) (outdated []string) {
 	k.mu.Lock()
+	defer k.mu.Unlock()
+
 	changed := exist != k.networksExist
+	wasKnown := k.networksKnown
 	k.networksExist = exist
+	k.networksKnown = true
+
 	if !exist && k.checkReceived {
 		k.checkReceived = false
 		_ = k.isolationTable.Apply() // the loop retries
 	}
-	k.mu.Unlock()
-	if changed {
-		k.cfg.Recheck("")
+
+	switch {
+	case !changed || !k.isolated.IsValid() || k.cfg.NoBackstop:
+		return nil
+	case !wasKnown: // the filters were only a precaution, so they do not linger
+		return []string{""}
+	case !exist:
+		k.lingerUntil = time.Now().Add(lingerTime)
 	}
+
+	// After the last network, these are the devices that cannot have the filters, and that Gaps must stop listing.
+	return k.hooks.Unisolated()
+}
+
+// isolatesOutsider reports whether a device of the default network needs the isolation's tc filters, or keeps them.
+func (k *Keeper) isolatesOutsider(index int) bool {
+	return k.networksExist || (time.Now().Before(k.lingerUntil) && k.hooks.IsIsolated(index))
 }
 
 // RemoveIsolation removes the isolation of named networks, which must have no members. The loop must have stopped.

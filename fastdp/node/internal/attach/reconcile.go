@@ -143,7 +143,7 @@ func (r *reconciler) followNetworks(ctx context.Context) ([]string, error) {
 	r.markMembers(before, r.networks)
 	r.markMembers(r.networks, before)
 	if (len(before) == 0) != (len(r.networks) == 0) {
-		r.m.cfg.Host.Wake() // the ports of the default network gain or lose their filters
+		r.m.cfg.Host.WakeTasks() // the ports of the default network may need filters
 	}
 	return nil, r.recordMembers(ctx)
 }

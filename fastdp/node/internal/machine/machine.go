@@ -59,7 +59,6 @@ type Host interface {
 	ObserveClaim(vswitch.Claim)
 
 	Maintain(name string, task func(context.Context) (repairs []string, err error))
-	Wake()
 	WakeTasks()
 	FirewallTrouble() []firewall.Trouble // the firewall warnings of Status, with their subjects
 	// RevertOnClose makes Close undo a change of mode. It is for a start that fails.
