@@ -95,7 +95,7 @@ type Config struct {
 	// without them, [Status.Unisolated] says so, and Attach refuses members.
 	Networks netip.Prefix
 	// NetworksExist reports whether the cluster has named networks. While it returns false and the host has no
-	// members, new ports get no backstop, the other ports lose it after ten minutes, and Close removes the rules
+	// members, the ports get no backstop, or lose it after ten minutes, and Close removes the rules
 	// for Networks. Nil counts as true. It is called concurrently by Run, Attach and Close, so it must be quick.
 	// Call [Host.WakeTasks] when its result changes.
 	NetworksExist func() bool

@@ -183,7 +183,8 @@ func (k *Keeper) apply(a *attempt, codes [2]code) (changed bool, err error) {
 		for _, program := range p.Programs {
 			a.programs[i] = append(a.programs[i], program.id)
 		}
-		if p.changed { // the list may be outdated; no program has this ID, so the next poll has the hook read again
+		// The list may be outdated. No program has the ID 0, so the next poll has the hook read again.
+		if p.changed && (p.usedTCX || len(p.Programs) > 0) {
 			a.programs[i] = []ebpf.ProgramID{0}
 		}
 	}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/internal/kernel/nlmsg"
+	"github.com/overweave/overweave/internal/kernel/nlwatch"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
@@ -122,8 +123,6 @@ func TestProtectionRunsFirst(t *testing.T) {
 		return
 	}
 	r.protect()
-	require.NotEmpty(t, r.keeper.poll(), "a change is verified once")
-	require.False(t, r.protect())
 	for _, position := range []link.Anchor{link.Tail(), link.Head()} {
 		require.Empty(t, r.keeper.poll())
 		r.acceptAll(position)
@@ -131,7 +130,7 @@ func TestProtectionRunsFirst(t *testing.T) {
 		require.Contains(t, r.keeper.poll(), "port")
 		require.True(t, r.protect())
 		r.expect(protected, "after the repair")
-		r.keeper.poll()
+		require.NotEmpty(t, r.keeper.poll(), "a change of the tcx programs is verified once")
 		require.False(t, r.protect())
 	}
 	programs, filters := r.roles(Egress(r.port.Index))
@@ -193,6 +192,35 @@ func TestWatch(t *testing.T) {
 		r.protect()
 		r.expect(protected, "after the repair")
 	}
+}
+
+func TestOwnFiltersAreNotVerifiedAgain(t *testing.T) {
+	r := newRig(t, Anywhere)
+	w, err := nlwatch.Open(nlwatch.Config{Protocol: unix.NETLINK_ROUTE, Groups: []uint32{unix.RTNLGRP_TC}})
+	require.NoError(t, err)
+	defer w.Close()
+
+	// The kernel queues its notifications before it answers a request.
+	outdated := func() []string {
+		b, err := w.Receive(t.Context())
+		require.NoError(t, err)
+		return append(r.keeper.notified(b), r.keeper.poll()...)
+	}
+	set := func(k *Keeper, ingress, egress []bpf.Instruction) (repaired bool) {
+		repaired, err := k.SetChecks(r.port, ingress, egress)
+		require.NoError(t, err)
+		return repaired
+	}
+
+	set(r.keeper, testChecks, deny(denied))
+	require.Empty(t, outdated())
+	require.True(t, r.keeper.HasChecks(r.port))
+
+	t.Log("another writer uses our signature, and even our program for the other hook")
+	set(NewKeeper("bridge"), deny(denied), deny(denied))
+	require.Equal(t, []string{"port"}, outdated())
+	require.True(t, set(r.keeper, testChecks, deny(denied)))
+	require.Empty(t, outdated())
 }
 
 // An ingress qdisc has no egress hook, and cannot be added beside the clsact qdisc.

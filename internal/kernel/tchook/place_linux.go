@@ -22,6 +22,7 @@ type placer struct {
 
 	State        // before any change
 	changed bool // the placer has changed the hook
+	usedTCX bool // the placer has tried to attach a tcx program
 }
 
 // place installs the code, or removes the role's program if the code is empty.
@@ -109,6 +110,7 @@ func (p *placer) asProgram() error {
 	if err := checkTCX(p.hook); err != nil {
 		return err
 	}
+	p.usedTCX = true
 	if p.code.role == Seal {
 		if err := p.moveChecks(); err != nil {
 			return err

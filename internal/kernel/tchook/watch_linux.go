@@ -2,6 +2,8 @@ package tchook
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"maps"
 	"slices"
@@ -57,7 +59,11 @@ func (k *Keeper) notified(b nlwatch.Batch) (ports []string) {
 	}
 	for _, m := range b.Messages {
 		switch m.Type {
-		case unix.RTM_DELQDISC, unix.RTM_DELTFILTER, unix.RTM_NEWTFILTER, unix.RTM_DELCHAIN:
+		case unix.RTM_NEWTFILTER:
+			if !k.announcesOwnChecks(m.Data) {
+				ports = append(ports, k.invalidate(nlmsg.Index(m.Data))...)
+			}
+		case unix.RTM_DELQDISC, unix.RTM_DELTFILTER, unix.RTM_DELCHAIN:
 			ports = append(ports, k.invalidate(nlmsg.Index(m.Data))...)
 		case unix.RTM_DELLINK:
 			if len(m.Data) == 0 || m.Data[0] == unix.AF_BRIDGE { // the device has only left its bridge
@@ -70,6 +76,30 @@ func (k *Keeper) notified(b nlwatch.Batch) (ports []string) {
 		}
 	}
 	return ports
+}
+
+// announcesOwnChecks reports whether a message about a new filter shows exactly the checks that the Keeper has put on
+// that hook as a filter. Otherwise each write would make the caller compile and verify the same programs again.
+func (k *Keeper) announcesOwnChecks(m []byte) bool {
+	f, ok := parseFilter(m)
+	if !ok || f.Role != Checks {
+		return false
+	}
+	index, parent := nlmsg.Index(m), binary.NativeEndian.Uint32(m[12:])
+
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	a := k.applied[slot{index, Checks}]
+	if a == nil || a.gap != nil {
+		return false
+	}
+	for i, h := range bothHooks(index) {
+		if h.parent() == parent {
+			return len(a.programs[i]) == 0 && a.digests[i] == sha256.Sum256(f.Ops)
+		}
+	}
+	return false
 }
 
 // poll marks the devices whose tcx programs have changed as outdated, and returns their names.

@@ -124,7 +124,7 @@ func (k *Keeper) filtered(p Port, index int) checks.Port {
 		c.PeerPort = k.peerGuard.Port
 		c.Exposed = k.peerGuard.Own
 	}
-	if p.Network.IsValid() || k.isolatesOutsider(index) {
+	if k.networksExist || p.Network.IsValid() || k.lingers(p, index, c) {
 		c.Range = k.isolated
 	}
 	return c
@@ -166,7 +166,7 @@ func placeSeal(p Port) tchook.Placement {
 func (k *Keeper) setChecks(p Port, index int) (repaired bool, err error) {
 	c := k.filtered(p, index)
 	port := tchook.Port{Name: p.Name, Index: index, Placement: placeChecks(p, c), Origin: fmt.Sprint(c)}
-	port.Counted = c.RA || c.Spoof || len(c.AddressRanges) > 0
+	port.Counted = c.IsGuarded()
 	port.Isolated = c.Range.IsValid()
 	if k.hooks.HasChecks(port) { // otherwise the sweeps of an idle host would mostly compile
 		return false, nil

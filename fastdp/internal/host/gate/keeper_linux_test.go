@@ -302,9 +302,11 @@ func TestNetworksRecheckOnlyPortsWithoutIsolation(t *testing.T) {
 		require.True(t, isolated(r.a))
 	}
 
-	t.Log("a new port is treated as in a cluster that never had a network")
-	c := r.attach(newEndpoint("c", 3))
-	require.False(t, isolated(c))
+	t.Log("a new port gets the filters too, unless it would otherwise have no qdisc")
+	require.True(t, isolated(r.attach(newEndpoint("guarded", 4))))
+	c := newEndpoint("c", 3)
+	c.Router = true
+	require.False(t, isolated(r.attach(c)))
 	require.Equal(t, []string{"c"}, announce(true))
 	require.True(t, isolated(c))
 

@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/host/gate/routing"
 	"github.com/overweave/overweave/internal/kernel/nft"
 	"github.com/overweave/overweave/internal/kernel/prereq"
+	"github.com/overweave/overweave/internal/kernel/tchook"
 )
 
 // This file keeps the bridge table for the isolation of named networks.
@@ -126,9 +127,19 @@ func (k *Keeper) setNetworksExist(exist bool) (outdated []string) {
 	return k.hooks.Unisolated()
 }
 
-// isolatesOutsider reports whether a device of the default network needs the isolation's tc filters, or keeps them.
-func (k *Keeper) isolatesOutsider(index int) bool {
-	return k.networksExist || (time.Now().Before(k.lingerUntil) && k.hooks.IsIsolated(index))
+// lingers reports whether a device has the isolation's tc filters although the cluster has no network. c has the
+// device's other checks.
+func (k *Keeper) lingers(p Port, index int, c checks.Port) bool {
+	if !time.Now().Before(k.lingerUntil) {
+		return false
+	}
+	if k.hooks.Has(index) {
+		return k.hooks.IsIsolated(index)
+	}
+
+	// A new device gets the filters at once, which is cheaper than replacing its checks for the next network. It
+	// must not pay for that with a clsact qdisc or a tcx program that it would otherwise lack.
+	return c.IsGuarded() && placeChecks(p, c) == tchook.Anywhere
 }
 
 // RemoveIsolation removes the isolation of named networks, which must have no members. The loop must have stopped.

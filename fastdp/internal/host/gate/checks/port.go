@@ -97,6 +97,9 @@ func (p Port) Guards() (list []Chain) {
 	return list
 }
 
+// IsGuarded reports whether Guards returns any check.
+func (p Port) IsGuarded() bool { return p.RA || p.Spoof || len(p.AddressRanges) > 0 }
+
 // Received returns the checks for all frames that the workload receives. They do not include [Broadcast],
 // which applies only to the frames that the bridge forwards.
 func (p Port) Received() (list []Chain) {
