@@ -45,26 +45,16 @@ type Allocator struct {
 	ending     sync.Once
 	reportRun  func(error) // logs that Run was not called
 
-	mu          sync.Mutex // guards the fields below
-	core        *core
-	next        *batch    // will contain the uncommitted changes
-	committing  *batch    // the commit in progress, or nil
-	commitBegan time.Time // of that commit
-	running     bool
-	ended       bool
-	early       []earlyState
-	commits     uint64
-	storeErr    error  // of the last commit
-	sendQueue   outbox // messages whose changes have been committed
+	mu        sync.Mutex // guards the fields below
+	core      *core
+	group     groupCommit
+	running   bool
+	ended     bool
+	early     []earlyState
+	commits   uint64
+	storeErr  error  // of the last commit
+	sendQueue outbox // messages whose changes have been committed
 }
-
-// A batch represents one commit to the store. Callers wait on it until their changes are durable.
-type batch struct {
-	done chan struct{} // closed when err is valid
-	err  error
-}
-
-func newBatch() *batch { return &batch{done: make(chan struct{})} }
 
 // New validates c, joins the bus and loads the store. It starts no goroutines; call [Allocator.Run]
 // next.
@@ -99,7 +89,7 @@ func New(c Config) (*Allocator, error) {
 		now:        c.Now,
 		commitWake: make(chan struct{}, 1),
 		sendWake:   make(chan struct{}, 1),
-		next:       newBatch(),
+		group:      newGroupCommit(),
 		support:    newPatchSupport(c.Bus),
 	}
 	if a.core, err = newCore(c, membership{c.Bus}, saved); err != nil {

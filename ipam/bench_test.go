@@ -62,31 +62,34 @@ func BenchmarkAllocateFree(b *testing.B) {
 
 // BenchmarkDurable is one allocation that is on disk when it returns. With one caller each has a commit of its own.
 func BenchmarkDurable(b *testing.B) {
-	for _, callers := range []int{1, 8, 64, 256} {
-		b.Run(fmt.Sprintf("callers=%d", callers), func(b *testing.B) {
-			store, err := ipam.OpenStore(filepath.Join(b.TempDir(), "ipam.db"))
-			require.NoError(b, err)
-			b.Cleanup(func() { require.NoError(b, store.Close()) })
-			a, ctx := running(b, store), context.Background()
-			var next atomic.Int64
-			var wg sync.WaitGroup
-			b.ResetTimer()
-			for range callers {
-				wg.Go(func() {
-					for {
-						i := next.Add(1)
-						if i > int64(b.N) {
-							return
+	for kind, start := range crowded {
+		for _, callers := range []int{1, 8, 64, 256} {
+			b.Run(fmt.Sprintf("%s/callers=%d", kind, callers), func(b *testing.B) {
+				store, err := ipam.OpenStore(filepath.Join(b.TempDir(), "ipam.db"))
+				require.NoError(b, err)
+				b.Cleanup(func() { require.NoError(b, store.Close()) })
+				a := start(b, store, 0)
+
+				var next atomic.Int64
+				var wg sync.WaitGroup
+				b.ResetTimer()
+				for range callers {
+					wg.Go(func() {
+						for i := next.Add(1); i <= int64(b.N); i = next.Add(1) {
+							var subnet netip.Prefix
+							if kind == "ipv6" { // a block has only 65,535 addresses
+								subnet = netip.MustParsePrefix(fmt.Sprintf("fd00:1:0:%x::/64", i/60000))
+							}
+							if _, err := a.Allocate(b.Context(), fmt.Sprint(i), subnet); err != nil {
+								b.Error(err)
+								return
+							}
 						}
-						if _, err := a.Allocate(ctx, fmt.Sprint(i), netip.Prefix{}); err != nil {
-							b.Error(err)
-							return
-						}
-					}
-				})
-			}
-			wg.Wait()
-		})
+					})
+				}
+				wg.Wait()
+			})
+		}
 	}
 }
 

@@ -11,7 +11,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/ipam/internal/block"
 	"github.com/overweave/overweave/ipam/internal/space"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -52,7 +51,7 @@ type BlockConfig struct {
 // disagreements.
 //
 // Its methods behave like the corresponding methods of [Allocator], and are safe for concurrent
-// use.
+// use. Concurrent calls share a commit to the store. If that commit fails, none of their changes takes effect.
 type BlockAllocator struct {
 	cfg     BlockConfig
 	self    peer.Name
@@ -60,13 +59,18 @@ type BlockAllocator struct {
 	heard   announcements
 	started time.Time // the times in delay count from here
 
-	changing sync.Mutex  // held from the check of a change until the store has committed it; locked before mu
-	extras   blockExtras // guarded by changing
+	extras blockExtras // belongs to the commit in progress
 
 	mu        sync.Mutex // guards the fields below; not held while the store commits
 	allocated allocations
-	taken     space.Set // the allocated addresses, for finding the lowest free address
+	taken     space.Set // the allocated and the reserved addresses, for finding the lowest free address
 	delay     reuseDelay
+
+	// These fields hold the uncommitted changes; see blockcommit.go.
+	group          groupCommit
+	staged         Change // the content of the next batch
+	reservedOwners map[string]*batch
+	reservedAddrs  map[netip.Addr]*batch
 }
 
 // NewBlockAllocator validates c, joins the bus and loads the store. It starts no goroutines; call
@@ -91,7 +95,15 @@ func NewBlockAllocator(c BlockConfig) (*BlockAllocator, error) {
 	if err != nil {
 		return nil, fmt.Errorf("ipam: %w", err)
 	}
-	a := &BlockAllocator{cfg: c, self: c.Bus.Self().Name, started: time.Now()}
+
+	a := &BlockAllocator{
+		cfg:            c,
+		self:           c.Bus.Self().Name,
+		started:        time.Now(),
+		group:          newGroupCommit(),
+		reservedOwners: map[string]*batch{},
+		reservedAddrs:  map[netip.Addr]*batch{},
+	}
 	a.delay.length = c.ReuseAfter
 	if a.notices, err = gossip.NewMap(gossip.MapConfig{Bus: c.Bus, Channel: blockChannel, CanWait: isRangeNotice}); err != nil {
 		return nil, fmt.Errorf("ipam: %w", err)
@@ -111,9 +123,7 @@ func (a *BlockAllocator) load() error {
 	}
 	a.extras = extras
 	a.delay.add(0, extras.delayed...)
-	for _, h := range holdings {
-		a.put(h)
-	}
+	a.apply(Change{Put: holdings})
 
 	var change Change
 	adopted := map[netip.Addr]bool{}
@@ -123,21 +133,7 @@ func (a *BlockAllocator) load() error {
 			adopted[addr], change.Put = true, append(change.Put, holding(h.Owner, h.Addr))
 		}
 	}
-	if len(change.Put) == 0 {
-		return nil
-	}
-	defer a.lock()()
-	return a.commit(change)
-}
-
-// lock locks the allocator for a change.
-func (a *BlockAllocator) lock() (unlock func()) {
-	a.changing.Lock()
-	a.mu.Lock()
-	return func() {
-		a.mu.Unlock()
-		a.changing.Unlock()
-	}
+	return a.change("", netip.Addr{}, func() (Change, error) { return change, nil })
 }
 
 // holding returns the record of an allocation, with the owner that [Anonymous] stands for.
@@ -146,40 +142,6 @@ func holding(owner string, p netip.Prefix) Holding {
 		owner = p.Addr().String()
 	}
 	return Holding{owner, p}
-}
-
-// commit stores a change and then applies it. The caller must have called lock. Readers go on during the
-// commit, because the requests of other peers depend on them.
-func (a *BlockAllocator) commit(c Change) error {
-	// If the commit fails, the addresses in c.Delete stay allocated, and their entries do no harm.
-	now := time.Since(a.started)
-	a.delay.expire(now)
-	a.delay.add(now, c.Delete...)
-	delayed := a.delay.addrs()
-
-	a.mu.Unlock()
-	err := a.extras.commit(a.cfg.Store, c, delayed)
-	a.mu.Lock()
-	if err != nil {
-		return fmt.Errorf("ipam: %w: %w", ErrStore, err)
-	}
-
-	for _, ip := range c.Delete {
-		owner, _ := a.allocated.owner(ip)
-		a.allocated.remove(owner, ip)
-		a.taken.Remove(addr.Single(addr.FromNetip(ip)))
-		a.announce(ip, false)
-	}
-	for _, h := range c.Put {
-		a.put(h)
-	}
-	return nil
-}
-
-func (a *BlockAllocator) put(h Holding) {
-	a.allocated.put(h.Owner, h.Addr)
-	a.taken.Add(addr.Single(addr.FromNetip(h.Addr.Addr())))
-	a.announce(h.Addr.Addr(), true)
 }
 
 func checkBlockSubnet(subnet, within netip.Prefix) error {
@@ -237,21 +199,27 @@ func (a *BlockAllocator) AllocatePreferred(ctx context.Context, owner string, su
 	if err := cmp.Or(checkOwner(owner), checkBlockSubnet(subnet, all)); err != nil {
 		return netip.Prefix{}, fmt.Errorf("ipam: %w", err)
 	}
-	defer a.lock()()
-	for _, p := range a.allocated.of(owner) {
-		if name := block.Owner(p.Addr()); subnet.Contains(p.Addr()) && (name == a.self || name == 0) {
-			return netip.PrefixFrom(p.Addr(), subnet.Bits()), nil
+
+	var result netip.Prefix
+	err := a.change(owner, netip.Addr{}, func() (Change, error) {
+		for _, p := range a.allocated.of(owner) {
+			if name := block.Owner(p.Addr()); subnet.Contains(p.Addr()) && (name == a.self || name == 0) {
+				result = netip.PrefixFrom(p.Addr(), subnet.Bits())
+				return Change{}, nil
+			}
 		}
-	}
-	ip, ok := a.choose(subnet, preference)
-	if !ok {
-		return netip.Prefix{}, fmt.Errorf("ipam: allocate in %v for %s: %w", subnet, owner, ErrExhausted)
-	}
-	p := netip.PrefixFrom(ip, subnet.Bits())
-	if err := a.commit(Change{Put: []Holding{holding(owner, p)}}); err != nil {
+
+		ip, ok := a.choose(subnet, preference)
+		if !ok {
+			return Change{}, fmt.Errorf("ipam: allocate in %v for %s: %w", subnet, owner, ErrExhausted)
+		}
+		result = netip.PrefixFrom(ip, subnet.Bits())
+		return Change{Put: []Holding{holding(owner, result)}}, nil
+	})
+	if err != nil {
 		return netip.Prefix{}, err
 	}
-	return p, nil
+	return result, nil
 }
 
 // Claim records that owner uses a specific address, which may lie outside the range. It succeeds if
@@ -268,16 +236,19 @@ func (a *BlockAllocator) Claim(_ context.Context, owner string, p netip.Prefix) 
 	if err := checkOwner(owner); err != nil {
 		return fmt.Errorf("ipam: %w", err)
 	}
-	defer a.lock()()
-	if holder, taken := a.allocated.owner(addr); taken && holder != owner && owner != Anonymous {
-		return conflictWithOwner(p, "is already owned by", holder)
-	} else if taken {
-		return nil
-	}
-	if other := a.otherUser(addr); other != 0 {
-		return conflictWithPeer(p, other.String())
-	}
-	return a.commit(Change{Put: []Holding{holding(owner, p)}})
+
+	h := holding(owner, p)
+	return a.change(h.Owner, addr, func() (Change, error) {
+		if holder, taken := a.allocated.owner(addr); taken && holder != owner && owner != Anonymous {
+			return Change{}, conflictWithOwner(p, "is already owned by", holder)
+		} else if taken {
+			return Change{}, nil
+		}
+		if other := a.otherUser(addr); other != 0 {
+			return Change{}, conflictWithPeer(p, other.String())
+		}
+		return Change{Put: []Holding{h}}, nil
+	})
 }
 
 // Verify frees and returns any of the owner's addresses that must not be used again, because
@@ -323,17 +294,16 @@ func (a *BlockAllocator) FreeAll(_ context.Context, owner string) error {
 }
 
 func (a *BlockAllocator) free(owner string, match func(netip.Addr) bool) (freed []netip.Prefix, err error) {
-	defer a.lock()()
-	var change Change
-	for _, p := range a.allocated.of(owner) {
-		if match(p.Addr()) {
-			freed, change.Delete = append(freed, p), append(change.Delete, p.Addr())
+	err = a.change(owner, netip.Addr{}, func() (c Change, _ error) {
+		for _, p := range a.allocated.of(owner) {
+			if match(p.Addr()) {
+				freed = append(freed, p)
+				c.Delete = append(c.Delete, p.Addr())
+			}
 		}
-	}
-	if len(freed) == 0 {
-		return nil, nil
-	}
-	if err := a.commit(change); err != nil {
+		return c, nil
+	})
+	if err != nil {
 		return nil, err
 	}
 	return freed, nil

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime"
 	"sync"
 	"time"
 
@@ -13,9 +12,6 @@ import (
 	"github.com/overweave/overweave/ipam/internal/wire"
 	"github.com/overweave/overweave/mesh/peer"
 )
-
-// maxGather is the number of changed addresses at which a commit starts without waiting for more.
-const maxGather = 4096
 
 // Run commits changes, sends messages and handles timeouts until ctx is done or the allocator is closed.
 // It then commits any remaining changes, fails pending calls with [ErrClosed] and returns nil. Run may be
@@ -56,7 +52,7 @@ func (a *Allocator) end() {
 	a.flush()
 	a.mu.Lock()
 	a.core.end()
-	a.next.finish(ErrClosed) // either the batch is empty, or the last commit has failed
+	a.group.next.finish(ErrClosed) // either the batch is empty, or the last commit has failed
 	a.mu.Unlock()
 }
 
@@ -96,7 +92,9 @@ func (a *Allocator) commitLoop(ctx context.Context) {
 			a.core.merging.switchRing(a.now())
 			a.mu.Unlock()
 		case <-a.commitWake:
-			a.gather()
+			if a.store != nil {
+				gather(a.countChanged)
+			}
 		}
 		a.flush()
 		a.mu.Lock()
@@ -116,23 +114,11 @@ func (a *Allocator) commitLoop(ctx context.Context) {
 	}
 }
 
-// gather delays a commit for as long as more changes keep arriving (group commit). Most callers
-// that were waiting for the previous commit call again immediately, and can then share the next
-// commit.
-func (a *Allocator) gather() {
-	if a.store == nil {
-		return
-	}
-	for last := -1; ; {
-		a.mu.Lock()
-		n := len(a.core.dirty.addrs)
-		a.mu.Unlock()
-		if n == last || n >= maxGather {
-			return
-		}
-		last = n
-		runtime.Gosched()
-	}
+// countChanged returns the number of addresses that the next commit will store.
+func (a *Allocator) countChanged() int {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return len(a.core.dirty.addrs)
 }
 
 // flush commits all pending changes. Only after that does it publish the new state, send the queued
@@ -144,11 +130,11 @@ func (a *Allocator) flush() {
 		a.mu.Unlock()
 		return
 	}
-	b, changed := a.next, c.dirty.any()
+	changed := c.dirty.any()
 	change, held := c.change()
 	out := c.takeOut()
 	v := c.snapshot(a.published.Load())
-	a.next, a.committing, a.commitBegan = newBatch(), b, time.Now()
+	a.group.begin()
 	a.mu.Unlock()
 
 	var err error
@@ -158,19 +144,18 @@ func (a *Allocator) flush() {
 
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.committing = nil
 	a.noteCommit(err)
 	if err != nil {
 		c.dirty.merge(held)
 		out.add(c.out)
 		c.out = out
-		b.finish(fmt.Errorf("%w: %w", ErrStore, err))
+		a.group.end(fmt.Errorf("%w: %w", ErrStore, err))
 		return
 	}
 	before := a.published.Swap(v)
 	a.reportOwners(before.state.Ring)
 	a.queueMessages(out, before)
-	b.finish(nil)
+	a.group.end(nil)
 }
 
 // reportOwners passes the owners in the published ring to the presence tracker, unless that ring is still
@@ -228,9 +213,9 @@ func (a *Allocator) unlock() *batch {
 func (a *Allocator) pending() *batch {
 	if a.core.dirty.any() || !a.core.out.empty() {
 		chans.Wake(a.commitWake)
-		return a.next
+		return a.group.next
 	}
-	return a.committing
+	return a.group.committing
 }
 
 // expectRun logs a warning if Run is not called soon.
@@ -256,11 +241,6 @@ func (a *Allocator) committed(ctx context.Context, b *batch) error {
 	case <-ctx.Done():
 		return a.notRun(ctx)
 	}
-}
-
-func (b *batch) finish(err error) {
-	b.err = err
-	close(b.done)
 }
 
 // wait blocks until w is answered. If ctx is done first, it removes w from the queue, and returns

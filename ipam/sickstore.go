@@ -14,10 +14,10 @@ const stallTimeout = time.Second
 
 // patience returns how much longer to wait for the store. The caller holds mu.
 func (a *Allocator) patience() time.Duration {
-	if a.committing == nil {
+	if a.group.committing == nil {
 		return stallTimeout
 	}
-	return stallTimeout - time.Since(a.commitBegan)
+	return stallTimeout - time.Since(a.group.began)
 }
 
 // awaitCommit waits until b is stored, and fails if the store has stalled. It is for calls by the bus,
