@@ -19,23 +19,20 @@ const (
 	maxName      = 255  // the maximum length of a name in wire form
 	reverseTree  = "in-addr.arpa."
 	reverseTree6 = "ip6.arpa."
-	// recordSize is the minimum size of an address record in a compressed response: a name pointer,
-	// type, class, TTL, length and IPv4 address.
-	recordSize = 16
 )
 
 // answerer answers queries from a zone. It does no I/O.
 type answerer struct {
 	zone    Zone
-	view    Zone                          // the client's part of zone; nil means all of it
-	visible func(string, netip.Addr) bool // see SharedZone; nil means all addresses
-	partial bool                          // see Config.Partial
-	yield   func([]netip.Addr) bool       // see Config.Yield
-	domain  string                        // in presentation format and lower case, with trailing dot
-	ttl     uint32                        // seconds
-	ranges  []netip.Prefix                // see Config.Ranges
-	shuffle func(n int, swap func(i, j int))
-	invalid func(name string, err error) // reports an invalid record of a RecordZone
+	view    Zone                             // the client's part of zone; nil means all of it
+	visible func(string, netip.Addr) bool    // see SharedZone; nil means all addresses
+	partial bool                             // see Config.Partial
+	yield   func([]netip.Addr) bool          // see Config.Yield
+	domain  string                           // in presentation format and lower case, with trailing dot
+	ttl     uint32                           // seconds
+	ranges  []netip.Prefix                   // see Config.Ranges
+	shuffle func(n int, swap func(i, j int)) // see Config.Shuffle; may be nil
+	invalid func(name string, err error)     // reports an invalid record of a RecordZone
 }
 
 // sizeLimit returns the maximum size in bytes of the response to a query that arrived over network,
@@ -123,11 +120,11 @@ func (a *answerer) answer(query *dns.Msg, limit int) (reply, rest *dns.Msg) {
 	case len(query.Question) > 1, countOPT(query) > 1: // RFC 9619; RFC 6891, section 6.1.1
 		reply = newReply(query, dns.RcodeFormatError)
 	case a.apexOf(name) != "" && (!isDS || a.isAlias(name)):
-		reply, rest = a.resolve(query, name)
+		reply, rest = a.resolve(query, name, limit)
 	case !isDS && isReverse(name):
 		reply = a.reverse(query)
 	case !isDS && (dns.CountLabel(name) == 1 || a.partial && a.hasRelative(name)):
-		reply, rest = a.resolve(query, name+a.domain)
+		reply, rest = a.resolve(query, name+a.domain, limit)
 	}
 	if reply != nil && rest == nil {
 		finish(query, reply, limit)
@@ -154,7 +151,7 @@ func (a *answerer) apexOf(name string) string {
 func (a *answerer) hasRelative(name string) bool {
 	resolves := func(name string) bool {
 		addrs, _ := a.lookup(name)
-		return len(addrs) > 0 || a.isAlias(name)
+		return !addrs.empty() || a.isAlias(name)
 	}
 	if name == "." || !resolves(name+a.domain) {
 		return false
@@ -197,11 +194,12 @@ func unknownEDNS(query *dns.Msg) bool {
 }
 
 // local answers a query from the zone, or returns nil if the query must be forwarded. name is the
-// queried name, with the domain appended if the client omitted it.
+// queried name, with the domain appended if the client omitted it. The caller must truncate the response
+// to limit bytes, because it may lack the addresses that do not fit.
 //
 // A single label may also be a top-level domain. If the zone does not have such a name, A and AAAA
 // queries get NXDOMAIN, and all other types are forwarded.
-func (a *answerer) local(query *dns.Msg, name string) *dns.Msg {
+func (a *answerer) local(query *dns.Msg, name string, limit int) *dns.Msg {
 	q := query.Question[0]
 	apex := len(name) == len(a.apexOf(name)) // name is within the domain, so comparing lengths suffices
 	addrs, ok := a.lookup(name)
@@ -210,14 +208,14 @@ func (a *answerer) local(query *dns.Msg, name string) *dns.Msg {
 
 	// An address query needs the other records only to tell whether a name without addresses exists.
 	var others []Record
-	if !wantsAddress || len(addrs) == 0 {
+	if !wantsAddress || addrs.empty() {
 		var exists bool
 		others, exists = a.lookupRecords(name)
 		ok = ok || exists || len(others) > 0
 	}
 
 	switch {
-	case !ok && !wantsAddress && name != q.Name, a.partial && len(addrs)+len(others) == 0:
+	case !ok && !wantsAddress && name != q.Name, a.partial && addrs.empty() && len(others) == 0:
 		return nil
 	case a.yields(q, name, addrs):
 		return nil
@@ -230,7 +228,7 @@ func (a *answerer) local(query *dns.Msg, name string) *dns.Msg {
 	}
 	reply := newReply(query, dns.RcodeSuccess)
 	if wantsAddress || wantsAll {
-		reply.Answer = a.addresses(q, addrs)
+		reply.Answer = a.addresses(q, addrs, limit)
 	}
 
 	// An address query selects none of these records, but an empty answer would hide an invalid record.
@@ -240,7 +238,7 @@ func (a *answerer) local(query *dns.Msg, name string) *dns.Msg {
 		return newReply(query, dns.RcodeServerFailure)
 	}
 	reply.Answer = append(reply.Answer, records...)
-	reply.Extra = a.targetAddresses(records)
+	reply.Extra = a.targetAddresses(records, limit)
 
 	if apex && (wantsAll || q.Qtype == dns.TypeSOA) {
 		reply.Answer = append(reply.Answer, a.soa(q.Name))
@@ -252,28 +250,13 @@ func (a *answerer) local(query *dns.Msg, name string) *dns.Msg {
 }
 
 // yields reports whether the upstreams take precedence over the addresses of a name; see Config.Yield.
-func (a *answerer) yields(q dns.Question, name string, addrs []netip.Addr) bool {
-	return name != q.Name && len(addrs) > 0 && a.yield != nil && a.yield(addrs)
+func (a *answerer) yields(q dns.Question, name string, addrs addressSet) bool {
+	return name != q.Name && !addrs.empty() && a.yield != nil && a.yield(addrs.list())
 }
 
 func (a *answerer) ready() bool {
 	z, may := a.zone.(ReadyZone)
 	return !may || z.Ready()
-}
-
-func (a *answerer) lookup(name string) ([]netip.Addr, bool) {
-	name = plain(name)
-	if name == "" {
-		return nil, false
-	}
-
-	name = dnsalias.Canonical(name, a.domain)
-	addrs, ok := a.records().Lookup(name)
-	if a.visible == nil || len(addrs) == 0 {
-		return addrs, ok
-	}
-	addrs = slices.DeleteFunc(addrs, func(addr netip.Addr) bool { return !a.visible(name, addr) })
-	return addrs, len(addrs) > 0
 }
 
 func (a *answerer) lookupReverse(addr netip.Addr) (string, bool) {
@@ -289,35 +272,6 @@ func (a *answerer) records() Zone {
 		return a.view
 	}
 	return a.zone
-}
-
-// addresses returns A or AAAA records for the addresses that match the query type, shuffled and
-// without duplicates. It stops once there are more records than fit into any DNS message.
-func (a *answerer) addresses(q dns.Question, addrs []netip.Addr) []dns.RR {
-	a.shuffle(len(addrs), func(i, j int) { addrs[i], addrs[j] = addrs[j], addrs[i] })
-	seen := make(map[netip.Addr]bool, len(addrs))
-	var out []dns.RR
-	for _, addr := range addrs {
-		addr = addr.Unmap()
-		kind := dns.TypeAAAA
-		if addr.Is4() {
-			kind = dns.TypeA
-		}
-		if q.Qtype != kind && q.Qtype != dns.TypeANY || !addr.IsValid() || seen[addr] {
-			continue
-		}
-		if len(out) > dns.MaxMsgSize/recordSize {
-			break
-		}
-		seen[addr] = true
-		hdr := dns.RR_Header{Name: q.Name, Rrtype: kind, Class: dns.ClassINET, Ttl: a.ttl}
-		if kind == dns.TypeA {
-			out = append(out, &dns.A{Hdr: hdr, A: addr.AsSlice()})
-		} else {
-			out = append(out, &dns.AAAA{Hdr: hdr, AAAA: addr.AsSlice()})
-		}
-	}
-	return out
 }
 
 // negative adds the SOA record that lets clients cache a negative response (RFC 2308). The SOA must

@@ -3,11 +3,14 @@ package dnsserver
 import (
 	"net"
 	"net/netip"
+	"strconv"
 	"testing"
 	"time"
 
 	"github.com/miekg/dns"
 	"github.com/stretchr/testify/require"
+
+	names "github.com/overweave/overweave/dns"
 )
 
 // BenchmarkReply makes the answer to a query, without the network.
@@ -62,4 +65,36 @@ func BenchmarkCachedReply(b *testing.B) {
 			r.pass(b.Context(), forward)
 		}
 	}
+}
+
+// BenchmarkManyAddresses answers from a table with a name that has more addresses than fit into a datagram.
+func BenchmarkManyAddresses(b *testing.B) {
+	raw, err := question("web.weave.local.", dns.TypeA).Pack()
+	require.NoError(b, err)
+
+	for _, size := range []int{50, 500} {
+		b.Run(strconv.Itoa(size), func(b *testing.B) {
+			table, err := names.New(names.Config{})
+			require.NoError(b, err)
+			for i, addr := range numberedAddrs(size) {
+				require.NoError(b, table.Register("web.weave.local", strconv.Itoa(i), addr))
+			}
+
+			s, err := New(Config{Sockets: listenLoopback(b), Zone: table})
+			require.NoError(b, err)
+			b.ReportAllocs()
+			for b.Loop() {
+				if msg, _ := s.reply(raw, "udp", netip.Addr{}, false); msg == nil {
+					b.Fatal("no answer")
+				}
+			}
+		})
+	}
+}
+
+func numberedAddrs(n int) (addrs []netip.Addr) {
+	for i := range n {
+		addrs = append(addrs, netip.AddrFrom4([4]byte{10, 32, byte(i >> 8), byte(i)}))
+	}
+	return addrs
 }

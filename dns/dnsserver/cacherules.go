@@ -3,6 +3,7 @@ package dnsserver
 import (
 	"bytes"
 	"encoding/binary"
+	"math/rand/v2"
 	"math"
 	"net/netip"
 	"slices"
@@ -116,7 +117,7 @@ func isShareable(response *dns.Msg) bool {
 
 // replay returns a copy of the response for a query with the entry's key. The copy spells the name as
 // the query does, and has the remaining TTLs. Its addresses are shuffled, because most clients use
-// the first address, and would otherwise all connect to one server.
+// the first address, and would otherwise all connect to one server. shuffle is Config.Shuffle.
 func (e *cacheEntry) replay(query []byte, now time.Time, shuffle func(n int, swap func(i, j int))) []byte {
 	response, name := bytes.Clone(e.response), questionName(query)
 	age := uint32(max(0, now.Sub(e.stored)/time.Second))
@@ -136,6 +137,10 @@ func (e *cacheEntry) replay(query []byte, now time.Time, shuffle func(n int, swa
 			owner, addrs = rr.owner, append(addrs, rr.data)
 		}
 	})
+
+	if shuffle == nil {
+		shuffle = rand.Shuffle
+	}
 	if len(addrs) > 1 {
 		shuffle(len(addrs), func(i, j int) {
 			for k := range addrs[i] {

@@ -63,12 +63,12 @@ func (a *answerer) followAliases(q dns.Question, name string) (chain []dns.RR, e
 
 // resolve is like local, but follows aliases. If they lead to a name that the zone does not answer for,
 // reply has only the aliases, and rest is the query that an upstream must answer to complete it.
-func (a *answerer) resolve(query *dns.Msg, name string) (reply, rest *dns.Msg) {
+func (a *answerer) resolve(query *dns.Msg, name string, limit int) (reply, rest *dns.Msg) {
 	q := query.Question[0]
 	chain, end, err := a.followAliases(q, name)
 	switch {
 	case err == nil && len(chain) == 0:
-		return a.local(query, name), nil
+		return a.local(query, name, limit), nil
 	case unknownEDNS(query):
 		return newReply(query, dns.RcodeBadVers), nil
 	case err != nil:
@@ -89,7 +89,7 @@ func (a *answerer) resolve(query *dns.Msg, name string) (reply, rest *dns.Msg) {
 		if addrs, _ := a.lookup(end); a.yields(q, name, addrs) {
 			return nil, nil
 		}
-		last = a.local(rest, end)
+		last = a.local(rest, end, limit)
 	case isReverse(end):
 		last = a.reverse(rest)
 	}

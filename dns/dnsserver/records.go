@@ -80,7 +80,7 @@ func (a *answerer) targetName(target, apex string) (string, error) {
 
 // targetAddresses returns the additional section for an answer: the addresses that the client can see
 // for the targets of its SRV records (RFC 2782). The records of a target are adjacent.
-func (a *answerer) targetAddresses(answer []dns.RR) (additional []dns.RR) {
+func (a *answerer) targetAddresses(answer []dns.RR, limit int) (additional []dns.RR) {
 	seen := map[string]bool{}
 	for _, rr := range answer {
 		srv, isSRV := rr.(*dns.SRV)
@@ -95,9 +95,9 @@ func (a *answerer) targetAddresses(answer []dns.RR) (additional []dns.RR) {
 		seen[key] = true
 
 		addrs, _ := a.lookup(srv.Target)
-		additional = append(additional, a.addresses(dns.Question{Name: srv.Target, Qtype: dns.TypeANY}, addrs)...)
-		if len(additional) > dns.MaxMsgSize/recordSize {
-			break // no response has room for more
+		additional = append(additional, a.addresses(dns.Question{Name: srv.Target, Qtype: dns.TypeANY}, addrs, limit)...)
+		if len(additional) > maxRecords(limit) {
+			break
 		}
 	}
 	return additional

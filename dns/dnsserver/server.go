@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"net"
 	"net/netip"
 	"slices"
@@ -129,7 +128,7 @@ type Config struct {
 	// refused do not count; they share 16 further connections.
 	MaxConns int
 	// Shuffle randomizes the order of the addresses in a response. It must be safe for concurrent
-	// use. The default is [rand.Shuffle].
+	// use. By default, all orders are equally likely.
 	Shuffle func(n int, swap func(i, j int))
 	// Log receives messages for the operator. If nil, they are discarded.
 	Log *slog.Logger
@@ -197,9 +196,6 @@ func New(c Config) (*Server, error) {
 	s.drainTimeout = drainTimeout
 	s.access = access{allow: slices.Clone(c.Allow), allowClient: c.AllowClient, allowZone: c.AllowZone, inRange: s.answerer.inRange, log: s.log}
 	s.answerer.invalid = (&invalidLog{log: s.log}).report
-	if s.answerer.shuffle == nil {
-		s.answerer.shuffle = rand.Shuffle
-	}
 	if c.CacheSize >= 0 && !c.Partial && c.Yield == nil {
 		s.cache = newCache(cmp.Or(c.CacheSize, defaultCacheSize))
 	}

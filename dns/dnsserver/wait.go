@@ -61,7 +61,7 @@ func (a *answerer) mustWait(query *dns.Msg) bool {
 	}
 
 	addrs, _ := a.lookup(name)
-	return len(addrs) == 0 && len(name) > len(a.apexOf(name))
+	return addrs.empty() && len(name) > len(a.apexOf(name))
 }
 
 // awaitZone waits until the zone can answer a query, or for maxZoneWait. It returns the response,
