@@ -94,10 +94,7 @@ func (t *Table) annotate(owner string, addr netip.Addr, name string, sameKind fu
 
 // annotation returns the name of the live annotation of a kind that describes an entry, or "".
 func (r *records) annotation(of key, kind func(string) bool) string {
-	for _, rec := range slices.Backward(r.addrs[of.addr]) {
-		if rec.key.name < "~" { // annotations sort after host names
-			break
-		}
+	for _, rec := range slices.Backward(r.annotationsOf(of.addr)) {
 		if rec.Origin == of.origin && rec.Owner == of.owner && kind(rec.key.name) {
 			return rec.key.name
 		}
@@ -105,8 +102,31 @@ func (r *records) annotation(of key, kind func(string) bool) string {
 	return ""
 }
 
-func (r *records) health(rec *record) Health {
-	switch r.annotation(rec.key, isHealthName) {
+// annotationsOf returns the last live records of an address, which include all of its annotations. Those sort
+// after host names and wildcards, and notReadyName is the first of them.
+func (r *records) annotationsOf(addr netip.Addr) []*record {
+	recs := r.addrs[addr]
+	start := len(recs)
+	for start > 0 && recs[start-1].key.name >= notReadyName {
+		start--
+	}
+	return recs[start:]
+}
+
+// updateHealth sets the health of the records that an annotation describes, after the annotation has been added
+// or removed. Lookups read the health of every address of a name, so they should not have to search for it.
+func (r *records) updateHealth(annotation key) {
+	health := r.health(annotation)
+	for _, rec := range r.addrs[annotation.addr] {
+		if rec.Origin == annotation.origin && rec.Owner == annotation.owner {
+			rec.health = health
+		}
+	}
+}
+
+// health returns the health that the annotations give to an entry.
+func (r *records) health(of key) Health {
+	switch r.annotation(of, isHealthName) {
 	case notReadyName:
 		return NotReady
 	case unhealthyName:

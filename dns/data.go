@@ -105,8 +105,8 @@ func joinRuns(older, newer [][]Entry) [][]Entry {
 	return runs
 }
 
-// stateFresh is how long the encoding of an unchanged table is reused. The encoding contains a
-// timestamp, and Weave Net 2.8 rejects messages that are more than 15 minutes old.
+// stateFresh is how long the encoding of an unchanged table keeps its timestamp. Weave Net 2.8 rejects
+// messages that are more than 15 minutes old.
 const stateFresh = 30 * time.Second
 
 // A state is the [gossip.Data] for all entries of one IP family, except expired tombstones.
@@ -124,6 +124,7 @@ type state struct {
 	encoded [][]byte   // the cached result of Encode, or nil
 	at      time.Time
 	changes uint64 // the value of Table.changes when encoded was computed
+	sum     uint64 // the result of total at that time, which also changes when a tombstone expires
 }
 
 // includes reports whether e is part of the state. now is in Unix seconds.
@@ -136,6 +137,10 @@ func (s *state) has(rec *record, now int64) bool {
 
 // onGossip handles a gossip message, and returns the data to forward.
 func (s *state) onGossip(msg []byte) (gossip.Data, error) {
+	if s.skipEqual(msg) {
+		return nil, nil
+	}
+
 	parse := decode
 	if s.v6 {
 		parse = decode6
@@ -148,14 +153,59 @@ func (s *state) onGossip(msg []byte) (gossip.Data, error) {
 	return s.t.newUpdate(s.t.cfg.Now().Unix(), got.fresh), nil
 }
 
+// skipEqual reports whether a message has exactly the entries that Encode would send, so that there is nothing
+// to merge. It checks the timestamp of such a message as receive does.
+func (s *state) skipEqual(msg []byte) bool {
+	if s.v6 || !s.heard.Load() {
+		return false
+	}
+	theirs, ok := findStamp(msg)
+	if !ok {
+		return false
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	now := s.t.cfg.Now()
+	if len(s.encoded) != 1 {
+		return false
+	}
+	ours, ok := findStamp(s.encoded[0])
+	if !ok || !ours.sameEntries(theirs) || !s.isCached(now) {
+		return false
+	}
+
+	s.t.checkClock(theirs.at(), now)
+	return true
+}
+
+// isCached reports whether s.encoded has the current entries. The caller holds s.mu.
+func (s *state) isCached(now time.Time) bool {
+	s.t.mu.RLock()
+	defer s.t.mu.RUnlock()
+	return s.encoded != nil && s.changes == s.t.changes.Load() && s.sum == s.total(now.Unix())
+}
+
 // Encode implements [gossip.Data].
 func (s *state) Encode() [][]byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	now := s.t.cfg.Now()
-	if age := now.Sub(s.at); s.encoded != nil && s.changes == s.t.changes.Load() && age >= 0 && age < stateFresh {
+	cached := s.isCached(now)
+	if age := now.Sub(s.at); cached && age >= 0 && age < stateFresh {
 		return s.encoded
 	}
+
+	// The IPv6 channel needs no such shortcut, because Weave Net does not read it.
+	if cached && !s.v6 {
+		if msgs := restamp(s.encoded, now.Unix()); msgs != nil {
+			s.encoded, s.at = msgs, now
+			return msgs
+		}
+	}
+
 	s.t.mu.RLock()
 	entries := make([]Entry, 0, len(s.t.recs.all))
 	for _, rec := range s.t.recs.all {
@@ -164,7 +214,9 @@ func (s *state) Encode() [][]byte {
 		}
 	}
 	s.changes = s.t.changes.Load()
+	s.sum = s.total(now.Unix())
 	s.t.mu.RUnlock()
+
 	slices.SortFunc(entries, wireCompare)
 	s.at = now
 	if s.v6 {

@@ -30,6 +30,64 @@ func (e Entry) hash() uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
+// A runningSum adds up the hashes of the entries that one origin has in one IP family. A tombstone leaves
+// the digest when it expires, which is before the table drops it, so tombstones are summed by their time.
+type runningSum struct {
+	live       uint64
+	tombstones map[int64]uint64 // by Entry.Tombstone
+}
+
+// at returns the sum without the expired tombstones. now is in Unix seconds.
+func (s runningSum) at(now int64) uint64 {
+	sum := s.live
+	for removed, part := range s.tombstones {
+		if !expired(Entry{Tombstone: removed}, now) {
+			sum += part
+		}
+	}
+	return sum
+}
+
+// sumsOf returns the running sums of one IP family, by origin.
+func (r *records) sumsOf(v6 bool) map[peer.Name]runningSum {
+	if v6 {
+		return r.sums6
+	}
+	return r.sums4
+}
+
+// setSum sets rec.sum, and updates the running sum of the record's origin. The sum must be set to zero
+// before the record changes or is dropped.
+func (r *records) setSum(rec *record, sum uint64) {
+	change := sum - rec.sum
+	if change == 0 {
+		return
+	}
+	rec.sum = sum
+
+	sums := r.sumsOf(rec.Addr.Is6())
+	s := sums[rec.Origin]
+	switch {
+	case rec.Live():
+		s.live += change
+	case s.tombstones == nil:
+		s.tombstones = map[int64]uint64{rec.Tombstone: change}
+	case s.tombstones[rec.Tombstone]+change == 0:
+		delete(s.tombstones, rec.Tombstone)
+	default:
+		s.tombstones[rec.Tombstone] += change
+	}
+
+	if len(s.tombstones) == 0 {
+		s.tombstones = nil // a map never shrinks, and scanning it takes as long as when it was full
+	}
+	if s.live == 0 && s.tombstones == nil {
+		delete(sums, rec.Origin)
+	} else {
+		sums[rec.Origin] = s
+	}
+}
+
 // originSums holds the sum of the hashes of each origin's entries.
 type originSums map[peer.Name]uint64
 
@@ -78,8 +136,8 @@ func (s *state) Digest() []byte {
 		}
 	})
 	s.t.mu.RLock()
-	for origin := range s.t.recs.origins {
-		if sum := s.sum(origin, now.Unix()); sum != 0 {
+	for origin, running := range s.t.recs.sumsOf(s.v6) {
+		if sum := running.at(now.Unix()); sum != 0 {
 			sums[origin] = sum
 		}
 	}
@@ -87,12 +145,10 @@ func (s *state) Digest() []byte {
 	return sums.encode()
 }
 
-// sum adds up the hashes of an origin's entries. The caller holds the table's lock.
-func (s *state) sum(origin peer.Name, now int64) (sum uint64) {
-	for rec := range s.t.recs.origins[origin] {
-		if s.has(rec, now) {
-			sum += rec.sum
-		}
+// total adds up the hashes of all entries in the state. The caller holds the table's lock.
+func (s *state) total(now int64) (sum uint64) {
+	for _, running := range s.t.recs.sumsOf(s.v6) {
+		sum += running.at(now)
 	}
 	return sum
 }
@@ -107,11 +163,11 @@ func (s *state) Diff(digest []byte) (gossip.Data, error) {
 	var entries []Entry
 	now := s.t.cfg.Now().Unix()
 	s.t.mu.RLock()
-	for origin, recs := range s.t.recs.origins {
-		if s.sum(origin, now) == theirs[origin] {
+	for origin, running := range s.t.recs.sumsOf(s.v6) {
+		if running.at(now) == theirs[origin] {
 			continue
 		}
-		for rec := range recs {
+		for rec := range s.t.recs.origins[origin] {
 			if s.has(rec, now) {
 				entries = append(entries, rec.Entry)
 			}

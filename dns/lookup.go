@@ -33,7 +33,7 @@ func (t *Table) EntriesOf(name string) (entries []Entry) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	if n := t.recs.names[lower(fqdn(name))]; n != nil {
-		for _, rec := range n.live {
+		for _, rec := range slices.SortedFunc(slices.Values(n.live), tableOrder) {
 			entries = append(entries, rec.public())
 		}
 	}
@@ -66,60 +66,81 @@ func (r *records) lookup(name string, usable func(netip.Addr) bool) (addrs []net
 	if usable != nil {
 		recs = slices.DeleteFunc(slices.Clone(recs), func(rec *record) bool { return !usable(rec.Addr) })
 	}
-	addrs = r.answering(recs)
-	slices.SortFunc(addrs, netip.Addr.Compare)
-	addrs = slices.Compact(addrs)
 
-	if r.distance != nil && len(addrs) > 1 {
-		addrs = r.nearestFirst(addrs, recs)
+	recs = r.answering(recs)
+	if r.distance != nil && len(recs) > 1 {
+		recs = r.nearestFirst(recs)
+	}
+
+	// The records of one address are adjacent.
+	addrs = make([]netip.Addr, 0, len(recs))
+	for i, rec := range recs {
+		if i == 0 || rec.Addr != recs[i-1].Addr {
+			addrs = append(addrs, rec.Addr)
+		}
 	}
 	return addrs, true
 }
 
-// nearestFirst reorders the sorted addresses that a lookup has selected from recs. Most clients use
-// the first address, so an address that is not healthy comes last, however near it is.
-func (r *records) nearestFirst(addrs []netip.Addr, recs []*record) []netip.Addr {
-	origins := make(map[netip.Addr]peer.Name, len(addrs))
-	var healthy, other []netip.Addr
+// nearestFirst returns one of the given records for each address, in the order for a client. Most clients use
+// the first address, so an address that is not healthy comes last, however near it is. recs must be sorted by address.
+func (r *records) nearestFirst(recs []*record) []*record {
+	unique := make([]*record, 0, len(recs))
 	for _, rec := range recs {
-		_, selected := slices.BinarySearchFunc(addrs, rec.Addr, netip.Addr.Compare)
-		_, seen := origins[rec.Addr]
-		if !selected || (seen && r.left[rec.Origin]) {
-			continue
-		}
-
-		origins[rec.Addr] = rec.Origin
+		last := len(unique) - 1
 		switch {
-		case seen:
-		case r.health(rec) == Healthy:
-			healthy = append(healthy, rec.Addr)
-		default:
-			other = append(other, rec.Addr)
+		case last < 0 || unique[last].Addr != rec.Addr:
+			unique = append(unique, rec)
+		case rec.health < unique[last].health:
+			unique[last] = rec
 		}
 	}
 
 	// The caller may measure each peer that we ask about, which is pointless without a choice.
-	shared := slices.ContainsFunc(addrs, func(addr netip.Addr) bool { return origins[addr] != origins[addrs[0]] })
-	distance := func(addr netip.Addr) time.Duration {
-		if !shared {
-			return 0
+	distance := func(*record) time.Duration { return 0 }
+	if hasSeveralOrigins(unique) {
+		distances := map[peer.Name]time.Duration{}
+		distance = func(rec *record) time.Duration {
+			d, known := distances[rec.Origin]
+			if !known {
+				d = r.distance(rec.Origin)
+				distances[rec.Origin] = d
+			}
+			return d
 		}
-		return r.distance(origins[addr])
 	}
 
-	near.Sort(healthy, distance)
-	near.Sort(other, distance)
-	return append(healthy, other...)
+	healthy := 0
+	for i, rec := range unique {
+		if rec.health == Healthy {
+			unique[healthy], unique[i] = rec, unique[healthy]
+			healthy++
+		}
+	}
+
+	near.Sort(unique[:healthy], distance)
+	near.Sort(unique[healthy:], distance)
+	return unique
+}
+
+func hasSeveralOrigins(recs []*record) bool {
+	for _, rec := range recs {
+		if rec.Origin != recs[0].Origin {
+			return true
+		}
+	}
+	return false
 }
 
 // An originState ranks the origins of a name. Lower is better.
-type originState int
+type originState uint8
 
 const (
 	originAlive    originState = iota
 	originDetached             // its addresses work, but it could not have withdrawn them
 	originSuspect
 	originLeft
+	originNone // the state of a group without addresses
 )
 
 // rank returns the state of an origin. Its presence matters only if it shares the name with other origins.
@@ -142,62 +163,99 @@ func (r *records) rank(origin peer.Name, shared bool) originState {
 	return originSuspect
 }
 
-// answering selects the addresses that a lookup returns. Unhealthy addresses and the remaining
-// addresses are ranked separately, and each group keeps only the addresses whose origins are in the
-// best state.
+// ranks returns the state of each record's origin. Finding out a presence takes much longer than the rest of a
+// record's lookup, so each origin is ranked only once.
+func (r *records) ranks(recs []*record) []originState {
+	shared := hasSeveralOrigins(recs)
+	states := make([]originState, len(recs))
+	known := map[peer.Name]originState{}
+
+	for i, rec := range recs {
+		// A host allocates from ranges, so neighbouring addresses usually have the same origin.
+		if i > 0 && rec.Origin == recs[i-1].Origin {
+			states[i] = states[i-1]
+			continue
+		}
+
+		state, ok := known[rec.Origin]
+		if !ok {
+			state = r.rank(rec.Origin, shared)
+			known[rec.Origin] = state
+		}
+		states[i] = state
+	}
+	return states
+}
+
+// answering selects the records that a lookup returns, and keeps their order. The result may be
+// recs itself, so the caller must not modify it.
+//
+// Unhealthy addresses and the remaining addresses are ranked separately, and each group keeps only the
+// addresses whose origins are in the best state.
 //
 // The unhealthy group is omitted if a healthy address has an origin that answers, or if the origins of the
 // other group are in a better state. The result is empty only if recs is, because an address that
 // may be dead is more useful to a client than no address.
-func (r *records) answering(recs []*record) []netip.Addr {
-	shared := slices.ContainsFunc(recs, func(rec *record) bool { return rec.Origin != recs[0].Origin })
-	var working, failing bestAddrs
-	working.addrs = make([]netip.Addr, 0, len(recs))
-	confirmed := false // a healthy address is known to be reachable
-	for _, rec := range recs {
-		state := r.rank(rec.Origin, shared)
-		if health := r.health(rec); health == Unhealthy {
-			failing.add(rec.Addr, state)
+func (r *records) answering(recs []*record) []*record {
+	if len(recs) <= 1 {
+		return recs
+	}
+
+	states := r.ranks(recs)
+	working, failing := originNone, originNone // the best state in each group
+	confirmed := false                         // a healthy address is known to be reachable
+	alike := true                              // all records are in the same group and state
+	for i, rec := range recs {
+		if rec.health == Unhealthy {
+			failing = min(failing, states[i])
 		} else {
-			working.add(rec.Addr, state)
-			confirmed = confirmed || (health == Healthy && state <= originDetached)
+			working = min(working, states[i])
+		}
+		if rec.health == Healthy && states[i] <= originDetached {
+			confirmed = true
+		}
+		alike = alike && states[i] == states[0] && rec.health == recs[0].health
+	}
+
+	if alike {
+		return recs
+	}
+	if confirmed || working < failing {
+		failing = originNone
+	}
+
+	selected := make([]*record, 0, len(recs))
+	for i, rec := range recs {
+		best := working
+		if rec.health == Unhealthy {
+			best = failing
+		}
+		if states[i] == best {
+			selected = append(selected, rec)
 		}
 	}
-	if confirmed || len(working.addrs) > 0 && working.state < failing.state {
-		return working.addrs
-	}
-	return append(working.addrs, failing.addrs...)
-}
-
-// bestAddrs collects the addresses whose origins are in the best state.
-type bestAddrs struct {
-	addrs []netip.Addr
-	state originState
-}
-
-func (b *bestAddrs) add(addr netip.Addr, state originState) {
-	if len(b.addrs) == 0 || state < b.state {
-		b.addrs, b.state = b.addrs[:0], state
-	}
-	if state == b.state {
-		b.addrs = append(b.addrs, addr)
-	}
+	return selected
 }
 
 // reverse returns the name that SetReverse has selected for addr, or else the first name of addr in
 // table order. It skips wildcards.
-func (r *records) reverse(addr netip.Addr) (first string, ok bool) {
-	for _, rec := range r.addrs[addr] {
-		switch name := rec.key.name; {
-		case isReverseName(name):
-			chosen := rec.key
-			chosen.name = strings.TrimSuffix(strings.TrimPrefix(name, reversePrefix), reverseSuffix)
-			if named := r.all[chosen]; named != nil && named.Live() && !isWildcard(named.Hostname) {
-				return named.Hostname, true
-			}
-		case !ok && !isWildcard(name) && !isAnnotation(name):
-			first, ok = rec.Hostname, true
+func (r *records) reverse(addr netip.Addr) (name string, ok bool) {
+	for _, rec := range r.annotationsOf(addr) {
+		if !isReverseName(rec.key.name) {
+			continue
+		}
+
+		chosen := rec.key
+		chosen.name = strings.TrimSuffix(strings.TrimPrefix(chosen.name, reversePrefix), reverseSuffix)
+		if named := r.all[chosen]; named != nil && named.Live() && !isWildcard(named.Hostname) {
+			return named.Hostname, true
 		}
 	}
-	return first, ok
+
+	for _, rec := range r.addrs[addr] {
+		if !isWildcard(rec.key.name) && !isAnnotation(rec.key.name) {
+			return rec.Hostname, true
+		}
+	}
+	return "", false
 }

@@ -22,15 +22,18 @@ type records struct {
 	nested   index.Index[string] // the live names that are not directly below the domain, by first label
 	addrs    map[netip.Addr][]*record
 	self     peer.Name
-	owners   map[string][]*record // the live records of this peer, by owner
-	live     int                  // number of live records, not counting annotations
-	hidden   int                  // number of annotations, including their tombstones
-	left     map[peer.Name]bool   // origins that have left the mesh and are within Config.Hold
-	stale    map[peer.Name]bool   // the origins in left whose entries grant no access; see Table.IsStale
+	owners   map[string]map[*record]struct{} // the live records of this peer, by owner
+	live     int                             // number of live records, not counting annotations
+	own      int                             // the part of live that belongs to this peer
+	hidden   int                             // number of annotations, including their tombstones
+	left     map[peer.Name]bool              // origins that have left the mesh and are within Config.Hold
+	stale    map[peer.Name]bool              // the origins in left whose entries grant no access; see Table.IsStale
 	presence presence.Source
 	changed  func(name string) // see Config.OnName
 
 	distance func(peer.Name) time.Duration // see Config.Distance; may be nil
+
+	sums4, sums6 map[peer.Name]runningSum // for the digests of the two IP families
 
 	tombstones map[string]int // the number of tombstones of each lower-case name that has any
 
@@ -41,8 +44,9 @@ type records struct {
 
 type record struct {
 	Entry
-	key key
-	sum uint64 // Entry.hash; not set while the record is remembered
+	key    key
+	sum    uint64 // Entry.hash, or zero while the record is remembered; see setSum
+	health Health // according to the annotations; valid while the record is live
 	// remembered means that no member of the mesh has vouched for the entry in this run. Lookups use such
 	// a record, but gossip ignores it, and any received version of the entry replaces it.
 	remembered bool
@@ -51,7 +55,7 @@ type record struct {
 // A node is a name in the DNS tree. It exists as long as the name or a descendant has a live
 // record.
 type node struct {
-	live  []*record // in table order
+	live  []*record // sorted by address, and then in table order
 	below int       // number of live records of descendants
 }
 
@@ -64,12 +68,14 @@ func newRecords(domain string, self peer.Name) *records {
 		names:    map[string]*node{},
 		nested:   index.Index[string]{},
 		addrs:    map[netip.Addr][]*record{},
-		owners:   map[string][]*record{},
+		owners:   map[string]map[*record]struct{}{},
 		left:     map[peer.Name]bool{},
 		presence: (*presence.Tracker)(nil), // all peers are present
 		stale:    map[peer.Name]bool{},
 		changed:  func(string) {},
 
+		sums4:      map[peer.Name]runningSum{},
+		sums6:      map[peer.Name]runningSum{},
 		tombstones: map[string]int{},
 		remembered: map[peer.Name]int{},
 		touched:    func(peer.Name) {},
@@ -91,7 +97,7 @@ func (r *records) put(e Entry) Entry {
 		e.Hostname = old.Hostname
 	}
 	rec := r.store(e)
-	rec.sum = e.hash()
+	r.setSum(rec, e.hash())
 	r.setRemembered(rec, false)
 	return e
 }
@@ -103,6 +109,7 @@ func (r *records) store(e Entry) *record {
 	wasLive := ok && rec.Live()
 	if ok {
 		r.countTombstone(rec, -1)
+		r.setSum(rec, 0)
 		rec.Entry = e
 	} else {
 		rec = &record{Entry: e, key: k}
@@ -133,10 +140,7 @@ func (r *records) add(rec *record) {
 	if isAnnotation(rec.key.name) {
 		r.hidden++
 	}
-	if r.origins[rec.Origin] == nil {
-		r.origins[rec.Origin] = map[*record]struct{}{}
-	}
-	r.origins[rec.Origin][rec] = struct{}{}
+	addTo(r.origins, rec.Origin, rec)
 }
 
 // drop deletes a record without leaving a tombstone.
@@ -145,16 +149,13 @@ func (r *records) drop(rec *record) {
 		r.unindex(rec)
 	}
 	r.countTombstone(rec, -1)
+	r.setSum(rec, 0)
 	r.setRemembered(rec, false)
 	delete(r.all, rec.key)
 	if isAnnotation(rec.key.name) {
 		r.hidden--
 	}
-	if recs := r.origins[rec.Origin]; len(recs) > 1 {
-		delete(recs, rec)
-	} else {
-		delete(r.origins, rec.Origin)
-	}
+	removeFrom(r.origins, rec.Origin, rec)
 }
 
 // dropOrigin drops up to limit entries of an origin, and returns how many it dropped.
@@ -186,12 +187,19 @@ func (r *records) index(rec *record) {
 	r.touched(rec.Origin)
 	r.addrs[rec.Addr] = insert(r.addrs[rec.Addr], rec)
 	if rec.Origin == r.self {
-		r.owners[rec.Owner] = insert(r.owners[rec.Owner], rec)
+		addTo(r.owners, rec.Owner, rec)
 	}
 	if isAnnotation(rec.key.name) {
+		r.updateHealth(rec.key)
 		return
 	}
+
+	rec.health = r.health(rec.key)
 	r.live++
+	if rec.Origin == r.self {
+		r.own++
+	}
+
 	owner := publicName(rec.key.name)
 	n := r.node(owner)
 	n.live = insert(n.live, rec)
@@ -205,14 +213,23 @@ func (r *records) index(rec *record) {
 // unindex removes a record from the indexes.
 func (r *records) unindex(rec *record) {
 	r.touched(rec.Origin)
-	removeFrom(r.addrs, rec.Addr, rec)
+	r.addrs[rec.Addr] = remove(r.addrs[rec.Addr], rec)
+	if len(r.addrs[rec.Addr]) == 0 {
+		delete(r.addrs, rec.Addr)
+	}
 	if rec.Origin == r.self {
 		removeFrom(r.owners, rec.Owner, rec)
 	}
 	if isAnnotation(rec.key.name) {
+		r.updateHealth(rec.key)
 		return
 	}
+
 	r.live--
+	if rec.Origin == r.self {
+		r.own--
+	}
+
 	owner := publicName(rec.key.name)
 	n := r.names[owner]
 	n.live = remove(n.live, rec)
@@ -275,47 +292,64 @@ func remove(s []*record, rec *record) []*record {
 	return slices.Delete(s, i, i+1)
 }
 
+// compareRecord orders the records of a name by address, and the records of an address in table order.
+func compareRecord(rec *record, k key) int {
+	if order := rec.key.addr.Compare(k.addr); order != 0 {
+		return order
+	}
+	return rec.key.compare(k)
+}
+
+// addTo adds a record to an index.
+func addTo[K comparable](index map[K]map[*record]struct{}, k K, rec *record) {
+	if index[k] == nil {
+		index[k] = map[*record]struct{}{}
+	}
+	index[k][rec] = struct{}{}
+}
+
 // removeFrom removes a record from an index, and removes its key if no records remain.
-func removeFrom[K comparable](index map[K][]*record, k K, rec *record) {
-	if rest := remove(index[k], rec); len(rest) > 0 {
-		index[k] = rest
-	} else {
+func removeFrom[K comparable](index map[K]map[*record]struct{}, k K, rec *record) {
+	delete(index[k], rec)
+	if len(index[k]) == 0 {
 		delete(index, k)
 	}
 }
 
-// candidates uses the indexes to narrow the search for this peer's live records that match m. The
-// result is a new slice, and may also contain records that do not match.
+// candidates uses the smallest suitable index to narrow the search for this peer's live records that
+// match m. The result is a new slice in table order, and may also contain records that do not match.
 func (r *records) candidates(m Match) []*record {
-	switch {
-	case m.Addr.IsValid():
-		return slices.Clone(r.addrs[m.Addr])
-	case m.Owner != "":
-		return slices.Clone(r.owners[m.Owner])
-	case m.Name == "":
-		return slices.Collect(maps.Keys(r.origins[r.self]))
-	case r.names[m.Name] != nil:
-		return slices.Clone(r.names[m.Name].live)
+	set := r.origins[r.self]
+	if m.Owner != "" {
+		set = r.owners[m.Owner]
 	}
-	return nil
-}
 
-func compareRecord(rec *record, k key) int { return rec.key.compare(k) }
+	var lists [][]*record
+	if m.Addr.IsValid() {
+		lists = append(lists, r.addrs[m.Addr])
+	}
+	if m.Name != "" {
+		n := r.names[m.Name]
+		if n == nil {
+			return nil
+		}
+		lists = append(lists, n.live)
+	}
 
-// liveOf counts the live entries of an origin, without annotations.
-func (r *records) liveOf(origin peer.Name) int {
-	n := 0
-	for rec := range r.origins[origin] {
-		if rec.Live() && !isAnnotation(rec.key.name) {
-			n++
+	smallest, size := maps.Keys(set), len(set)
+	for _, list := range lists {
+		if len(list) < size {
+			smallest, size = slices.Values(list), len(list)
 		}
 	}
-	return n
+	return slices.SortedFunc(smallest, tableOrder)
 }
+
+func tableOrder(a, b *record) int { return a.key.compare(b.key) }
 
 // sorted returns all entries in table order.
 func (r *records) sorted() []Entry {
-	recs := slices.SortedFunc(maps.Values(r.all), func(a, b *record) int { return a.key.compare(b.key) })
+	recs := slices.SortedFunc(maps.Values(r.all), tableOrder)
 	out := make([]Entry, len(recs))
 	for i, rec := range recs {
 		out[i] = rec.public()

@@ -22,10 +22,10 @@ type counts struct {
 	malformed, skewed, bad, unknown, refused, corrected atomic.Uint64
 }
 
-// Status returns a snapshot of the table's state. It scans this peer's entries.
+// Status returns a snapshot of the table's state.
 func (t *Table) Status() Status {
 	t.mu.RLock()
-	live, own, all := t.recs.live, t.recs.liveOf(t.self), len(t.recs.all)-t.recs.hidden
+	live, own, all := t.recs.live, t.recs.own, len(t.recs.all)-t.recs.hidden
 	t.mu.RUnlock()
 	return Status{
 		Domain:         t.cfg.Domain,

@@ -206,7 +206,7 @@ func TestMaxEntries(t *testing.T) {
 func TestRecordsAgainstModel(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 0))
-		r := newRecords("d.", 1)
+		r := newRecords("d.", peer1)
 		pick := func(of ...string) string { return of[rng.IntN(len(of))] }
 		for range 300 {
 			switch rng.IntN(20) {
@@ -256,7 +256,7 @@ func checkModel(t *testing.T, r *records) {
 		}
 	}
 	require.Equal(t, live, r.live)
-	require.Equal(t, own, r.liveOf(peer1))
+	require.Equal(t, own, r.own)
 	require.Len(t, r.names, len(names))
 	for name, want := range names {
 		slices.SortFunc(want, netip.Addr.Compare)
