@@ -110,7 +110,7 @@ func (b *Balancer) set(clients []Client) (err error) {
 		if ref.Identity.IsZero() || !needed && !b.managed[ref.Identity] {
 			continue
 		}
-		client := nsrules.Client{Namespace: ref, Services: c.Services, LAN: c.LAN}
+		client := nsrules.Client{Namespace: ref, Services: nsrules.ServicesOf(c.Services), LAN: c.LAN}
 		for _, r := range c.Routes {
 			client.Routes = append(client.Routes, nsrules.Route(r))
 		}

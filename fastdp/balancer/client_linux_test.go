@@ -18,6 +18,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/overweave/overweave/internal/kernel/namespace"
+	"github.com/overweave/overweave/internal/kernel/nft"
 	"github.com/overweave/overweave/internal/kernel/nft/nfttest"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
@@ -243,8 +244,9 @@ func TestRepair(t *testing.T) {
 		require.NoError(r, netlink.SetNetNsIdByFd(ns.Fd(), int(namespace.Inode(r.client.Path())%(1<<30))))
 		r.b.Forget(r.client.Path())
 		r.apply(r.backendAddr)
+		version := fmt.Sprint(nft.IPOf(r.virtual).Version)
 		for _, damage := range []string{
-			"flush ruleset", "flush table inet T", "flush chain inet T output", "flush map inet T services4; flush map inet T services6",
+			"flush ruleset", "flush table inet T", "flush chain inet T output", "flush map inet T backends" + version + "-1",
 			"flush set inet T virtual4; flush set inet T virtual6", "add table inet T { flags dormant; }", "flush ruleset\n" + outdated,
 		} {
 			nfttest.Run(r, r.client.Namespace, strings.ReplaceAll(damage, "inet T", "inet "+tableName))

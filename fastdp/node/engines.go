@@ -83,7 +83,10 @@ func (b *builder) registryConfig() network.Config {
 		Unenforced: b.host.Status().Unisolated,
 		InUse:      func(n network.Network) string { return b.attachments.NetworkInUse(n) },
 		OnNetworks: func() { b.attachments.RegistryChanged(); b.watchers.markNetworks() },
-		OnServices: func(list []network.Service) { b.attachments.Clients.SetServices(list); b.watchers.setServices(list) },
+		OnServices: func(changed, removed []network.Service) {
+			b.attachments.Clients.ChangeServices(changed, removed)
+			b.watchers.changeServices(changed, removed)
+		},
 
 		OnLostOffer: func(o network.Offer, removed bool) { b.routes.Recover(o, removed) },
 	}

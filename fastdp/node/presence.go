@@ -61,7 +61,7 @@ func (n *Node) owners(st *Status) peerSet {
 		}
 	}
 
-	for _, host := range n.engines.Backends() {
+	for _, host := range n.engines.BackendHosts() {
 		addOwned(peers.add(host, ""), ownsBackends)
 	}
 

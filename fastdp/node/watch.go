@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"iter"
 	"maps"
@@ -67,7 +68,7 @@ func (n *Node) Watch(ctx context.Context) iter.Seq[Event] {
 		if ctx.Err() != nil || n.do(ctx, findProblems) != nil {
 			return
 		}
-		seen := &reported{n: n, workloads: map[string]Workload{}}
+		seen := &reported{n: n, workloads: map[string]Workload{}, services: map[serviceKey]network.Service{}}
 		events := append(seen.update(n.watchers.take(w)), Event{Synced: true})
 		for stopped := false; ; events = seen.update(n.watchers.take(w)) {
 			for _, e := range events {
@@ -94,7 +95,7 @@ type reported struct {
 	n         *Node
 	workloads map[string]Workload
 	networks  []network.Network
-	services  []network.Service
+	services  map[serviceKey]network.Service
 	problems  []problem.Problem
 }
 
@@ -104,9 +105,7 @@ func (r *reported) update(c changes) (events []Event) {
 		events = append(events, replace(&r.networks, r.n.engines.Networks.List(),
 			func(n network.Network) string { return n.ID }, func(n network.Network) Event { return Event{Network: &n} })...)
 	}
-	if c.services != nil {
-		events = append(events, replace(&r.services, *c.services, keyOfService, func(s network.Service) Event { return Event{Service: &s} })...)
-	}
+	events = append(events, r.updateServices(c)...)
 	ids := slices.Collect(maps.Keys(c.workloads))
 	if c.allWorkloads {
 		ids = slices.AppendSeq(ids, maps.Keys(r.workloads))
@@ -164,6 +163,32 @@ type serviceKey struct {
 }
 
 func keyOfService(s network.Service) serviceKey { return serviceKey{s.Name, s.Subnet} }
+
+func compareServices(a, b network.Service) int {
+	return cmp.Or(cmp.Compare(a.Name, b.Name), a.Subnet.Compare(b.Subnet))
+}
+
+// updateServices is the part of update for services.
+func (r *reported) updateServices(c changes) []Event {
+	var before []network.Service
+	if c.allServices {
+		before = slices.Collect(maps.Values(r.services))
+		clear(r.services)
+	}
+	for key := range c.services {
+		if s, exists := r.services[key]; exists {
+			before = append(before, s)
+			delete(r.services, key)
+		}
+	}
+
+	current := r.n.watchers.changedServices(c)
+	maps.Copy(r.services, current)
+
+	slices.SortFunc(before, compareServices)
+	after := slices.SortedFunc(maps.Values(current), compareServices)
+	return replace(&before, after, keyOfService, func(s network.Service) Event { return Event{Service: &s} })
+}
 
 // replace replaces a list of objects, and returns an event for each object that is new, changed or deleted.
 func replace[K comparable, V any](list *[]V, next []V, key func(V) K, event func(V) Event) (events []Event) {

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -29,8 +30,9 @@ type changes struct {
 	workloads    map[string]bool // by ID
 	allWorkloads bool
 	networks     bool
-	services     *[]network.Service // nil if unchanged; all watchers share the list
-	problems     *[]problem.Problem // likewise
+	services     map[serviceKey]bool
+	allServices  bool
+	problems     *[]problem.Problem // nil if unchanged; all watchers share the list
 }
 
 // A watcher is one iteration of [Node.Watch].
@@ -47,14 +49,20 @@ type watchers struct {
 
 	mu       sync.Mutex
 	all      map[*watcher]bool
-	services []network.Service
+	services map[serviceKey]network.Service
 	problems []problem.Problem
 	checked  time.Time     // when the call of Status that found the problems began
 	interval time.Duration // from checked until the next call is due
 }
 
 func newWatchers() *watchers {
-	return &watchers{running: make(chan struct{}), repoll: make(chan struct{}, 1), all: map[*watcher]bool{}, interval: problemInterval}
+	return &watchers{
+		running:  make(chan struct{}),
+		repoll:   make(chan struct{}, 1),
+		all:      map[*watcher]bool{},
+		services: map[serviceKey]network.Service{},
+		interval: problemInterval,
+	}
 }
 
 // add returns a new watcher, for which everything has changed.
@@ -62,7 +70,7 @@ func (ws *watchers) add() *watcher {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	w := &watcher{
-		pending: changes{allWorkloads: true, networks: true, services: new(ws.services), problems: new(ws.problems)},
+		pending: changes{allWorkloads: true, networks: true, allServices: true, problems: new(ws.problems)},
 		wake:    make(chan struct{}, 1),
 	}
 	ws.all[w] = true
@@ -120,13 +128,48 @@ func (ws *watchers) markNetworks() {
 	ws.notify(func(c *changes) { c.networks = true })
 }
 
-// setServices takes the list from network.Config.OnServices. A watcher cannot read the list from the registry,
+// changeServices takes the changes from network.Config.OnServices. A watcher cannot read them from the registry,
 // which shows a change only after that callback has returned.
-func (ws *watchers) setServices(list []network.Service) {
+func (ws *watchers) changeServices(changed, removed []network.Service) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	ws.services = list
-	ws.notify(func(c *changes) { c.services = &list })
+
+	for _, s := range removed {
+		delete(ws.services, keyOfService(s))
+	}
+	for _, s := range changed {
+		ws.services[keyOfService(s)] = s
+	}
+
+	ws.notify(func(c *changes) {
+		if c.allServices || len(c.services)+len(changed)+len(removed) > maxMarked {
+			c.services, c.allServices = nil, true
+			return
+		}
+		if c.services == nil {
+			c.services = map[serviceKey]bool{}
+		}
+		for _, s := range slices.Concat(changed, removed) {
+			c.services[keyOfService(s)] = true
+		}
+	})
+}
+
+// changedServices returns the services that a watcher's changes refer to, if they exist.
+func (ws *watchers) changedServices(c changes) map[serviceKey]network.Service {
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	if c.allServices {
+		return maps.Clone(ws.services)
+	}
+
+	found := map[serviceKey]network.Service{}
+	for key := range c.services {
+		if s, exists := ws.services[key]; exists {
+			found[key] = s
+		}
+	}
+	return found
 }
 
 // setProblems takes the result of a call of Status that began at the given time.

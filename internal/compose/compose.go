@@ -7,9 +7,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
-	"net/netip"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/overweave/overweave/dns"
@@ -64,7 +62,7 @@ type Engines struct {
 	reclaimAfter time.Duration // as in ipam.Config, but never zero
 	leaf         *leafNetworks // nil unless the peer is a leaf with IPv4
 
-	backends atomic.Pointer[map[netip.Addr]peer.Name] // see Backends
+	backends backendHosts
 }
 
 // NewRouter returns a router on the sockets.
@@ -136,7 +134,7 @@ func (e *Engines) buildRegistries(c Config) (err error) {
 		e.Distances = distance.New(self.Name, e.Switch.Forwarder(), self.Leaf)
 		c.Names.Distance = e.Distances.Distance
 	}
-	c.Networks.OnBackends = e.setBackends
+	c.Networks.OnBackends = e.changeBackends
 
 	if e.IPAM != nil {
 		n := c.Networks

@@ -159,14 +159,11 @@ func (r *Registry) Status() Status {
 }
 
 // Services returns the services of all peers, sorted by name and subnet.
-func (r *Registry) Services() []Service { return slices.Clone(r.serviceTable().list) }
+func (r *Registry) Services() []Service { return slices.Clone(r.serviceTable().list()) }
 
 // ServiceOf returns the service that has addr as a virtual address or as a backend. It does not block.
 func (r *Registry) ServiceOf(addr netip.Addr) (Service, bool) {
-	if s := r.serviceTable().byAddr[addr]; s != nil {
-		return *s, true
-	}
-	return Service{}, false
+	return r.serviceTable().serviceOf(addr)
 }
 
 // SetBackends replaces this peer's backends, and announces them to all peers. It ignores backends
@@ -174,6 +171,13 @@ func (r *Registry) ServiceOf(addr netip.Addr) (Service, bool) {
 // stored. After a restart, call SetBackends before the bus runs, or other peers briefly stop using
 // them. It does not wait for the disk or for other peers.
 func (r *Registry) SetBackends(backends []Backend) { r.services.setBackends(backends) }
+
+// ChangeBackends is like [Registry.SetBackends], but removes and then adds only the listed backends.
+// Other peers see both steps at once, and the cost does not depend on the number of this peer's
+// other backends. A backend is removed only if all its fields match.
+func (r *Registry) ChangeBackends(removed, added []Backend) {
+	r.services.changeBackends(removed, added)
+}
 
 // ServiceAddr returns the virtual address of the service with a full DNS name in a subnet, and allocates
 // the address if no peer has done so. Run allocates missing addresses too, but only every few seconds, so
@@ -256,7 +260,7 @@ func (r *Registry) ExitRoutes(name, networkID string) (exits []Route) {
 	return exits
 }
 
-// networkTable, serviceTable and routes return the current snapshots, which are empty if r is nil.
+// networkTable, serviceTable and routes return the current tables, which are empty if r is nil.
 func (r *Registry) networkTable() *networkTable {
 	if r == nil {
 		return new(networkTable)
@@ -264,9 +268,9 @@ func (r *Registry) networkTable() *networkTable {
 	return r.catalog.table.Load()
 }
 
-func (r *Registry) serviceTable() serviceTable {
+func (r *Registry) serviceTable() *serviceTable {
 	if r == nil {
-		return serviceTable{}
+		return new(serviceTable)
 	}
 	return r.services.visible()
 }

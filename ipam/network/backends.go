@@ -1,6 +1,7 @@
 package network
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"net/netip"
@@ -9,108 +10,36 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// services keeps this peer's backends and virtual addresses, and combines them with the records of the
-// other peers into the table of services. It neither allocates nor frees addresses.
+// services keeps this peer's backends and virtual addresses in the index, and derives the table of
+// services from the index. It neither allocates nor frees addresses.
 type services struct {
-	catalog  *catalog
-	roster   *roster
-	own      *announcer
-	leases   *leases
-	stale    *staleFlag
-	onChange func([]Service) // Config.OnServices
+	self    peer.Name
+	catalog *catalog
+	roster  *roster
+	own     *announcer
+	leases  *leases
+	stale   *staleFlag
+	index   *serviceIndex
+	table   *serviceTable // changed only while mu is held
 
-	onBackends func(map[netip.Addr]peer.Name) // Config.OnBackends
+	onChange   func(changed, removed []Service) // Config.OnServices
+	onBackends func(map[netip.Addr]peer.Name)   // Config.OnBackends
 
-	current  atomic.Pointer[serviceTable] // nil until the first update
-	updating chan struct{}                // has an element while the table is rebuilt; taken before mu
+	started  atomic.Bool   // the first update has begun
+	updating chan struct{} // has an element during an update; taken before mu
 
 	mu       sync.Mutex
-	given    []Backend                // the last argument of setBackends
-	backends []Backend                // the valid elements of given; never modified
-	served   map[serviceKey]bool      // the services of backends
-	held     []heldAddr               // never modified
+	given    []Backend                // the last argument of setBackends, or nil if the backends have changed since
+	unheld   map[serviceKey]bool      // the IPv4 services with a backend on this peer whose address no peer holds
 	wanted   map[serviceKey]time.Time // the last call of ServiceAddr for each service that still lacks its backend
 	retiring map[serviceKey]bool      // the services whose address this peer is about to free
 	networks *networkTable            // as of the last update
+	hosts    map[netip.Addr]peer.Name // the peer of each backend, likewise
 	changed  chan struct{}            // closed and replaced after an update, and when a retirement ends
-}
-
-// table returns the current snapshot.
-func (s *services) table() serviceTable {
-	if t := s.current.Load(); t != nil {
-		return *t
-	}
-	return serviceTable{}
-}
-
-// visible is like table, but also has the stored services before the first update. Queries that have waited
-// for a restart arrive that early.
-func (s *services) visible() serviceTable {
-	if t := s.current.Load(); t != nil {
-		return *t
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return *s.build(s.catalog.applied(), serviceTable{})
-}
-
-// build combines the records of all peers. The caller holds mu.
-func (s *services) build(networks *networkTable, old serviceTable) *serviceTable {
-	self := peerState{name: s.own.cluster.self(), peerRecord: peerRecord{Backends: s.backends, Held: s.held}, announcing: true}
-	others, unclaimed := s.roster.allWithUnclaimed()
-
-	table := buildServices(append(others, self), networks, old)
-	table.unclaimed = unclaimed
-	return table
-}
-
-// update rebuilds the table if it is stale, passes it to Config.OnServices if it has changed, and returns it.
-func (s *services) update() serviceTable {
-	s.updating <- struct{}{}
-	defer func() { <-s.updating }()
-	old := s.table()
-	if !s.stale.services.Swap(false) {
-		return old
-	}
-	s.mu.Lock()
-	networks := s.catalog.applied()
-	table := s.build(networks, old)
-	s.updateExpiry(table)
-	if networks != s.networks && slices.ContainsFunc(s.held, s.catalog.isOrphan) {
-		chans.Wake(s.roster.maintenanceDue)
-	}
-	s.networks = networks
-	s.mu.Unlock()
-	// The allocator must avoid an address from before the clients translate it until after they have stopped.
-	before, after := old.virtual(), table.virtual()
-	moved := !slices.Equal(before, after)
-	if moved {
-		s.catalog.reserve(append(before, after...))
-	}
-	if s.current.CompareAndSwap(nil, table) { // after a restart, the clients still have their rules
-		s.leases.setHeld(table.held)
-	}
-	if s.onBackends != nil && !maps.Equal(table.hosts, old.hosts) {
-		s.onBackends(table.hosts)
-	}
-	// The callback comes first, so that DNS returns a new address only when the clients translate it.
-	if s.onChange != nil && !slices.EqualFunc(table.list, old.list, Service.equal) {
-		s.onChange(slices.Clone(table.list))
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.current.Store(table)
-	if moved {
-		s.catalog.reserve(after)
-	}
-	s.leases.setHeld(table.held)
-	s.notify()
-	return *table
 }
 
 // notify wakes the callers that wait for s.changed. The caller holds mu.
@@ -119,113 +48,151 @@ func (s *services) notify() {
 	s.changed = make(chan struct{})
 }
 
-// publish writes the backends and the addresses to this peer's record. The caller holds mu.
-func (s *services) publish() {
-	s.own.publish(func(p *peerRecord) { p.Backends, p.Held = s.backends, s.held })
-}
-
-// announce is publish for a change that affects the table. The caller holds mu.
-func (s *services) announce() {
-	s.stale.set()
-	s.publish()
+// announce applies a change of this peer's backends or addresses, and writes it to the map. The caller holds mu.
+func (s *services) announce(change serviceChange) {
+	if effect := s.index.apply(s.self, change); effect.len() > 0 {
+		s.stale.setServices()
+		s.own.publishChange(effect)
+	}
 }
 
 // setBackends implements [Registry.SetBackends].
 func (s *services) setBackends(backends []Backend) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if slices.Equal(backends, s.given) {
+	if len(backends) > 0 && slices.Equal(backends, s.given) {
 		return
 	}
-	s.given, s.backends = slices.Clone(backends), slices.DeleteFunc(slices.Clone(backends), Backend.invalid)
-	s.served = servicesOf(s.backends)
-	maps.DeleteFunc(s.wanted, func(k serviceKey, _ time.Time) bool { return s.served[k] })
-	s.cancelExpiry(s.served)
-	s.announce()
+	s.given = slices.Clone(backends)
+
+	next := make(map[Backend]bool, len(backends))
+	for _, b := range backends {
+		next[b] = true
+	}
+	s.changeBackendsLocked(s.index.compareBackends(s.self, next))
 }
 
-// noteBackends handles the backends in a new record of another peer.
-func (s *services) noteBackends(backends []Backend) {
+// changeBackends implements [Registry.ChangeBackends].
+func (s *services) changeBackends(removed, added []Backend) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if slices.ContainsFunc(s.held, heldAddr.isExpiring) && s.cancelExpiry(servicesOf(backends)) {
-		s.announce()
+
+	s.given = nil
+	s.changeBackendsLocked(removed, slices.Clone(added))
+}
+
+// changeBackendsLocked may modify added. The caller holds mu.
+func (s *services) changeBackendsLocked(removed, added []Backend) {
+	added = slices.DeleteFunc(added, Backend.invalid)
+	for _, b := range added {
+		delete(s.wanted, b.key())
 	}
+
+	s.announce(serviceChange{Removed: removed, Added: added, Held: s.withoutExpiry(added)})
 }
 
-// cancelExpiry cancels the expiry of this peer's addresses for some services, and reports whether there were any.
-// updateExpiry alone would miss a backend that is gone before the table is rebuilt. The caller holds mu.
-func (s *services) cancelExpiry(served map[serviceKey]bool) (changed bool) {
-	return s.setExpiry(func(h heldAddr) int64 {
-		if h.isExpiring() && served[h.key()] {
-			return 0
+// noteBackends handles new backends of another peer.
+func (s *services) noteBackends(added []Backend) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.announce(serviceChange{Held: s.withoutExpiry(added)})
+}
+
+// withoutExpiry returns this peer's addresses for the services of new backends, with their expiry
+// canceled. The next update alone would miss a backend that is gone by then.
+func (s *services) withoutExpiry(added []Backend) (list []heldAddr) {
+	for _, b := range added {
+		for _, h := range s.index.heldFor(s.self, b.key()) {
+			list = append(list, h.permanent())
 		}
-		return h.Expires
-	})
+	}
+	return list
 }
 
-// updateExpiry starts the expiry of this peer's addresses whose services have lost their last backend.
-// The caller holds mu.
-func (s *services) updateExpiry(table *serviceTable) {
+// follow adapts this peer's part in a service to a new version of that service. It starts the expiry
+// of the addresses if the service has lost its last backend. The caller holds mu.
+func (s *services) follow(k serviceKey, e serviceEntry) {
+	delete(s.unheld, k)
+	if !e.held && k.subnet.Addr().Is4() && s.index.serves(s.self, k) {
+		s.unheld[k] = true
+	}
+
 	latest := time.Now().Add(keepUnused).UnixMilli()
-	changed := s.setExpiry(func(h heldAddr) int64 {
-		switch {
-		case len(table.service(h.key()).Backends) > 0:
-			return 0
-		case !h.isExpiring():
-			return latest
+	held := s.index.heldFor(s.self, k)
+	for i, h := range held {
+		held[i].Expires = 0
+		if len(e.Backends) == 0 {
+			held[i].Expires = min(cmp.Or(h.Expires, latest), latest)
 		}
-		return min(h.Expires, latest) // the clock may have been set back
-	})
-	if changed {
-		s.publish()
+	}
+	s.announce(serviceChange{Held: held})
+}
+
+// limitExpiry brings the expiry times forward if the clock has been set back.
+func (s *services) limitExpiry() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	latest := time.Now().Add(keepUnused).UnixMilli()
+	for _, h := range s.index.ended(func(h holding) bool { return h.holder == s.self && h.Expires > latest }) {
+		h.Expires = latest
+		s.announce(serviceChange{Held: []heldAddr{h.heldAddr}})
 	}
 }
 
-// setExpiry replaces the expiry time of each of this peer's addresses, and reports whether any has changed.
-// The caller holds mu.
-func (s *services) setExpiry(expires func(heldAddr) int64) (changed bool) {
-	for i, h := range s.held {
-		if next := expires(h); next != h.Expires {
-			if !changed {
-				s.held, changed = slices.Clone(s.held), true
-			}
-			s.held[i].Expires = next
-		}
+// expiring returns this peer's addresses of ended services, in the order in which they expire.
+func (s *services) expiring() (list []heldAddr) {
+	for _, h := range s.index.ended(func(h holding) bool { return h.holder == s.self }) {
+		list = append(list, h.heldAddr)
 	}
-	return changed
+	return list
 }
+
+// orphans returns this peer's addresses whose networks have been removed.
+func (s *services) orphans() []heldAddr {
+	candidates := s.index.heldOutside(s.self, s.catalog.table.Load())
+	return slices.DeleteFunc(candidates, func(h heldAddr) bool { return !s.catalog.isOrphan(h) })
+}
+
+// listUnheld returns the services with a backend on this peer that lack their IPv4 address.
+func (s *services) listUnheld() []serviceKey {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.SortedFunc(maps.Keys(s.unheld), serviceKey.compare)
+}
+
+// holds reports whether this peer announces an address, with any expiry time.
+func (s *services) holds(h heldAddr) bool { return s.index.heldAt(s.self, h.Addr.Addr()).same(h) }
 
 // add announces an address that this peer has allocated.
 func (s *services) add(h heldAddr) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !slices.ContainsFunc(s.held, h.same) { // a concurrent call may have allocated the same address
-		s.held = append(slices.Clip(s.held), h)
-		s.announce()
+	if !s.holds(h) { // a concurrent call may have allocated the same address
+		s.announce(serviceChange{Held: []heldAddr{h}})
 	}
 }
 
-// dropIfFreed removes an address that the allocator no longer has, and reports whether it did. The lock
+// dropIfFreed removes an address that the allocator no longer has. The lock
 // covers the check, so that the removal cannot undo a concurrent call of add.
-func (s *services) dropIfFreed(h heldAddr, allocator *ipam.Allocator) bool {
+func (s *services) dropIfFreed(h heldAddr, allocator *ipam.Allocator) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if slices.Contains(allocator.Lookup(h.owner(), h.Addr.Masked()), h.Addr) {
-		return false
+		return
 	}
-	s.held = slices.DeleteFunc(slices.Clone(s.held), h.same)
-	s.announce()
-	return true
+	if s.holds(h) {
+		s.announce(serviceChange{Released: []netip.Addr{h.Addr.Addr()}})
+	}
 }
 
 // want keeps the address of a service for wantedTime, because this peer is about to add a backend. It returns
-// the table, whether the address is already being retired, and a channel that is closed when either changes.
-func (s *services) want(k serviceKey) (table serviceTable, retiring bool, changed <-chan struct{}) {
+// the service, whether the address is already being retired, and a channel that is closed when either changes.
+func (s *services) want(k serviceKey) (e serviceEntry, retiring bool, changed <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.wanted[k] = time.Now()
-	return s.table(), s.retiring[k], s.changed
+	return s.table.entry(k), s.retiring[k], s.changed
 }
 
 // pruneWanted forgets the calls of want that no longer have an effect.
@@ -244,7 +211,7 @@ func (s *services) isNeeded(h heldAddr) bool {
 
 func (s *services) isNeededLocked(h heldAddr) bool {
 	k := h.key()
-	return time.Since(s.wanted[k]) < wantedTime || s.served[k] || len(s.table().service(k).Backends) > 0
+	return time.Since(s.wanted[k]) < wantedTime || s.index.serves(s.self, k) || len(s.table.entry(k).Backends) > 0
 }
 
 // withdraw removes the listed addresses from this peer's record if their services have ended, and returns them.
@@ -253,16 +220,19 @@ func (s *services) withdraw(list []heldAddr) (withdrawn []heldAddr) {
 	s.update()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.held = slices.DeleteFunc(slices.Clone(s.held), func(h heldAddr) bool {
-		if !h.isExpiring() || !slices.ContainsFunc(list, h.same) || s.retiring[h.key()] || s.isNeededLocked(h) {
-			return false
+
+	var change serviceChange
+	for _, listed := range list {
+		h := s.index.heldAt(s.self, listed.Addr.Addr())
+		if !h.same(listed) || !h.isExpiring() || s.retiring[h.key()] || s.isNeededLocked(h) {
+			continue
 		}
-		withdrawn, s.retiring[h.key()] = append(withdrawn, h), true
-		return true
-	})
-	if len(withdrawn) > 0 {
-		s.announce()
+		s.retiring[h.key()] = true
+		withdrawn = append(withdrawn, h)
+		change.Released = append(change.Released, h.Addr.Addr())
 	}
+
+	s.announce(change)
 	return withdrawn
 }
 
@@ -273,10 +243,7 @@ func (s *services) endRetirement(withdrawn, kept []heldAddr) {
 	for _, h := range withdrawn {
 		delete(s.retiring, h.key())
 	}
-	if len(kept) > 0 {
-		s.held = slices.Concat(s.held, kept)
-		s.announce()
-	}
+	s.announce(serviceChange{Held: kept})
 	s.notify()
 }
 
@@ -292,7 +259,7 @@ func (s *services) handleForget(ctx context.Context, _ peer.Name, list []heldAdd
 				needed = append(needed, h.Addr.Addr())
 				return true
 			}
-			return !slices.Contains(s.table().service(h.key()).Addrs, h.Addr.Addr())
+			return !slices.Contains(s.table.entry(h.key()).Addrs, h.Addr.Addr())
 		})
 		s.mu.Unlock()
 		if len(list) == 0 {

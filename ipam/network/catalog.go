@@ -28,10 +28,10 @@ type catalog struct {
 	table atomic.Pointer[networkTable] // replaced only while mu is held
 
 	mu       sync.Mutex
-	holds    map[string]hold // by network ID
-	reserved []netip.Prefix  // the virtual addresses
-	external []netip.Prefix  // see Registry.Reserve
-	changed  chan struct{}   // closed and replaced when a hold may have ended
+	holds    map[string]hold    // by network ID
+	reserved map[netip.Addr]int // the virtual addresses, with the number of their uses
+	external []netip.Prefix     // see Registry.Reserve
+	changed  chan struct{}      // closed and replaced when a hold may have ended
 }
 
 // applied returns the table, but waits for a change in progress, so that Config.OnNetworks reports a
@@ -159,11 +159,21 @@ func (c *catalog) notify() {
 	c.changed = make(chan struct{})
 }
 
-// reserve replaces the list of virtual addresses that the allocator must avoid.
-func (c *catalog) reserve(virtual []netip.Prefix) {
+// reserve adds delta to the number of uses of some virtual addresses. The allocator avoids an address
+// while that number is positive.
+func (c *catalog) reserve(virtual []netip.Addr, delta int) {
+	if len(virtual) == 0 {
+		return
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.reserved = virtual
+
+	for _, addr := range virtual {
+		c.reserved[addr] += delta
+		if c.reserved[addr] == 0 {
+			delete(c.reserved, addr)
+		}
+	}
 	c.exclude(c.table.Load())
 }
 
@@ -188,7 +198,10 @@ func (c *catalog) isExternal(addr netip.Addr) bool {
 // exclude keeps the allocator away from networks and virtual addresses. The holder of a virtual address
 // has allocated it, but that protects it only until the holder leaves. The caller holds mu.
 func (c *catalog) exclude(table *networkTable) {
-	excluded := slices.Concat(table.subnets(), c.reserved, c.external)
+	excluded := slices.Concat(table.subnets(), c.external)
+	for addr := range c.reserved {
+		excluded = append(excluded, netip.PrefixFrom(addr, addr.BitLen()))
+	}
 	for _, h := range c.holds {
 		excluded = append(excluded, h.Network.Subnet)
 	}

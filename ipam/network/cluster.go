@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/overweave/overweave/internal/base/chans"
@@ -109,13 +108,14 @@ func (c *cluster) registries(yield func(peer.Name) bool) {
 	}
 }
 
-// set writes a value in JSON. Writes fail only when Run has returned.
+// set writes a value in JSON, and returns its length. Writes fail only when Run has returned.
 //
 // The value lasts while this peer is a member, after which other peers write it again if it is still needed. For
 // a lasting write, and for Map.Delete, the map would have to remember this run of this peer for ever.
-func (c *cluster) set(key string, v any) {
+func (c *cluster) set(key string, v any) int {
 	value, _ := json.Marshal(v) // plain values
 	_ = c.records.Set(key, value, gossip.WhileMember())
+	return len(value)
 }
 
 // announce writes a network.
@@ -215,11 +215,12 @@ func (c *cluster) call(ctx context.Context, to peer.Name, method string, in, out
 // A staleFlag records that the networks or the record of a peer have changed, so that the services and the
 // routes must be rebuilt. The parts that make such changes therefore need not know the parts that depend on them.
 type staleFlag struct {
-	services atomic.Bool   // cleared by the rebuild of the services, which callers can also start themselves
-	wake     chan struct{} // wakes Registry.rebuild
+	// Both channels wake Registry.rebuild.
+	all      chan struct{}
+	services chan struct{}
 }
 
-func (f *staleFlag) set() {
-	f.services.Store(true)
-	chans.Wake(f.wake)
-}
+func (f *staleFlag) set() { chans.Wake(f.all) }
+
+// setServices is set for a change that affects neither the routes nor the standing of a peer.
+func (f *staleFlag) setServices() { chans.Wake(f.services) }

@@ -149,7 +149,7 @@ func BenchmarkQuery(b *testing.B) {
 	}
 }
 
-// BenchmarkBackendChange includes the rebuilding of the services, for which the benchmark waits.
+// BenchmarkBackendChange includes the update of the service, for which the benchmark waits.
 func BenchmarkBackendChange(b *testing.B) {
 	for _, networks := range []int{10, 100, 1000} {
 		b.Run(fmt.Sprintf("services=%d", networks), func(b *testing.B) {
@@ -157,9 +157,9 @@ func BenchmarkBackendChange(b *testing.B) {
 			extra := network.Backend{Service: h.backends[0].Service, Addr: prefix("10.47.255.2/24")}
 			for present := true; b.Loop(); present = !present {
 				if present {
-					h.SetBackends(append(h.backends, extra))
+					h.ChangeBackends(nil, []network.Backend{extra})
 				} else {
-					h.SetBackends(h.backends)
+					h.ChangeBackends([]network.Backend{extra}, nil)
 				}
 				for s, _ := h.ServiceOf(h.backends[0].Addr.Addr()); (len(s.Backends) == 2) != present; s, _ = h.ServiceOf(h.backends[0].Addr.Addr()) {
 					runtime.Gosched()

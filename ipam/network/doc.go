@@ -29,7 +29,7 @@
 //	virtual, err := networks.ServiceAddr(ctx, name, shop.Subnet)
 //	networks.SetBackends([]network.Backend{{Service: name, Addr: addr}})
 //
-// No network interface has the virtual address. Pass the services from [Config.OnServices] to
+// No network interface has the virtual address. Pass the services that [Config.OnServices] reports to
 // package fastdp/balancer, which translates the virtual address to a backend's address for each
 // connection. Use [Registry.WithServices] to answer the clients' DNS queries.
 //

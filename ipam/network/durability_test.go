@@ -30,7 +30,7 @@ func (saveFunc) Load(record.Key) ([]byte, error)        { return nil, nil }
 func (f saveFunc) Save(_ record.Key, data []byte) error { return f(data) }
 
 func newTestStore(save saveFunc) *store {
-	return &store{records: save, log: slog.New(slog.DiscardHandler), wake: make(chan struct{}, 1), next: newWrite()}
+	return &store{index: newServiceIndex(), records: save, log: slog.New(slog.DiscardHandler), wake: make(chan struct{}, 1), next: newWrite()}
 }
 
 func TestCloseStoresLastChanges(t *testing.T) {

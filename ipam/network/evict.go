@@ -1,7 +1,6 @@
 package network
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -28,6 +27,9 @@ const (
 	// unconfirmedTime is the time that a peer gets instead if the call fails early, for example because the peer
 	// is busy. The update still reaches that peer via the map.
 	unconfirmedTime = time.Second
+	// checksPerPass is the number of this peer's addresses that each pass of the maintenance compares
+	// with the allocator. It keeps the idle cost independent of the number of services.
+	checksPerPass = 256
 )
 
 // evictor frees the virtual addresses of ended services, once no client translates them any more.
@@ -39,82 +41,64 @@ type evictor struct {
 	services *services
 	ipam     *ipam.Allocator
 	log      *slog.Logger
-}
 
-// An ended is the address of a service without backends.
-type ended struct {
-	heldAddr
-	holder peer.Name
+	unchecked []heldAddr // the addresses that expire has yet to compare with the allocator in this round
 }
 
 // expire frees this peer's addresses that have expired or are obsolete. uptime is the time since Run has started.
+// Only one goroutine may call it.
 func (v *evictor) expire(ctx context.Context, uptime time.Duration) {
-	own, size := v.own.current()
+	if len(v.unchecked) == 0 {
+		v.unchecked = v.services.index.heldBy(v.cluster.self())
+	}
+	count := min(len(v.unchecked), checksPerPass)
+	for _, h := range slices.Concat(v.services.orphans(), v.unchecked[:count]) {
+		v.freeIfObsolete(ctx, h)
+	}
+	v.unchecked = v.unchecked[count:]
+
+	ended := v.services.expiring()
+	if len(ended) == 0 || uptime < expiryGrace {
+		return
+	}
 	due := time.Now().UnixMilli()
-	if size > crowdedSize {
-		due = max(due, earlyExpiry(own.Held))
+	if v.own.size() > crowdedSize {
+		due = max(due, ended[len(ended)/10].Expires)
 	}
-	var expired []heldAddr
-	for _, h := range own.Held {
-		if !v.freeIfObsolete(ctx, h) && h.isExpiring() && h.Expires <= due && uptime >= expiryGrace {
-			expired = append(expired, h)
-		}
-	}
+
+	expired := slices.DeleteFunc(ended, func(h heldAddr) bool { return h.Expires > due })
 	for batch := range slices.Chunk(expired, maxBatch) {
 		_, _ = v.retire(ctx, batch) // the allocator reports a failure of its store
 	}
 }
 
-// earlyExpiry returns the time by which a tenth of the ended services will have expired, or 0 if none has ended.
-func earlyExpiry(held []heldAddr) int64 {
-	list := expiring(held)
-	if len(list) == 0 {
-		return 0
-	}
-	slices.SortFunc(list, func(a, b heldAddr) int { return cmp.Compare(a.Expires, b.Expires) })
-	return list[len(list)/10].Expires
-}
-
 // freeIfObsolete gives up an address whose network was removed, so that it has no clients, or that another peer
 // has allocated during a long absence of this peer.
-func (v *evictor) freeIfObsolete(ctx context.Context, h heldAddr) (freed bool) {
+func (v *evictor) freeIfObsolete(ctx context.Context, h heldAddr) {
 	owner := h.owner()
 	if v.catalog.isOrphan(h) {
 		_ = v.ipam.Free(ctx, owner, h.Addr.Addr()) // dropIfFreed checks the result
 	} else if _, err := v.ipam.Verify(ctx, owner); err != nil {
-		return false // the allocator does not list an unverified address, but has not freed it
+		return // the allocator does not list an unverified address, but has not freed it
 	}
-	return v.services.dropIfFreed(h, v.ipam)
+	v.services.dropIfFreed(h, v.ipam)
 }
 
 // evictable returns the addresses of ended services that an allocation in a subnet could use, in the order in
 // which they expire.
-func (v *evictor) evictable(subnet netip.Prefix) (list []ended) {
+func (v *evictor) evictable(subnet netip.Prefix) []holding {
 	v.services.update()
 	n, _ := v.catalog.table.Load().containing(subnet.Addr())
 	if !covers(n.Subnet, subnet) {
 		n = Network{}
 	}
-	add := func(holder peer.Name, held []heldAddr) {
-		for _, h := range held {
-			addr := h.Addr.Addr()
-			if !h.isExpiring() || !subnet.Contains(addr.Prev()) || !subnet.Contains(addr.Next()) || v.services.isNeeded(h) {
-				continue
-			}
-			if in, _ := v.catalog.table.Load().containing(addr); in.ID == n.ID {
-				list = append(list, ended{h, holder})
-			}
-		}
-	}
-	own, _ := v.own.current()
-	add(v.cluster.self(), own.Held)
-	for _, p := range v.roster.all() {
-		if p.announcing && v.cluster.responds(p.name) {
-			add(p.name, p.Held)
-		}
-	}
-	slices.SortFunc(list, func(a, b ended) int { return cmp.Or(cmp.Compare(a.Expires, b.Expires), a.Addr.Compare(b.Addr)) })
-	return list
+
+	list := v.services.index.ended(func(h holding) bool {
+		addr := h.Addr.Addr()
+		in, _ := v.catalog.table.Load().containing(addr)
+		return in.ID == n.ID && subnet.Contains(addr.Prev()) && subnet.Contains(addr.Next())
+	})
+	return slices.DeleteFunc(list, func(h holding) bool { return !v.cluster.responds(h.holder) || v.services.isNeeded(h.heldAddr) })
 }
 
 // evict has the holders free up to n addresses of ended services in a full subnet. It implements [ipam.Allocator.OnFull].
@@ -138,7 +122,7 @@ func (v *evictor) evict(ctx context.Context, subnet netip.Prefix, n int) (freed 
 				defer mu.Unlock()
 				freed = append(freed, response[:min(len(response), len(batch))]...)
 				if err != nil {
-					list = slices.DeleteFunc(list, func(e ended) bool { return e.holder == holder })
+					list = slices.DeleteFunc(list, func(e holding) bool { return e.holder == holder })
 				}
 			})
 		}

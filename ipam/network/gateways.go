@@ -167,7 +167,7 @@ func (g *gateways) claimRoutes(failed peer.Name) (active map[peer.Name]bool) {
 // candidates returns the gateways of each route, in the order of their terms. The caller holds mu.
 func (g *gateways) candidates() map[routeKey][]candidate {
 	all := map[routeKey][]candidate{}
-	own, _ := g.own.current() // has g.offers, and the nickname
+	own := g.own.current() // has g.offers, and the nickname
 	for _, p := range append(g.roster.all(), peerState{name: g.cluster.self(), peerRecord: own}) {
 		silence := p.silence()
 		for _, o := range p.Routes {

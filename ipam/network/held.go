@@ -2,7 +2,6 @@ package network
 
 import (
 	"net/netip"
-	"slices"
 	"strings"
 	"time"
 
@@ -81,9 +80,4 @@ func (c *catalog) isOrphan(h heldAddr) bool {
 
 	_, taken := table.containing(h.Addr.Addr())
 	return taken || c.store.isRemoved(h.Network)
-}
-
-// expiring returns the addresses of ended services in a new slice.
-func expiring(held []heldAddr) []heldAddr {
-	return slices.DeleteFunc(slices.Clone(held), func(h heldAddr) bool { return !h.isExpiring() })
 }

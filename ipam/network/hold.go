@@ -186,13 +186,8 @@ func (c *creator) unconfirmed(silent []peer.Name, owners map[peer.Name]owner, su
 // mayHaveMembers reports whether an owner has allocated more than virtual addresses in a network. Its
 // tokens may be older than its record, so the backends in the record count as well.
 func (c *creator) mayHaveMembers(name peer.Name, o owner, n Network) bool {
-	record, virtual := c.roster.get(name), uint64(0)
-	for _, h := range record.Held {
-		if h.Network == n.ID {
-			virtual++
-		}
-	}
-	return o.inUse > virtual || slices.ContainsFunc(record.Backends, func(b Backend) bool { return n.Contains(b.Addr.Addr()) })
+	virtual, hasBackend := c.roster.index.useOf(name, n)
+	return o.inUse > virtual || hasBackend
 }
 
 // refusal returns the error for a refused hold.

@@ -34,10 +34,10 @@ type lease struct {
 // leases requests leases from other peers, and records the leases that this peer has granted.
 type leases struct {
 	cluster *cluster
+	table   *serviceTable
 
 	mu      sync.Mutex
 	granted map[serviceKey]lease
-	held    map[serviceKey]bool // from the current serviceTable; never modified
 }
 
 type leaseRequest struct {
@@ -94,7 +94,7 @@ func (l *leases) handleLease(_ context.Context, from peer.Name, request leaseReq
 	}
 
 	delete(l.granted, k)
-	if request.Release || l.held[k] {
+	if request.Release || l.table.entry(k).heldByMember {
 		return false, nil
 	}
 	if len(l.granted) < maxLeases {
@@ -103,10 +103,21 @@ func (l *leases) handleLease(_ context.Context, from peer.Name, request leaseReq
 	return true, nil
 }
 
-// setHeld ends the leases of the services for which a member now holds an address, and forgets expired leases.
-func (l *leases) setHeld(held map[serviceKey]bool) {
+// endHeld ends the leases of the changed services for which a member now holds an address.
+func (l *leases) endHeld(changes []entryChange) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.held = held
-	maps.DeleteFunc(l.granted, func(k serviceKey, old lease) bool { return held[k] || time.Now().After(old.expires) })
+
+	for _, c := range changes {
+		if c.after.heldByMember {
+			delete(l.granted, c.key)
+		}
+	}
+}
+
+// prune forgets the leases that have expired.
+func (l *leases) prune() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	maps.DeleteFunc(l.granted, func(_ serviceKey, old lease) bool { return time.Now().After(old.expires) })
 }

@@ -41,7 +41,7 @@ func (r *Registry) replicate(ctx context.Context) {
 	// The watcher may not have reached the records of the peers yet, and without them a caller could
 	// allocate a second address for an existing service.
 	for name := range r.cluster.registries {
-		r.services.noteBackends(r.roster.refresh(name))
+		r.services.noteBackends(r.roster.refresh(name, nil))
 	}
 	r.replicator.start(ctx)
 	r.history.noteAbsences(r.history.ipam.Ring())
@@ -53,8 +53,8 @@ func (r *Registry) replicate(ctx context.Context) {
 	r.replicator.run(ctx)
 }
 
-// watch sorts the changes of the map until ctx is done. It adds the names of peers whose records have
-// changed to peers.
+// watch sorts the changes of the map until ctx is done. It adds the changed keys of the
+// peers' records to peers.
 func (r *Registry) watch(ctx context.Context, peers *keySet) {
 	for e := range r.cluster.records.Watch(ctx) {
 		_, isNetwork := networkID(e.Key)
@@ -68,13 +68,12 @@ func (r *Registry) watch(ctx context.Context, peers *keySet) {
 		case r.own.isOutdated(e.Key):
 			r.cluster.erase(e.Key)
 		case strings.HasPrefix(e.Key, peerKey):
-			name, _, _ := strings.Cut(strings.TrimPrefix(e.Key, peerKey), "/")
-			peers.add(name)
+			peers.add(e.Key)
 		}
 	}
 }
 
-// followPeers reads the records of the peers in changed until ctx is done.
+// followPeers reads the keys in changed until ctx is done.
 func (r *Registry) followPeers(ctx context.Context, changed *keySet) {
 	for {
 		select {
@@ -82,14 +81,21 @@ func (r *Registry) followPeers(ctx context.Context, changed *keySet) {
 		case <-ctx.Done():
 			return
 		}
-		departed := false
-		for _, text := range changed.take() {
-			name, err := peer.Parse(text)
-			if err != nil {
-				continue
+
+		byPeer := map[peer.Name][]string{}
+		for _, key := range changed.take() {
+			text, _, _ := strings.Cut(strings.TrimPrefix(key, peerKey), "/")
+			if name, err := peer.Parse(text); err == nil {
+				byPeer[name] = append(byPeer[name], key)
 			}
-			r.services.noteBackends(r.roster.refresh(name))
-			departed = departed || !r.cluster.hasRecord(name)
+		}
+
+		departed := false
+		for name, keys := range byPeer {
+			r.services.noteBackends(r.roster.refresh(name, keys))
+
+			recordChanged := keys[0] == peerKey+name.String() // the keys are sorted
+			departed = departed || (recordChanged && !r.cluster.hasRecord(name))
 		}
 
 		if departed {
@@ -131,15 +137,29 @@ func (r *Registry) rebuild(ctx context.Context) {
 		if timed || r.gateways.holdsGateway() {
 			tick.Reset(suspectInterval)
 		}
-		select {
-		case <-r.stale.wake:
-			changed = true
-		case <-presenceChanged:
-			changed = false
-		case <-tick.C:
-			changed = false
-		case <-ctx.Done():
+		changed = r.awaitRebuild(ctx, presenceChanged, tick.C)
+		if ctx.Err() != nil {
 			return
+		}
+	}
+}
+
+// awaitRebuild waits until the standing of the peers or the routes may have changed, and reports whether the
+// roster or the networks have. Meanwhile it handles the changes that affect only services, whose cost must
+// not depend on the number of peers and routes.
+func (r *Registry) awaitRebuild(ctx context.Context, presenceChanged <-chan struct{}, tick <-chan time.Time) (changed bool) {
+	for {
+		select {
+		case <-r.stale.services:
+			r.services.update()
+		case <-r.stale.all:
+			return true
+		case <-presenceChanged:
+			return false
+		case <-tick:
+			return false
+		case <-ctx.Done():
+			return false
 		}
 	}
 }
@@ -164,8 +184,7 @@ func (r *Registry) saveRoster(ctx context.Context) {
 // maintain frees, takes over and stores virtual addresses until ctx is done.
 func (r *Registry) maintain(ctx context.Context) {
 	save := func() {
-		own, _ := r.own.current()
-		r.store.setExpiring(expiring(own.Held))
+		r.store.setExpiring(r.services.expiring())
 		r.store.saveSoon()
 	}
 	for started := time.Now(); r.WaitSync(ctx) == nil && ctx.Err() == nil; {
@@ -174,9 +193,10 @@ func (r *Registry) maintain(ctx context.Context) {
 		r.roster.forgetDeparted()
 		r.services.update()
 		r.services.pruneWanted()
+		r.services.limitExpiry()
+		r.services.leases.prune()
 		r.evictor.expire(limited, time.Since(started))
-		own, _ := r.own.current()
-		r.allocator.obtainMissing(limited, own.Backends)
+		r.allocator.obtainMissing(limited)
 		r.allocator.inherit(limited)
 		cancel()
 		save()

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -57,7 +58,9 @@ type host struct {
 	names             *dns.Table
 	state             []byte
 	archive           [][]byte
-	store             ipam.Store // may be nil
+	journal           []byte
+	saved             atomic.Int64 // bytes
+	store             ipam.Store   // may be nil
 	disk              disk
 	notified          atomic.Pointer[[]network.Service]
 	onServices        atomic.Pointer[func()] // is called before notified changes
@@ -101,14 +104,20 @@ func (c *cluster) start(h *host, registry bool) {
 	require.NoError(c.t, err)
 	parts := []func(context.Context) error{h.addrs.Run, addrs6.Run}
 	if registry {
+		var notified []network.Service
 		config := network.Config{
 			Bus: trackedBus{tappedBus{node, c}, cmp.Or(h.presence, c.trackerOf(h.name))}, IPAM: h.addrs, IPAM6: addrs6, Store: hostRecords{h},
 			Probe: c.probe,
-			OnServices: func(list []network.Service) {
+			OnServices: func(changed, removed []network.Service) {
 				if f := h.onServices.Load(); f != nil {
 					(*f)()
 				}
-				h.notified.Store(&list)
+				notified = slices.DeleteFunc(slices.Clone(notified), func(s network.Service) bool {
+					same := func(other network.Service) bool { return s.Name == other.Name && s.Subnet == other.Subnet }
+					return slices.ContainsFunc(changed, same) || slices.ContainsFunc(removed, same)
+				})
+				notified = append(notified, changed...)
+				h.notified.Store(new(notified))
 			},
 		}
 		h.Registry, err = network.New(config)
@@ -131,6 +140,9 @@ func (h hostRecords) Load(key record.Key) ([]byte, error) {
 	if key == record.Networks {
 		return h.state, nil
 	}
+	if key == record.NetworkJournal {
+		return h.journal, nil
+	}
 	for i, data := range h.archive {
 		if key == record.RemovedNetworks(i) {
 			return data, nil
@@ -141,10 +153,13 @@ func (h hostRecords) Load(key record.Key) ([]byte, error) {
 
 // Save accepts only the writes that leave no gap in the archive.
 func (h hostRecords) Save(key record.Key, data []byte) error {
+	h.saved.Add(int64(len(data)))
 	return h.disk.write(func() {
 		switch count := len(h.archive); {
 		case key == record.Networks:
 			h.state = data
+		case key == record.NetworkJournal:
+			h.journal = data
 		case key == record.RemovedNetworks(count) && data != nil:
 			h.archive = append(h.archive, data)
 		case key == record.RemovedNetworks(count-1) && data == nil:

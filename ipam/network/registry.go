@@ -60,14 +60,18 @@ type Config struct {
 	// changed. It is called with locks held, and must not call the Registry. It may run concurrently
 	// with the methods of Store.
 	OnNetworks func()
-	// OnServices, if not nil, is called with all services whenever they change, one call at a time.
+	// OnServices, if not nil, is called with the services that are new or have changed, and with the
+	// last versions of the services that are gone. Name and Subnet identify a service. The calls are
+	// made one at a time, and the first call also lists the stored services. OnServices may keep the slices.
+	//
 	// The methods of the Registry show the change only after OnServices has returned. A virtual
-	// address that is no longer in the list may then be reused, so OnServices must stop the
+	// address that no service has any more may then be reused, so OnServices must stop the
 	// translation of that address before it returns. It must not call [Registry.ServiceAddr].
-	OnServices func([]Service)
-	// OnBackends, if not nil, is called with the peer of each backend whenever that mapping changes, for
-	// programs that prefer some peers to others. The call precedes the call of OnServices that lists
-	// a new backend. OnBackends may keep the map, but must not modify it, block or call the Registry.
+	OnServices func(changed, removed []Service)
+	// OnBackends, if not nil, is called with the peer of each backend that is new or has moved, and with
+	// the zero name for each backend that is gone. It is for programs that prefer some peers to others.
+	// The call precedes the call of OnServices that lists a new backend. OnBackends must not block or
+	// call the Registry.
 	OnBackends func(map[netip.Addr]peer.Name)
 	// Probe, if not nil, reports whether the direct path to a peer works, and requests frequent
 	// probes of that path, as vswitch.Forwarder.KeepBusy does. A standby gateway calls it for the
@@ -146,7 +150,7 @@ func New(c Config) (*Registry, error) {
 	var assembled atomic.Pointer[Registry]
 	canWait := func(w gossip.MapWrite) bool {
 		r := assembled.Load()
-		return r != nil && r.services.table().isRoutine(w)
+		return r != nil && r.services.table.isRoutine(w)
 	}
 	cluster.records, err = gossip.NewMap(gossip.MapConfig{Bus: c.Bus, Channel: mapChannel, CanWait: canWait})
 	if errors.Is(err, gossip.ErrChannelTaken) {
@@ -182,24 +186,33 @@ func (c Config) tracker() *presence.Tracker {
 func assemble(c Config, cluster *cluster, stored state, archived int) *Registry {
 	log := cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	universe := c.IPAM.Inspect().Universe()
-	stale := &staleFlag{wake: make(chan struct{}, 1)}
+	stale := &staleFlag{all: make(chan struct{}, 1), services: make(chan struct{}, 1)}
 	renamed := stored.rename(cluster.self())
 	newDisk := stored.RouteLog.Disk == ""
 	if newDisk {
 		stored.RouteLog.Disk = rand.Text()[:8]
 	}
+
+	index, table := newServiceIndex(), newServiceTable(nil)
+	delete(stored.Peers, cluster.self()) // the state may come from another peer
+	replayed := len(stored.replay) > 0
+	stored.moveServices(index)
+
 	store := &store{
-		records: c.Store, archived: archived, log: log,
-		wake: make(chan struct{}, 1), state: stored, unsaved: renamed || newDisk, next: newWrite(),
+		records: c.Store, index: index, archived: archived, log: log,
+		wake: make(chan struct{}, 1), state: stored, unsaved: renamed || newDisk || replayed, next: newWrite(),
 	}
-	own := &announcer{cluster: cluster, record: peerRecord{Run: runPrefix + rand.Text()[:8]}}
+	own := &announcer{
+		cluster: cluster, index: index, behind: make(chan struct{}, 1), record: peerRecord{Run: runPrefix + rand.Text()[:8]},
+		heldSizes: map[netip.Addr]int{}, oldReaders: map[peer.Name]bool{},
+	}
 	roster := &roster{
-		cluster: cluster, store: store, stale: stale, ipam: c.IPAM, peers: map[peer.Name]peerState{},
+		cluster: cluster, store: store, stale: stale, index: index, own: own, ipam: c.IPAM, peers: map[peer.Name]peerState{},
 		changed: make(chan struct{}, 1), outdated: make(chan struct{}, 1), maintenanceDue: make(chan struct{}, 1),
 	}
 	catalog := &catalog{
 		cluster: cluster, store: store, stale: stale, ipam: c.IPAM, ipam6: c.IPAM6, inUse: c.InUse, onChange: c.OnNetworks,
-		holds: map[string]hold{}, changed: make(chan struct{}),
+		holds: map[string]hold{}, reserved: map[netip.Addr]int{}, changed: make(chan struct{}),
 	}
 	replicator := &replicator{cluster: cluster, store: store, catalog: catalog, changed: newKeySet(), expected: newKeySet()}
 	history := &history{cluster: cluster, store: store, catalog: catalog, ipam: c.IPAM.Inspect()}
@@ -207,16 +220,17 @@ func assemble(c Config, cluster *cluster, stored state, archived int) *Registry 
 		cluster: cluster, catalog: catalog, replicator: replicator, roster: roster, ipam: c.IPAM, ipam6: c.IPAM6, log: log,
 		creating: make(chan struct{}, 1),
 	}
-	leases := &leases{cluster: cluster, granted: map[serviceKey]lease{}}
+	leases := &leases{cluster: cluster, table: table, granted: map[serviceKey]lease{}}
 	unverified := heldBy(unverifiedOwners(c.IPAM), stored.Expiring) // first, because a running allocator may verify them
 	services := &services{
 		catalog: catalog, roster: roster, own: own, leases: leases, stale: stale, onChange: c.OnServices, onBackends: c.OnBackends,
 		updating: make(chan struct{}, 1), changed: make(chan struct{}),
-		held: heldBy(c.IPAM.Owners(), stored.Expiring), wanted: map[serviceKey]time.Time{}, retiring: map[serviceKey]bool{},
+		self: cluster.self(), index: index, table: table, networks: new(networkTable), hosts: map[netip.Addr]peer.Name{},
+		unheld: map[serviceKey]bool{}, wanted: map[serviceKey]time.Time{}, retiring: map[serviceKey]bool{},
 	}
 	evictor := &evictor{cluster: cluster, catalog: catalog, roster: roster, own: own, services: services, ipam: c.IPAM, log: log}
 	allocator := &serviceAllocator{
-		cluster: cluster, catalog: catalog, services: services, leases: leases, evictor: evictor,
+		cluster: cluster, catalog: catalog, services: services, leases: leases,
 		ipam: c.IPAM, universe: universe, log: log, ranges: map[netip.Prefix]netip.Prefix{}, unverified: unverified,
 	}
 	gateways := &gateways{
@@ -232,10 +246,13 @@ func assemble(c Config, cluster *cluster, stored state, archived int) *Registry 
 			restored.standing = standing{state: presence.Suspect, lost: true}
 		}
 		roster.peers[name] = restored
+		index.setPresence(name, restored.state, false)
 	}
+	roster.unclaimedChanged.Store(true)
 	catalog.apply(newNetworkTable(stored.entries()))
 	own.record.Unenforced = c.Unenforced
-	own.record.Held = services.held
+	index.setPresence(cluster.self(), presence.Present, true)
+	services.announce(serviceChange{Held: heldBy(c.IPAM.Owners(), stored.Expiring)})
 	gateways.publish()
 	gateways.routes.Store(new(gateways.buildRoutes(nil)))
 
@@ -282,6 +299,7 @@ func (r *Registry) runParts(ctx context.Context) error {
 	wg.Go(func() { r.maintain(ctx) })
 	wg.Go(func() { r.allocator.restoreAll(ctx) })
 	wg.Go(func() { r.saveRoster(ctx) })
+	wg.Go(func() { r.own.serveOldReaders(ctx) })
 	wg.Go(func() { r.roster.updateGateways(ctx) })
 	wg.Go(func() { r.store.run(ctx) })
 	wg.Wait()

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/overweave/overweave/internal/base/chans"
@@ -90,11 +91,14 @@ type roster struct {
 	cluster  *cluster
 	store    *store
 	stale    *staleFlag
+	index    *serviceIndex // has the backends and virtual addresses of the peers
+	own      *announcer
 	ipam     *ipam.Allocator
 	changed  chan struct{} // signals that the stored state has changed
 	outdated chan struct{} // signals that a peer is outdated
 
-	maintenanceDue chan struct{} // wakes Registry.maintain
+	maintenanceDue   chan struct{} // wakes Registry.maintain
+	unclaimedChanged atomic.Bool   // see takeUnclaimed
 
 	mu    sync.Mutex
 	peers map[peer.Name]peerState
@@ -111,28 +115,34 @@ func (r *roster) get(name peer.Name) peerState {
 func (r *roster) all() []peerState {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.allLocked()
-}
-
-func (r *roster) allLocked() []peerState {
 	return slices.AppendSeq(make([]peerState, 0, len(r.peers)), maps.Values(r.peers))
 }
 
 // put adds or replaces a peer. The caller holds mu.
 func (r *roster) put(p peerState) {
+	old, known := r.peers[p.name]
 	r.peers[p.name] = p
+	r.index.setPresence(p.name, p.state, p.announcing)
+
+	// These numbers alone are not worth a write, because the next run can read the backends again.
+	old.Edition = p.Edition
+	old.Amended = p.Amended
+	changed := !known || !reflect.DeepEqual(old, p)
+
 	r.store.update(func(s *state) bool {
-		if s.Suspects[p.name] == p.lost && reflect.DeepEqual(s.Peers[p.name], p.peerRecord) {
-			return false
-		}
+		same := known && s.Suspects[p.name] == p.lost && reflect.DeepEqual(old.peerRecord, p.peerRecord)
 		s.putPeer(p)
-		chans.Wake(r.changed)
-		return true
+		if !same {
+			chans.Wake(r.changed)
+		}
+		return !same
 	})
-	r.stale.set()
+	if changed {
+		r.stale.set()
+	}
 
 	// The virtual addresses need a new holder before a backend starts on a host that does not know them.
-	if p.state == presence.Gone && len(p.Held) > 0 {
+	if _, held := r.index.count(p.name); p.state == presence.Gone && held > 0 {
 		chans.Wake(r.maintenanceDue)
 	}
 }
@@ -140,47 +150,10 @@ func (r *roster) put(p peerState) {
 // drop removes a peer. The caller holds mu.
 func (r *roster) drop(name peer.Name) {
 	delete(r.peers, name)
+	r.index.drop(name)
 	r.store.update(func(s *state) bool { delete(s.Peers, name); delete(s.Suspects, name); return true })
 	chans.Wake(r.changed)
 	r.stale.set()
-}
-
-// refresh reads the record of another peer from the map, and returns its backends. It takes the lock before it
-// reads the map, so that it cannot overwrite a newer record from a concurrent call.
-func (r *roster) refresh(name peer.Name) []Backend {
-	if name == r.cluster.self() {
-		return nil
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	record, exists, err := r.cluster.readRecord(name)
-	if err != nil {
-		return nil
-	}
-
-	p, known := r.peers[name]
-	record, p.outdated = keepNewerRoutes(record.valid(), p.peerRecord)
-	if p.outdated {
-		chans.Wake(r.outdated)
-	}
-	if exists && record.Run != p.Run {
-		r.noteRejoined(name, p.Held, record.Held)
-	}
-
-	switch {
-	case len(record.Backends)+len(record.Held) > 0 || record.isGateway():
-		p.name = name
-		p.peerRecord = record
-		p.announcing = true
-		r.put(p)
-		return p.Backends
-	case known && !exists:
-		p.announcing = false
-		r.put(p)
-	case known:
-		r.drop(name)
-	}
-	return nil
 }
 
 // noteGateway learns the routes of a gateway that had left before this peer joined, or that has
@@ -226,10 +199,9 @@ func (r *roster) followPresence(starting, downloading bool) (watched, timed bool
 			r.put(p)
 		}
 
-		watched = watched || len(p.Backends)+len(p.Held)+len(p.Routes) > 0
 		timed = timed || starting || excused || p.returning || (p.isSuspect() && !p.lost)
 	}
-	return watched, timed
+	return len(r.peers) > 0, timed
 }
 
 // forgetDeparted drops the records of peers that have left and own no addresses any more. That turns a
@@ -254,7 +226,7 @@ func (r *roster) forgetDeparted() {
 		if p.isGateway() {
 			_ = r.cluster.records.Delete(gatewayKey + name.String()) // it fails only when Run has returned
 		}
-		r.noteUnclaimed(p.Held)
+		r.noteUnclaimed(r.index.heldBy(name))
 		r.drop(name)
 	}
 }

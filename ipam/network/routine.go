@@ -16,9 +16,16 @@ const maxRoutineRecord = 16 << 10
 // isRoutine reports whether a write to the map can reach a leaf late. That is the case only for new backends
 // of services that work without them. Networks, removals and routes decide who may talk to whom. A peer that was
 // refused a lease waits only briefly for the virtual address, and then allocates a second address.
-func (t serviceTable) isRoutine(c gossip.MapWrite) bool {
+func (t *serviceTable) isRoutine(c gossip.MapWrite) bool {
 	name, ok := strings.CutPrefix(c.Key, peerKey)
-	if !ok || strings.Contains(name, "/") {
+	if !ok {
+		return false
+	}
+	if strings.Contains(name, "/"+amendmentInfix) && len(c.Value) <= maxRoutineRecord {
+		a, ok := parseAmendment([]byte(c.Value))
+		return ok && len(a.Removed) == 0 && t.worksWithout(a.Added)
+	}
+	if strings.Contains(name, "/") {
 		return false
 	}
 
@@ -36,7 +43,7 @@ func (t serviceTable) isRoutine(c gossip.MapWrite) bool {
 
 // worksWithout reports whether the service of each new backend has another backend that is ready, and whose peer
 // is not suspect. The table may have the new backends already.
-func (t serviceTable) worksWithout(added []Backend) bool {
+func (t *serviceTable) worksWithout(added []Backend) bool {
 	isNew := make(map[netip.Addr]bool, len(added))
 	for _, b := range added {
 		isNew[b.Addr.Addr()] = true
@@ -44,8 +51,7 @@ func (t serviceTable) worksWithout(added []Backend) bool {
 	isOld := func(addr netip.Addr) bool { return !isNew[addr] }
 
 	for _, b := range added {
-		k := b.key()
-		if !t.ready[k] || !slices.ContainsFunc(t.service(k).Backends, isOld) {
+		if e := t.entry(b.key()); !e.ready || !slices.ContainsFunc(e.Backends, isOld) {
 			return false
 		}
 	}
@@ -69,5 +75,6 @@ func (p peerRecord) extends(before peerRecord) bool {
 	}
 
 	p.Backends = before.Backends
+	p.Edition = before.Edition
 	return reflect.DeepEqual(p, before)
 }

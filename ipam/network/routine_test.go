@@ -29,7 +29,14 @@ func TestWhichWritesCanWait(t *testing.T) {
 
 	onHost := func(backends ...Backend) peerState { return peerState{peerRecord: peerRecord{Backends: backends}} }
 	tableOf := func(peers ...peerState) *serviceTable {
-		return buildServices(peers, newNetworkTable(nil), serviceTable{})
+		index, table := newServiceIndex(), newServiceTable(nil)
+		for i, p := range peers {
+			index.apply(peer.Name(i+1), serviceChange{Added: p.Backends})
+			index.setPresence(peer.Name(i+1), p.state, true)
+		}
+		changes, _ := index.takeChanges(newNetworkTable(nil), table)
+		table.commit(changes, nil)
+		return table
 	}
 	isRoutine := tableOf(onHost(first)).isRoutine
 

@@ -1,15 +1,14 @@
 package network
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"fmt"
-	"maps"
 	"net"
 	"net/netip"
 	"slices"
 	"strings"
 
-	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/presence"
 )
 
@@ -54,6 +53,15 @@ func keyOf(name string, addr netip.Prefix) serviceKey {
 	return serviceKey{strings.TrimSuffix(normalize(name), "."), addr.Masked()}
 }
 
+func (s Service) key() serviceKey { return serviceKey{s.Name, s.Subnet} }
+
+func (k serviceKey) compare(other serviceKey) int {
+	if k.name != other.name {
+		return strings.Compare(k.name, other.name)
+	}
+	return k.subnet.Compare(other.subnet)
+}
+
 // check returns an error unless a service can have the name and the subnet.
 func (k serviceKey) check() error {
 	const maxName = 253 // RFC 1035
@@ -75,90 +83,14 @@ func (s Service) equal(t Service) bool {
 		slices.Equal(s.Addrs, t.Addrs) && slices.Equal(s.Backends, t.Backends) && slices.Equal(s.Standby, t.Standby)
 }
 
-// serviceTable is an immutable snapshot of the services.
-type serviceTable struct {
-	list   []Service // sorted by name and subnet
-	byName map[string][]*Service
-	byAddr map[netip.Addr]*Service // by virtual address and by backend
-	// held has the services whose IPv4 address some peer holds. The value is false if that peer has left the mesh.
-	held map[serviceKey]bool
-	// hosts has the peer of each backend.
-	hosts map[netip.Addr]peer.Name
-	// ready has the services whose Backends are ready, and are not on suspect peers.
-	ready map[serviceKey]bool
-	// unclaimed has the virtual addresses that have lost their holder; see unclaimed.go.
-	unclaimed map[netip.Addr]heldAddr
-}
-
-func newServiceTable(list []Service) *serviceTable {
-	t := &serviceTable{list: list, byName: make(map[string][]*Service, len(list)), byAddr: make(map[netip.Addr]*Service, 2*len(list))}
-	for i := range list {
-		s := &list[i]
-		t.byName[s.Name] = append(t.byName[s.Name], s)
-		for _, addr := range slices.Concat(s.Backends, s.Standby) {
-			t.byAddr[addr] = s
-		}
-	}
-	for i := range list { // a virtual address takes precedence over an outdated backend
-		for _, addr := range list[i].Addrs {
-			t.byAddr[addr] = &list[i]
-		}
-	}
-	return t
-}
-
-// service returns a service, or the zero Service.
-func (t serviceTable) service(k serviceKey) Service {
-	for _, s := range t.byName[k.name] {
-		if s.Subnet == k.subnet {
-			return *s
-		}
-	}
-	return Service{}
-}
-
-// isHeld reports whether some peer holds an IPv4 address for a service.
-func (t serviceTable) isHeld(k serviceKey) bool {
-	_, held := t.held[k]
-	return held
-}
-
-// virtual returns the virtual IPv4 addresses of all services, including the unclaimed addresses.
-func (t serviceTable) virtual() (list []netip.Prefix) {
-	for _, s := range t.list {
-		for _, addr := range s.Addrs {
-			if addr.Is4() {
-				list = append(list, netip.PrefixFrom(addr, addr.BitLen()))
-			}
-		}
-	}
-	for _, addr := range slices.SortedFunc(maps.Keys(t.unclaimed), netip.Addr.Compare) {
-		list = append(list, netip.PrefixFrom(addr, addr.BitLen()))
-	}
-	return list
-}
-
-// former returns the IPv4 addresses that a service had on holders that have left. Clients may know them.
-func (t serviceTable) former(k serviceKey) []netip.Addr {
-	addrs := slices.Clone(t.service(k).Addrs)
-	for _, h := range t.unclaimed {
-		if h.key() == k {
-			addrs = append(addrs, h.Addr.Addr())
-		}
-	}
-	return addrs
-}
-
 func (b Backend) key() serviceKey { return keyOf(b.Service, b.Addr) }
 func (b Backend) invalid() bool   { return b.key().check() != nil }
 
-// servicesOf returns the set of services to which some backends belong.
-func servicesOf(backends []Backend) map[serviceKey]bool {
-	keys := make(map[serviceKey]bool, len(backends))
-	for _, b := range backends {
-		keys[b.key()] = true
+func (b Backend) compare(other Backend) int {
+	if order := b.Addr.Addr().Compare(other.Addr.Addr()); order != 0 {
+		return order
 	}
-	return keys
+	return cmp.Or(strings.Compare(b.Service, other.Service), cmp.Compare(b.Addr.Bits(), other.Addr.Bits()), trueFirst(b.NotReady, other.NotReady))
 }
 
 // The ranks of backends. Only the backends with the best rank in their service get new connections, so
@@ -171,83 +103,16 @@ const (
 	ranks
 )
 
-func rankBackend(b Backend, host standing) int {
+func rankBackend(b Backend, host presence.State) int {
 	switch {
 	case b.NotReady:
 		return rankNotReady
-	case host.isSuspect():
+	case !host.Answers():
 		return rankSuspect
-	case host.state == presence.Detached:
+	case host == presence.Detached:
 		return rankDetached
 	}
 	return rankReady
-}
-
-// buildServices combines the records of all peers.
-func buildServices(peers []peerState, networks *networkTable, old serviceTable) *serviceTable {
-	type parts struct {
-		addrs    []netip.Addr
-		backends [ranks][]netip.Addr
-	}
-	all, held := make(map[serviceKey]*parts, len(old.list)), make(map[serviceKey]bool, len(old.held))
-	of := func(k serviceKey) *parts {
-		if all[k] == nil {
-			all[k] = new(parts)
-		}
-		return all[k]
-	}
-	hosts := make(map[netip.Addr]peer.Name, len(old.hosts))
-	ready := make(map[serviceKey]bool, len(old.ready))
-	for _, p := range peers {
-		for _, h := range p.Held {
-			k := h.key()
-			s := of(k) // a service exists even without backends
-			s.addrs, held[k] = append(s.addrs, h.Addr.Addr()), held[k] || p.announcing
-		}
-		if p.state == presence.Gone {
-			continue
-		}
-		for _, b := range p.Backends {
-			s, rank := of(b.key()), rankBackend(b, p.standing)
-			s.backends[rank] = append(s.backends[rank], b.Addr.Addr())
-			if rank == rankReady {
-				ready[b.key()] = true
-			}
-
-			// A workload that was recovered from a failed host is in the records of both hosts.
-			if _, listed := hosts[b.Addr.Addr()]; !listed || rank == rankReady {
-				hosts[b.Addr.Addr()] = p.name
-			}
-		}
-	}
-	keys := slices.SortedFunc(maps.Keys(all), func(a, b serviceKey) int {
-		if a.name != b.name {
-			return strings.Compare(a.name, b.name)
-		}
-		return a.subnet.Compare(b.subnet)
-	})
-	list := slices.Grow([]Service(nil), len(keys))
-	for _, k := range keys {
-		s, lists := Service{Name: k.name, Subnet: k.subnet, Addrs: sorted(all[k].addrs)}, all[k].backends[:]
-		if n, _ := networks.containing(k.subnet.Addr()); n.Subnet == k.subnet || n.Subnet6 == k.subnet {
-			s.Network = n.Name
-		}
-		if k.subnet.Addr().Is6() || len(s.Addrs) == 0 {
-			s.Addrs = old.service(k).Addrs // in IPv4, the holder has left, and a peer with backends is about to take over
-		}
-		if k.subnet.Addr().Is6() && len(s.Addrs) == 0 {
-			s.Addrs = []netip.Addr{k.candidate(0)}
-		}
-		if best := slices.IndexFunc(lists, func(list []netip.Addr) bool { return len(list) > 0 }); best >= 0 {
-			s.Backends, s.Standby = sorted(lists[best]), sorted(slices.Concat(lists[best+1:]...))
-		}
-		list = append(list, s)
-	}
-	table := newServiceTable(list)
-	table.held = held
-	table.hosts = hosts
-	table.ready = ready
-	return table
 }
 
 // sorted sorts addresses in place, and removes duplicates.

@@ -39,7 +39,6 @@ type serviceAllocator struct {
 	catalog  *catalog
 	services *services
 	leases   *leases
-	evictor  *evictor
 	ipam     *ipam.Allocator
 	universe netip.Prefix // of ipam
 	log      *slog.Logger
@@ -64,9 +63,9 @@ func (a *serviceAllocator) setRange(subnet, within netip.Prefix) {
 // obtain returns the IPv4 address of a service. It allocates an address unless a peer holds one already.
 func (a *serviceAllocator) obtain(ctx context.Context, k serviceKey) (netip.Addr, error) {
 	for patience := time.Now().Add(leaseLife); ; {
-		table, retiring, changed := a.services.want(k)
-		if table.isHeld(k) && !retiring {
-			return table.service(k).Addrs[0], nil
+		e, retiring, changed := a.services.want(k)
+		if e.held && !retiring {
+			return e.Addrs[0], nil
 		}
 		if !covers(a.universe, k.subnet) {
 			return netip.Addr{}, fmt.Errorf("%w: the address range is %s", ipam.ErrOutOfRange, a.universe)
@@ -76,7 +75,7 @@ func (a *serviceAllocator) obtain(ctx context.Context, k serviceKey) (netip.Addr
 		}
 		if !retiring {
 			a.restoreService(ctx, k)
-			if a.services.update().isHeld(k) {
+			if a.services.update().entry(k).held {
 				continue
 			}
 			// The wait for the lease is limited, because a second address does less harm than a failed call.
@@ -98,13 +97,11 @@ func (a *serviceAllocator) obtain(ctx context.Context, k serviceKey) (netip.Addr
 	}
 }
 
-// obtainMissing allocates an IPv4 address for each service of the backends that lacks an address,
+// obtainMissing allocates an IPv4 address for each service of this peer's backends that lacks an address,
 // for example because the peer that held the address has left.
-func (a *serviceAllocator) obtainMissing(ctx context.Context, backends []Backend) {
-	for _, b := range backends {
-		if k := b.key(); k.subnet.Addr().Is4() && !a.services.table().isHeld(k) {
-			_, _ = a.obtain(ctx, k) // the Service shows that it has no address, and the next pass retries
-		}
+func (a *serviceAllocator) obtainMissing(ctx context.Context) {
+	for _, k := range a.services.listUnheld() {
+		_, _ = a.obtain(ctx, k) // the Service shows that it has no address, and the next pass retries
 	}
 }
 
@@ -121,7 +118,7 @@ func (a *serviceAllocator) allocate(ctx context.Context, k serviceKey, release f
 	ring, denials := a.ipam.Inspect().Ring().Ranges, 0
 	silent := map[peer.Name]bool{} // the owners that have not granted a claim in time
 	for addr := range a.addrsToClaim(k, within, ring) {
-		if a.services.update().isHeld(k) {
+		if a.services.update().entry(k).held {
 			return nil
 		}
 		h.Addr = netip.PrefixFrom(addr, k.subnet.Bits())
@@ -146,7 +143,7 @@ func (a *serviceAllocator) allocate(ctx context.Context, k serviceKey, release f
 			break
 		}
 	}
-	if a.services.update().isHeld(k) {
+	if a.services.update().entry(k).held {
 		return nil
 	}
 	return a.allocateAny(ctx, h, within)
@@ -170,7 +167,7 @@ func (a *serviceAllocator) claim(ctx context.Context, h heldAddr, owner peer.Nam
 // adds two permanent tokens to the ring. It is a candidate only if the user has limited the choice, or if this
 // peer owns only single addresses, as a station does, and so must not take a range away from the hosts.
 func (a *serviceAllocator) addrsToClaim(k serviceKey, within netip.Prefix, ring []ipam.Range) iter.Seq[netip.Addr] {
-	list := a.services.table().former(k)
+	list := a.services.table.former(k)
 
 	// The previous owner of a reclaimed range may still use its first addresses. The allocator knows how to avoid them.
 	unreclaimed := slices.DeleteFunc(slices.Clone(ring), func(r ipam.Range) bool { return r.Reclaimed })
@@ -225,7 +222,7 @@ func (a *serviceAllocator) allocateAny(ctx context.Context, h heldAddr, within n
 		return ipam.ErrExhausted
 	}
 	timeout := holdTimeout + silentDonorsTime
-	if len(a.evictor.evictable(within)) > 0 {
+	if a.services.index.hasEnded() {
 		timeout += forgetTimeout
 	}
 	limited, cancel := context.WithTimeout(ctx, timeout)
@@ -257,15 +254,15 @@ func (a *serviceAllocator) suits(h heldAddr) bool {
 		return false
 	}
 
-	table := a.services.table()
-	if former, unclaimed := table.unclaimed[addr]; unclaimed && former.key() != h.key() {
+	table := a.services.table
+	if former, unclaimed := table.unclaimedAddrs()[addr]; unclaimed && former.key() != h.key() {
 		return false
 	}
 
 	n, _ := a.catalog.table.Load().containing(addr)
-	other := table.byAddr[addr]
+	other, used := table.serviceOf(addr)
 	isHost := h.Addr.Contains(addr.Prev()) && h.Addr.Contains(addr.Next()) // neither the first address nor the last
-	return isHost && n.ID == h.Network && (other == nil || keyOf(other.Name, other.Subnet) == h.key())
+	return isHost && n.ID == h.Network && (!used || other.key() == h.key())
 }
 
 // ownerOf returns the peer that owns an address, or zero.

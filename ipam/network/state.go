@@ -35,6 +35,10 @@ type state struct {
 
 	Self   peer.Name       `json:"self,omitzero"`    // the name of this peer; zero in the state of release 0.7
 	Former []formerGateway `json:"former,omitempty"` // oldest first
+
+	// Journal is the random ID of the journal that may follow this state, or empty; see journal.go.
+	Journal string         `json:"journal,omitempty"`
+	replay  []journalEntry // of that journal, between loadState and moveServices
 }
 
 func newState() state {
@@ -77,6 +81,7 @@ func decodeState(data []byte) (state, error) {
 	for name, p := range stored.Peers {
 		s.putPeer(peerState{name: name, peerRecord: p.valid(), standing: standing{lost: stored.Suspects[name]}})
 	}
+	s.Journal = stored.Journal
 	s.Self = stored.Self
 	s.Former = append(s.Former, latest(stored.Former, maxFormerGateways)...)
 	s.RouteLog = stored.RouteLog.valid()
@@ -129,9 +134,9 @@ func (s *state) isRemoved(id string) bool {
 	return s.Removed.all[id] && !slices.Contains(s.Unproven, id)
 }
 
-// without deletes an ID from a list in place.
-func without(ids []string, id string) []string {
-	return slices.DeleteFunc(ids, func(other string) bool { return other == id })
+// without deletes a value from a list in place.
+func without[T comparable](list []T, value T) []T {
+	return slices.DeleteFunc(list, func(other T) bool { return other == value })
 }
 
 func (s *state) entries() []entry {

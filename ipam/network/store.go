@@ -2,6 +2,7 @@ package network
 
 import (
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -19,7 +20,8 @@ var errStopped = errors.New("the registry has stopped")
 // them to the disk, without holding a lock, so a stalled disk delays neither the rules of this host nor
 // the requests of other peers.
 type store struct {
-	records  record.Store // nil if nothing is stored
+	records  record.Store  // nil if nothing is stored
+	index    *serviceIndex // has the services of state.Peers
 	log      *slog.Logger
 	wake     chan struct{}
 	failing  bool // the last write has failed; used only by the writing goroutine
@@ -29,6 +31,10 @@ type store struct {
 	state   state
 	unsaved bool   // state has changes that are not stored
 	next    *write // has not begun yet
+
+	journal        []journalEntry // since the state was encoded; incomplete if unsaved is set
+	journaled      int            // the number of backends and addresses that have changed since then
+	journalUnsaved bool
 }
 
 // loadState returns the stored state including the archived removals, and the number of records in the
@@ -44,6 +50,10 @@ func loadState(records record.Store) (stored state, archived int, err error) {
 	}
 	if stored, err = decodeState(data); err != nil {
 		return state{}, 0, fmt.Errorf("record %q in Config.Store is damaged: %w; %s", record.Networks, err, damageRemedy)
+	}
+
+	if stored.replay, err = loadJournal(records, stored.Journal); err != nil {
+		return state{}, 0, err
 	}
 
 	var archive [][]byte
@@ -142,6 +152,7 @@ func (s *store) run(ctx context.Context) {
 
 // close stores the remaining changes, and makes later writes fail. Call it after run has returned.
 func (s *store) close() {
+	s.update(func(*state) bool { return len(s.journal) > 0 })
 	s.saveNext()
 	s.saveSoon().finish(errStopped)
 }
@@ -170,11 +181,17 @@ func (s *store) save() (size int, err error) {
 		return 0, nil
 	}
 	s.archive()
+
+	key := record.Networks
 	data, obsolete := s.takeChanges()
+	if data == nil {
+		key, data = record.NetworkJournal, s.takeJournal()
+	}
 	if data == nil {
 		return 0, nil
 	}
-	err = s.records.Save(record.Networks, data)
+
+	err = s.records.Save(key, data)
 	if err == nil && obsolete { // only now does the disk have state.Forgotten
 		err = s.deleteArchive()
 	}
@@ -198,7 +215,16 @@ func (s *store) takeChanges() (data []byte, obsolete bool) {
 	}
 	obsolete = s.state.Removed.obsolete
 	s.unsaved, s.state.Removed.obsolete = false, false
-	data, _ = json.Marshal(s.state) // plain values
+
+	s.journal = nil
+	s.journaled = 0
+	s.journalUnsaved = false
+	s.state.Journal = ""
+	if s.index.len() > smallState {
+		s.state.Journal = rand.Text()[:8]
+	}
+
+	data, _ = json.Marshal(s.state.withServices(s.index)) // plain values
 	return data, obsolete
 }
 

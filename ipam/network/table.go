@@ -170,6 +170,16 @@ func (t *networkTable) subnets() []netip.Prefix {
 	return subnets
 }
 
+// notIn returns the networks that another table lacks.
+func (t *networkTable) notIn(other *networkTable) (list []Network) {
+	for _, n := range t.list {
+		if _, exists := other.byID[n.ID]; !exists {
+			list = append(list, n)
+		}
+	}
+	return list
+}
+
 // withID returns the network with an ID.
 func (t *networkTable) withID(id string) (Network, bool) {
 	if i, ok := t.byID[id]; ok {

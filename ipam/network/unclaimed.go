@@ -32,6 +32,8 @@ func (r *roster) noteUnclaimed(list []heldAddr) {
 		}
 		return true
 	})
+	r.unclaimedChanged.Store(true)
+	r.stale.setServices()
 	chans.Wake(r.maintenanceDue)
 }
 
@@ -58,16 +60,18 @@ func (r *roster) forgetUnclaimed(h heldAddr) {
 		delete(s.Unclaimed, h.Addr.Addr())
 		return true
 	})
-	r.stale.set()
+	r.unclaimedChanged.Store(true)
+	r.stale.setServices()
 }
 
-// allWithUnclaimed is like all, but also returns the unclaimed addresses of the same moment.
-func (r *roster) allWithUnclaimed() (peers []peerState, unclaimed map[netip.Addr]heldAddr) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+// takeUnclaimed returns a copy of the unclaimed addresses if they have changed since the last call.
+func (r *roster) takeUnclaimed() (unclaimed map[netip.Addr]heldAddr, changed bool) {
+	if !r.unclaimedChanged.Swap(false) {
+		return nil, false
+	}
 
 	r.store.view(func(s *state) { unclaimed = maps.Clone(s.Unclaimed) })
-	return r.allLocked(), unclaimed
+	return unclaimed, true
 }
 
 // inherit claims the unclaimed addresses in this peer's ranges, and forgets the addresses that need no claim.
@@ -80,14 +84,16 @@ func (a *serviceAllocator) inherit(ctx context.Context) {
 	a.noticed = make(map[netip.Prefix]time.Time)
 
 	table := a.services.update()
-	if len(table.unclaimed) == 0 {
+	unclaimed := table.unclaimedAddrs()
+	if len(unclaimed) == 0 {
 		return
 	}
 	ring := a.ipam.Inspect().Ring().Ranges
 	isLeader := slices.Contains(a.cluster.leaders(), a.cluster.self())
 
-	for _, h := range table.unclaimed {
-		held := table.isHeld(h.key()) && slices.Contains(table.service(h.key()).Addrs, h.Addr.Addr())
+	for _, h := range unclaimed {
+		e := table.entry(h.key())
+		held := e.held && slices.Contains(e.Addrs, h.Addr.Addr())
 		if held || h.Expires <= time.Now().UnixMilli() || !a.suits(h) {
 			a.services.roster.forgetUnclaimed(h)
 			continue

@@ -46,9 +46,9 @@ func Resolve(table Names, networks []Network, services []Service, name string, c
 
 // snapshotRegistry returns a Registry that has only the parts that a view reads.
 func snapshotRegistry(n *networkTable, s *serviceTable) *Registry {
-	r := &Registry{catalog: new(catalog), services: new(services)}
+	r := &Registry{catalog: new(catalog), services: &services{table: s}}
 	r.catalog.table.Store(n)
-	r.services.current.Store(s)
+	r.services.started.Store(true)
 	return r
 }
 
@@ -132,15 +132,12 @@ type serviceNames struct {
 func (v serviceNames) Lookup(name string) ([]netip.Addr, bool) {
 	addrs, ok := v.Names.Lookup(name)
 	recorded := len(addrs) > 0
-	for _, s := range v.registry.serviceTable().byName[keyOf(name, netip.Prefix{}).name] {
-		if !v.uses(*s) {
-			continue
-		}
+	v.registry.serviceTable().eachNamed(keyOf(name, netip.Prefix{}).name, func(s Service) {
 		// A service keeps its address after its last backend has gone, but must not hide ordinary records.
-		if len(s.Backends) > 0 || !recorded {
+		if v.uses(s) && (len(s.Backends) > 0 || !recorded) {
 			addrs, ok = append(slices.DeleteFunc(addrs, s.Subnet.Contains), s.Addrs[0]), true
 		}
-	}
+	})
 	return addrs, ok
 }
 

@@ -46,6 +46,8 @@ const (
 	Orders      Key = "orders"       // keyring.Manager: revocations and the progress of rotations
 	Networks    Key = "networks"     // network.Registry: named networks, services and routes
 	Devices     Key = "devices"      // hostnet.Host: the devices that it has created
+
+	NetworkJournal Key = "network-journal" // network.Registry: the latest changes of services, if Networks is large
 )
 
 // RemovedNetworks returns the key of the nth record in which a network.Registry archives old

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"maps"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -159,9 +158,12 @@ func (h *Host) Services(netns string) map[netip.Addr][]netip.Addr {
 	h.kernel.mu.Lock()
 	defer h.kernel.mu.Unlock()
 
-	rules := maps.Clone(h.kernel.services[ns.Serial])
-	for virtual, backends := range rules {
-		rules[virtual] = slices.Clone(backends)
+	var rules map[netip.Addr][]netip.Addr
+	for service := range h.kernel.services[ns.Serial].All() {
+		if rules == nil {
+			rules = map[netip.Addr][]netip.Addr{}
+		}
+		rules[service.Virtual] = slices.Clone(service.Backends)
 	}
 	return rules
 }

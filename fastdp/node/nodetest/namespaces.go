@@ -2,7 +2,6 @@ package nodetest
 
 import (
 	"context"
-	"maps"
 	"net/netip"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
@@ -99,18 +98,18 @@ func (r rules) Update(id namespace.Identity, clients []nsrules.Client) {
 	r.kernel.mu.Lock()
 	defer r.kernel.mu.Unlock()
 
-	wanted := nsrules.Services{}
+	var wanted nsrules.Services
 	for _, c := range clients {
 		if c.KeepServices {
 			c.Services = r.kernel.services[ns.Serial]
 		}
 		if c.Namespace.Path == ns.Path {
-			maps.Copy(wanted, c.Services)
+			wanted = wanted.Union(c.Services)
 		}
 	}
 
 	delete(r.kernel.services, ns.Serial)
-	if len(wanted) > 0 {
+	if wanted.Len() > 0 {
 		r.kernel.services[ns.Serial] = wanted
 	}
 }

@@ -78,11 +78,12 @@ func (h *host) distance() time.Duration {
 // New returns a Meter. If leaf is true, it spends less traffic on measurements.
 func New(self peer.Name, paths Paths, leaf bool) *Meter {
 	return &Meter{
-		self:   self,
-		paths:  paths,
-		added:  make(chan struct{}, 1),
-		hosts:  map[peer.Name]*host{},
-		budget: probeBudget(leaf),
+		self:     self,
+		paths:    paths,
+		added:    make(chan struct{}, 1),
+		hosts:    map[peer.Name]*host{},
+		budget:   probeBudget(leaf),
+		backends: map[netip.Addr]peer.Name{},
 	}
 }
 
@@ -94,25 +95,35 @@ func (m *Meter) OnChange(f func()) {
 	m.onChange = f
 }
 
-// SetBackends implements network.Config.OnBackends.
-func (m *Meter) SetBackends(hosts map[netip.Addr]peer.Name) {
+// ChangeBackends implements network.Config.OnBackends.
+func (m *Meter) ChangeBackends(changes map[netip.Addr]peer.Name) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	// A workload that moves keeps its address, so its service does not change.
-	for addr, name := range hosts {
+	for addr, name := range changes {
+		if name == 0 {
+			delete(m.backends, addr)
+			continue
+		}
+
+		// A workload that moves keeps its address, so its service does not change.
 		if before, known := m.backends[addr]; known && before != name {
 			m.moved = true
 		}
+		m.backends[addr] = name
 	}
-	m.backends = hosts
 }
 
 // Sort returns the backends of a service in a new slice, in the order of near.Sort, and the number
 // of backends in the nearest group. It measures nothing if all backends are on one host.
 func (m *Meter) Sort(backends []netip.Addr) (sorted []netip.Addr, nearest int) {
+	hosts := make(map[netip.Addr]peer.Name, len(backends))
 	m.mu.Lock()
-	hosts := m.backends
+	for _, addr := range backends {
+		if name, known := m.backends[addr]; known {
+			hosts[addr] = name
+		}
+	}
 	m.mu.Unlock()
 
 	choice := slices.ContainsFunc(backends, func(addr netip.Addr) bool { return hosts[addr] != hosts[backends[0]] })

@@ -100,7 +100,7 @@ func use(m *Meter, names ...peer.Name) (chosen func() []peer.Name) {
 		hosts[addrOf(name)] = name
 		backends = append(backends, addrOf(name))
 	}
-	m.SetBackends(hosts)
+	m.ChangeBackends(hosts)
 
 	var mu sync.Mutex
 	var nearest []peer.Name
@@ -160,7 +160,7 @@ func TestUnmeasuredHosts(t *testing.T) {
 
 func TestNoProbesWithoutNeed(t *testing.T) {
 	withMeter(t, false, func(t *testing.T, m *Meter, mesh *sparseMesh) {
-		m.SetBackends(map[netip.Addr]peer.Name{addrOf(2): 2, addrOf(3): 2, addrOf(4): 4})
+		m.ChangeBackends(map[netip.Addr]peer.Name{addrOf(2): 2, addrOf(3): 2, addrOf(4): 4})
 		_, nearest := m.Sort([]netip.Addr{addrOf(2), addrOf(3)})
 		require.Equal(t, 2, nearest)
 		probes, reads := mesh.during(time.Hour)
@@ -246,7 +246,7 @@ func TestBackendMoves(t *testing.T) {
 		chosen := use(m, self, 2)
 		mesh.during(time.Minute)
 
-		m.SetBackends(map[netip.Addr]peer.Name{addrOf(self): self, addrOf(2): self})
+		m.ChangeBackends(map[netip.Addr]peer.Name{addrOf(self): self, addrOf(2): self})
 		mesh.during(2 * tickInterval)
 		require.Len(t, chosen(), 2)
 	})

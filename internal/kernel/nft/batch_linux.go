@@ -64,6 +64,14 @@ func (b *Batch) addChain(c *nftables.Chain) {
 	}
 }
 
+// FlushChain deletes the rules of a chain.
+func (b *Batch) FlushChain(name string) {
+	b.conn.FlushChain(b.chain(name))
+	if c, known := b.contents.chains[name]; known {
+		b.contents.chains[name] = chain{hook: c.hook}
+	}
+}
+
 // DeleteChain deletes a chain with its rules. Delete the elements and rules that jump to it first.
 func (b *Batch) DeleteChain(name string) {
 	b.queueDeleted()

@@ -9,7 +9,6 @@ package nsrules
 import (
 	"cmp"
 	"context"
-	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -39,18 +38,12 @@ const (
 	slowUpdate = 5 * time.Second
 )
 
-// Services maps each virtual address to its backends.
-type Services map[netip.Addr][]netip.Addr
-
 // A Client lists the services and routes of one interface. balancer.Client documents the fields.
 type Client struct {
 	Namespace namespace.Ref
 	Services  Services
 	Routes    []Route
 	LAN       []netip.Prefix
-	// Distant lists further backends of Services. They get no new connections, but unlike removed backends
-	// they keep their UDP flows and their TCP handshakes.
-	Distant Services
 	// KeepServices leaves the table of a previous run alone, because the services are not known yet.
 	KeepServices bool
 }
@@ -153,15 +146,12 @@ func combine(clients []Client) map[namespace.Identity]desired {
 	all := map[namespace.Identity]desired{}
 	for _, c := range clients {
 		d := all[c.Namespace.Identity]
-		if !d.listed {
-			d = desired{listed: true, services: Services{}, distant: Services{}}
-		}
+		d.listed = true
 		if !slices.Contains(d.paths, c.Namespace.Path) {
 			d.paths = append(d.paths, c.Namespace.Path)
 		}
 		d.keepServices = d.keepServices || c.KeepServices
-		maps.Copy(d.services, c.Services)
-		maps.Copy(d.distant, c.Distant)
+		d.services = d.services.Union(c.Services)
 		d.routing.add(c)
 		all[c.Namespace.Identity] = d
 	}

@@ -48,18 +48,25 @@ func newSandbox(t *testing.T) sandbox {
 }
 
 func (s sandbox) client(n byte) Client {
-	return Client{Namespace: s.Ref, Services: Services{virtual: backend(n)}}
+	return Client{Namespace: s.Ref, Services: Services{}.With(Service{Virtual: virtual, Backends: backend(n)})}
+}
+
+func (s sandbox) table() *nft.Table {
+	return nft.NewTable(nftables.TableFamilyINet, servicesTable, s.ns.Fd())
 }
 
 func (s sandbox) chains() []string {
-	chains, err := nft.NewTable(nftables.TableFamilyINet, servicesTable, s.ns.Fd()).Chains()
+	chains, err := s.table().Chains()
 	require.NoError(s, err)
 	return chains
 }
 
 func (s sandbox) requireBackend(n byte) {
 	s.Helper()
-	require.Contains(s, s.chains(), chainName(virtual, backend(n)))
+	elements, err := s.table().Elements(mapName(nft.IPv4, 1))
+	require.NoError(s, err)
+	require.Len(s, elements, 1)
+	require.Equal(s, backend(n)[0].AsSlice(), elements[0].Val)
 }
 
 func newEngine(t *testing.T) *Engine {

@@ -40,11 +40,12 @@ func listName(ip *nft.IP) string { return fmt.Sprint("flows", ip.Version) }
 // versions returns the IP versions of the virtual addresses. Other versions get no list, because the kernel
 // scans each list once a second.
 func (s Services) versions() (list []*nft.IP) {
-	used := map[*nft.IP]bool{}
-	for virtual := range s {
-		used[nft.IPOf(virtual)] = true
+	for _, ip := range []*nft.IP{nft.IPv4, nft.IPv6} {
+		if s.of(ip) != nil {
+			list = append(list, ip)
+		}
 	}
-	return slices.DeleteFunc([]*nft.IP{nft.IPv4, nft.IPv6}, func(ip *nft.IP) bool { return !used[ip] })
+	return list
 }
 
 // listRules adds the rules that maintain the lists of flows.

@@ -55,14 +55,14 @@ func forEachVersion(t *testing.T, test func(*flowRig)) {
 // set replaces the services. Each list has the number of a virtual address, followed by the numbers of its backends.
 func (r *flowRig) set(lists ...[]int) {
 	r.Helper()
-	services := Services{}
+	services := backendMap{}
 	for _, list := range lists {
 		services[r.addr(list[0])] = nil
 		for _, backend := range list[1:] {
 			services[r.addr(list[0])] = append(services[r.addr(list[0])], r.addr(backend))
 		}
 	}
-	r.e.Update(r.ref.Identity, []Client{{Namespace: r.ref, Services: services}})
+	r.e.Update(r.ref.Identity, []Client{{Namespace: r.ref, Services: ServicesOf(services)}})
 	require.NoError(r, r.e.Wait(r.Context(), r.ref.Identity))
 }
 
@@ -136,8 +136,8 @@ func TestDistantBackendsKeepTheirFlows(t *testing.T) {
 		r.set([]int{100, 1})
 		r.send(100, 3)
 
-		virtual := r.addr(100)
-		client := Client{Namespace: r.ref, Services: Services{virtual: {r.addr(2)}}, Distant: Services{virtual: {r.addr(1)}}}
+		service := Service{Virtual: r.addr(100), Backends: []netip.Addr{r.addr(2)}, Distant: []netip.Addr{r.addr(1)}}
+		client := Client{Namespace: r.ref, Services: Services{}.With(service)}
 		r.e.Update(r.ref.Identity, []Client{client})
 		require.NoError(r, r.e.Wait(r.Context(), r.ref.Identity))
 		r.send(100, 3)
@@ -146,7 +146,8 @@ func TestDistantBackendsKeepTheirFlows(t *testing.T) {
 		// A restarted daemon reviews all flows.
 		r.allowDumps()
 		r.e.Forget(r.ref.Identity)
-		client.Services = Services{virtual: {r.addr(2), r.addr(3)}}
+		service.Backends = []netip.Addr{r.addr(2), r.addr(3)}
+		client.Services = client.Services.With(service)
 		r.e.Update(r.ref.Identity, []Client{client})
 		require.NoError(r, r.e.Wait(r.Context(), r.ref.Identity))
 		r.expect(1, 2)

@@ -2,7 +2,6 @@ package nsrules
 
 import (
 	"errors"
-	"maps"
 	"slices"
 
 	"github.com/overweave/overweave/internal/kernel/namespace"
@@ -11,28 +10,12 @@ import (
 // translation is the contents of the two nftables tables of a namespace. It is not modified in place.
 type translation struct {
 	services Services
-	distant  Services // see Client.Distant; only the review of flows uses it
 	exit     redirects
 }
 
 func (t translation) equal(other translation) bool {
-	return t.services.equal(other.services) && t.distant.equal(other.distant) && slices.Equal(t.exit, other.exit)
+	return t.services.Equal(other.services) && slices.Equal(t.exit, other.exit)
 }
-
-// usable returns the services with all backends that may keep their flows.
-func (t translation) usable() Services {
-	if len(t.distant) == 0 {
-		return t.services
-	}
-
-	all := make(Services, len(t.services))
-	for virtual, backends := range t.services {
-		all[virtual] = slices.Concat(backends, t.distant[virtual])
-	}
-	return all
-}
-
-func (s Services) equal(other Services) bool { return maps.EqualFunc(s, other, slices.Equal) }
 
 // kernelState caches the kernel's state in a namespace. Only the running update uses it.
 type kernelState struct {
@@ -69,10 +52,9 @@ func (k *kernelState) recognize(ns *namespace.Handle, id namespace.Identity, ver
 // update brings a namespace into its wanted state, and returns which flows may contradict the new rules. Unless
 // verify is set, it relies on the previous update.
 func (k *kernelState) update(ns *namespace.Handle, want desired, verify bool) (stale staleFlows, err error) {
-	rules := translation{services: want.services, distant: want.distant, exit: k.rules.exit}
+	rules := translation{services: want.services, exit: k.rules.exit}
 	if want.keepServices {
 		rules.services = k.rules.services
-		rules.distant = k.rules.distant
 	}
 	// A client with an exit gateway must not fall back to its own uplink when it loses the overlay.
 	if !want.keepExit {

@@ -24,14 +24,17 @@ const (
 	flowLifetime = 3 * time.Minute
 )
 
+// A backendMap lists some backends for each of some virtual addresses.
+type backendMap map[netip.Addr][]netip.Addr
+
 // staleFlows says which flows of a namespace may contradict its rules. The kernel applies NAT rules only to the
 // first packet of a flow, so a flow keeps its translation, or its lack of one, until its conntrack entry is deleted.
 type staleFlows struct {
-	services, exit bool      // that table was changed or restored
-	former         Services  // the backends that were removed, including all backends of removed services
-	unknown        bool      // the table for services may have had any backends
-	unlisted       bool      // the namespace has flows that are older than its list of flows
-	last           *flowList // the list of a table that has been removed, or nil
+	services, exit bool       // that table was changed or restored
+	former         backendMap // the backends that were removed, including all backends of removed services
+	unknown        bool       // the table for services may have had any backends
+	unlisted       bool       // the namespace has flows that are older than its list of flows
+	last           *flowList  // the list of a table that has been removed, or nil
 }
 
 func (f staleFlows) empty() bool { return !f.services && !f.exit }
@@ -46,23 +49,22 @@ func (f *staleFlows) add(other staleFlows) {
 			continue
 		}
 		if f.former == nil {
-			f.former = Services{}
+			f.former = backendMap{}
 		}
 		f.former[virtual] = append(f.former[virtual], backends...)
 	}
 }
 
-// without returns the services and backends that are in s but not in next.
-func (s Services) without(next Services) Services {
-	removed := Services{}
-	for virtual, backends := range s {
-		current, stays := next[virtual]
-		if !stays {
-			removed[virtual] = nil
+// lost returns the services and backends, including the distant backends, that are in s but not in next.
+func (s Services) lost(next Services) backendMap {
+	removed := backendMap{}
+	for before, after := range s.changes(next) {
+		if !after.exists() {
+			removed[before.Virtual] = nil
 		}
-		for _, backend := range backends {
-			if !slices.Contains(current, backend) {
-				removed[virtual] = append(removed[virtual], backend)
+		for _, backend := range slices.Concat(before.Backends, before.Distant) {
+			if !slices.Contains(after.Backends, backend) && !slices.Contains(after.Distant, backend) {
+				removed[before.Virtual] = append(removed[before.Virtual], backend)
 			}
 		}
 	}
@@ -71,8 +73,8 @@ func (s Services) without(next Services) Services {
 
 // gains reports whether next translates a virtual address that s does not translate.
 func (s Services) gains(next Services) bool {
-	for virtual, backends := range next {
-		if before, known := s[virtual]; !known || len(before) == 0 && len(backends) > 0 {
+	for before, after := range s.changes(next) {
+		if !before.exists() || (len(before.Backends) == 0 && len(after.Backends) > 0) {
 			return true
 		}
 	}
@@ -101,7 +103,7 @@ func (f staleFlows) suspects(rules translation, flows []listedFlow) []listedFlow
 	}
 	return slices.DeleteFunc(slices.Clone(flows), func(flow listedFlow) bool {
 		reached := flow.reply.Source
-		_, untranslated := rules.services[reached.Addr()]
+		_, untranslated := rules.services.Get(reached.Addr())
 		return !f.unknown && !removed[reached.Addr()] && !untranslated && reached.Port() != 0
 	})
 }
@@ -130,17 +132,17 @@ func (f staleFlows) contradicts(rules translation, e *conntrack.Entry) bool {
 		return false
 	}
 	byClient := reached.Port() != dialed.Port() || reached.Addr().IsLoopback() // translated by the client's own rules; ours do neither
-	backends, is := rules.services[dialed.Addr()]
+	service, is := rules.services.Get(dialed.Addr())
 	former, was := f.former[dialed.Addr()]
 	switch {
 	case !is && !was:
 		return f.exit && isQuery && !byClient && reached != dialed // it leads to a former exit gateway
 	case reached == dialed, udp && reached.Port() == 0: // it is older than the rules, or was refused
 		return true
-	case slices.Contains(rules.distant[dialed.Addr()], reached.Addr()):
+	case slices.Contains(service.Distant, reached.Addr()):
 		return false
 	}
-	return !byClient && !slices.Contains(backends, reached.Addr()) && (f.unknown || slices.Contains(former, reached.Addr()))
+	return !byClient && !slices.Contains(service.Backends, reached.Addr()) && (f.unknown || slices.Contains(former, reached.Addr()))
 }
 
 // scheduleReview starts the review of a namespace's flows if one is needed. The caller must hold e.mu.
@@ -216,7 +218,7 @@ func (e *Engine) reviewOnce(s *space, stale staleFlows, settled translation) err
 // entries can exist, so that no dump is needed. The calling thread must be in the namespace.
 func (f staleFlows) reviewListed(ns *namespace.Handle, rules translation, h *listHistory, unwanted func(*conntrack.Entry) bool) (done bool, err error) {
 	list := f.last
-	if len(rules.services) > 0 {
+	if rules.services.Len() > 0 {
 		list, _ = readList(ns, rules.services) // the table may be gone, or about to be restored
 	}
 	if list == nil {

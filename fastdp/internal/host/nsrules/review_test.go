@@ -18,13 +18,13 @@ func TestContradicts(t *testing.T) {
 		return list
 	}
 	web, ended := netip.MustParseAddr("10.32.0.100"), netip.MustParseAddr("10.32.0.101")
-	old := Services{web: addrs("10.32.0.1", "10.32.0.2"), ended: addrs("10.32.0.3")}
-	plain := translation{services: Services{web: addrs("10.32.0.2")}}
+	old := ServicesOf(backendMap{web: addrs("10.32.0.1", "10.32.0.2"), ended: addrs("10.32.0.3")})
+	plain := translation{services: ServicesOf(backendMap{web: addrs("10.32.0.2")})}
 	exit := translation{services: plain.services, exit: redirects{
 		{servers: dockerResolver, verdict: drop}, {servers: netip.MustParsePrefix("10.32.0.7/32"), verdict: pass},
 		{netip.MustParsePrefix("10.0.0.0/8"), toGateway, netip.MustParseAddr("10.32.0.9")},
 	}}
-	stale := staleFlows{services: true, exit: true, former: old.without(plain.services)}
+	stale := staleFlows{services: true, exit: true, former: old.lost(plain.services)}
 	const udp, syn, established = 0, 1, 2
 	for name, tt := range map[string]struct {
 		rules           translation
@@ -70,7 +70,7 @@ func TestPendingReviewIsBounded(t *testing.T) {
 	addr := netip.MustParseAddr("10.32.0.0")
 	for range 2 * maxFormer {
 		addr = addr.Next()
-		pending.add(staleFlows{services: true, former: Services{addr: {addr}}})
+		pending.add(staleFlows{services: true, former: backendMap{addr: {addr}}})
 	}
 	require.Len(t, pending.former, maxFormer)
 	require.True(t, pending.unknown)

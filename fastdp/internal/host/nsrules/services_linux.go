@@ -1,9 +1,7 @@
 package nsrules
 
 import (
-	"crypto/sha256"
 	"fmt"
-	"net/netip"
 	"slices"
 
 	"github.com/google/nftables"
@@ -38,11 +36,14 @@ func baseRules(b *nft.Batch) {
 	b.Rule(refuse, nft.Protocol.Is(unix.IPPROTO_UDP), nft.Expr{&expr.Reject{Type: unix.NFT_REJECT_ICMPX_UNREACH, Code: unix.NFT_REJECT_ICMPX_PORT_UNREACH}})
 
 	for _, ip := range []*nft.IP{nft.IPv4, nft.IPv6} {
-		b.Set(nftables.Set{Name: mapName(ip), KeyType: ip.Addr, IsMap: true, DataType: nftables.TypeVerdict})
 		b.Set(nftables.Set{Name: setName(ip), KeyType: ip.Addr})
+		b.Set(nftables.Set{Name: largeSetName(ip), KeyType: ip.Addr})
+		b.Chain(balanceChain(ip))
+		b.Chain(largeChain(ip))
+
 		isVirtual := slices.Concat(ip.Only(), nft.In(setName(ip), ip.Destination))
-		b.Rule(output, ip.Only(), nft.Dispatch(mapName(ip), ip.Destination))
-		b.Rule(prerouting, ip.Only(), nft.Dispatch(mapName(ip), ip.Destination))
+		b.Rule(output, isVirtual, nft.Jump(balanceChain(ip)))
+		b.Rule(prerouting, isVirtual, nft.Jump(balanceChain(ip)))
 		// Rejecting a local datagram would make the system call fail with EPERM, which many programs treat
 		// as fatal. The datagram goes to the client's own port 0 instead. Nothing can listen there, so the
 		// kernel responds as it does for any closed port.
@@ -54,50 +55,5 @@ func baseRules(b *nft.Batch) {
 	}
 }
 
-// mapName names the map from the virtual addresses that have backends to their chains.
-func mapName(ip *nft.IP) string { return fmt.Sprint("services", ip.Version) }
-
 // setName names the set of all virtual addresses of an IP version.
 func setName(ip *nft.IP) string { return fmt.Sprint("virtual", ip.Version) }
-
-// chainName names a service's chain after its contents, so that a change replaces the chain.
-func chainName(virtual netip.Addr, backends []netip.Addr) string {
-	hash := sha256.Sum256(fmt.Append(nil, virtual, backends))
-	return fmt.Sprintf("service-%x", hash[:8])
-}
-
-func changeRules(b *nft.Batch, old, want Services) {
-	for virtual, before := range old {
-		backends, stays := want[virtual]
-		if !stays {
-			b.Delete(setName(nft.IPOf(virtual)), nftables.SetElement{Key: virtual.AsSlice()})
-		}
-		if len(before) > 0 && !slices.Equal(before, backends) {
-			b.Delete(mapName(nft.IPOf(virtual)), nftables.SetElement{Key: virtual.AsSlice()})
-			b.DeleteChain(chainName(virtual, before))
-		}
-	}
-	for virtual, backends := range want {
-		ip := nft.IPOf(virtual)
-		before, exists := old[virtual]
-		if !exists {
-			b.Add(setName(ip), nftables.SetElement{Key: virtual.AsSlice()})
-		}
-		if len(backends) == 0 || slices.Equal(before, backends) {
-			continue
-		}
-		chain := chainName(virtual, backends)
-		b.Chain(chain)
-		b.Add(mapName(ip), nftables.SetElement{Key: virtual.AsSlice(), VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: chain}})
-		// Each rule takes its share of the connections that the rules before it have left. A counter instead
-		// of a random number would send the first connection of every client to the same backend.
-		for i, backend := range backends {
-			b.Rule(chain, nft.Expr{
-				&expr.Numgen{Register: unix.NFT_REG_1, Type: unix.NFT_NG_RANDOM, Modulus: uint32(len(backends) - i)},
-				&expr.Cmp{Op: expr.CmpOpEq, Register: unix.NFT_REG_1, Data: make([]byte, 4)},
-				&expr.Immediate{Register: unix.NFT_REG_1, Data: backend.AsSlice()},
-				&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(ip.Family), RegAddrMin: unix.NFT_REG_1},
-			})
-		}
-	}
-}

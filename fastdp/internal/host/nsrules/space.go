@@ -20,15 +20,14 @@ type desired struct {
 	keepExit     bool // the namespace is not listed, and had an exit gateway when it last was
 	keepServices bool // see Client.KeepServices
 	services     Services
-	distant      Services // see Client.Distant
 	routing      routing
 }
 
-func (d desired) empty() bool { return len(d.services)+len(d.routing.routes) == 0 }
+func (d desired) empty() bool { return d.services.Len()+len(d.routing.routes) == 0 }
 
 // features returns what the kernel must support for the state.
 func (d desired) features() (list []prereq.Feature) {
-	if len(d.services) > 0 {
+	if d.services.Len() > 0 {
 		list = append(list, prereq.Services)
 	}
 	if len(d.routing.routes) > 0 {
@@ -42,7 +41,7 @@ func (d desired) features() (list []prereq.Feature) {
 
 func (d desired) equal(other desired) bool {
 	return d.listed == other.listed && d.keepServices == other.keepServices && slices.Equal(d.paths, other.paths) &&
-		d.services.equal(other.services) && d.distant.equal(other.distant) && d.routing.equal(other.routing)
+		d.services.Equal(other.services) && d.routing.equal(other.routing)
 }
 
 // space is the state of one namespace. Engine.mu guards all fields except kernel and history, which belong to the running

@@ -36,23 +36,23 @@ func (k *kernelState) writeTables(ns *namespace.Handle, want translation, d desi
 	// If the generation differs, another program has changed some table, perhaps ours.
 	trusted := generation != 0 && generation == k.generation
 	tables := []table{{
-		name: servicesTable, keep: d.keepServices, empty: len(want.services) == 0, same: want.services.equal(old.services),
-		missing: trusted && len(old.services) == 0,
+		name: servicesTable, keep: d.keepServices, empty: want.services.Len() == 0, same: want.services.sameRules(old.services),
+		missing: trusted && old.services.Len() == 0,
 		describe: func(b *nft.Batch) {
 			baseRules(b)
 			listRules(b, want.services.versions())
 			reopenRules(b, want.services.versions())
-			changeRules(b, nil, want.services)
+			changeRules(b, Services{}, want.services)
 		},
 	}, {
 		name: exitTable, keep: d.keepExit, empty: len(want.exit) == 0, same: slices.Equal(want.exit, old.exit),
 		describe: want.exit.describe,
 	}}
-	if trusted && len(old.services) > 0 && slices.Equal(old.services.versions(), want.services.versions()) {
+	if trusted && old.services.Len() > 0 && slices.Equal(old.services.versions(), want.services.versions()) {
 		tables[0].change = func(b *nft.Batch) { changeRules(b, old.services, want.services) }
 	}
 	var last *flowList
-	if trusted && len(old.services) > 0 && len(want.services) == 0 { // the list is about to be removed with its table
+	if trusted && old.services.Len() > 0 && want.services.Len() == 0 { // the list is about to be removed with its table
 		last, _ = readList(ns, old.services)
 	}
 	known := true
@@ -71,7 +71,7 @@ func (k *kernelState) writeTables(ns *namespace.Handle, want translation, d desi
 		}
 		err = errors.Join(err, failed)
 	}
-	former := old.usable().without(want.usable()) // the loss of a distant backend changes no table
+	former := old.services.lost(want.services) // the loss of a distant backend changes no table
 	if services, exit := results[0], results[1]; services != unchanged || exit != unchanged || len(former) > 0 {
 		stale = staleFlows{exit: exit != unchanged, former: former, unknown: !trusted, unlisted: services == replaced, last: last}
 		// A further backend does not affect any flow.
@@ -80,8 +80,8 @@ func (k *kernelState) writeTables(ns *namespace.Handle, want translation, d desi
 	}
 
 	// A table that a previous run has left behind may still lack some of the settings.
-	hasServices := len(want.services) > 0
-	adopted := hasServices && len(old.services) == 0
+	hasServices := want.services.Len() > 0
+	adopted := hasServices && old.services.Len() == 0
 	if adopted || slices.Contains(results[:], replaced) {
 		if hasFlows := prepareConntrack(ns, hasServices); !hasFlows {
 			stale = staleFlows{}

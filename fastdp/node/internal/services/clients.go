@@ -46,14 +46,17 @@ type Clients struct {
 	rules    machine.Rules
 
 	mu       sync.Mutex
-	services map[netip.Prefix]nsrules.Services // by subnet; nil until the registry has reported the services
+	reported bool                              // the registry has reported the services
+	services map[netip.Prefix]nsrules.Services // by subnet
+	virtual  map[serviceID][]netip.Addr        // the addresses of each service
+	users    map[virtualID][]network.Service   // the services that have each address, in the order of their names
 	routes   map[string][]network.Route        // by network ID
 	lan      []netip.Prefix                    // the last result of readLAN
 	meter    *distance.Meter                   // nil unless clients prefer near backends
-	choices  map[netip.Prefix]choice           // by subnet; see choiceIn
+	choices  map[netip.Prefix]nsrules.Services // by subnet; see choiceIn
 
 	clients     map[string]workload.Record // the records for which isClient is true, by ID
-	backends    map[string][]network.Backend
+	backends    map[network.Backend]int    // with the number of their users among the clients
 	bySubnet    index.Index[netip.Prefix]
 	byNamespace index.Index[namespace.Identity]
 }
@@ -64,9 +67,12 @@ func NewClients(c ClientsConfig) *Clients {
 		cfg:         c,
 		registry:    c.Registry,
 		rules:       c.Machine.Rules,
-		choices:     map[netip.Prefix]choice{},
+		services:    map[netip.Prefix]nsrules.Services{},
+		virtual:     map[serviceID][]netip.Addr{},
+		users:       map[virtualID][]network.Service{},
+		choices:     map[netip.Prefix]nsrules.Services{},
 		clients:     map[string]workload.Record{},
-		backends:    map[string][]network.Backend{},
+		backends:    map[network.Backend]int{},
 		bySubnet:    index.Index[netip.Prefix]{},
 		byNamespace: index.Index[namespace.Identity]{},
 	}
@@ -84,43 +90,69 @@ func (s *Clients) Load(records []workload.Record) {
 	for _, att := range records {
 		s.replace(att)
 	}
-	s.announce()
+	s.registry.SetBackends(slices.Collect(maps.Keys(s.backends)))
 
 	// Starting with the stored services saves a second visit to each namespace. Without any, the state
 	// file may have been lost, so the namespaces keep their rules until the registry reports a service.
-	if stored := s.registry.Services(); len(stored) > 0 {
-		s.services = groupBySubnet(stored)
-		clear(s.choices)
+	if stored := s.registry.Services(); len(stored) > 0 && !s.reported {
+		s.changeServices(stored, nil)
+		s.reported = true
 	}
 	for id := range s.byNamespace {
 		s.apply(id)
 	}
 }
 
-func groupBySubnet(list []network.Service) map[netip.Prefix]nsrules.Services {
-	services := map[netip.Prefix]nsrules.Services{}
-	for _, service := range list {
-		if services[service.Subnet] == nil {
-			services[service.Subnet] = nsrules.Services{}
-		}
-		for _, addr := range service.Addrs {
-			services[service.Subnet][addr] = service.Backends
-		}
-	}
-	return services
-}
-
-// SetServices implements network.Config.OnServices. It waits for the clients, because DNS may return a new virtual
+// ChangeServices implements network.Config.OnServices. It waits for the clients, because DNS may return a new virtual
 // address as soon as the call has returned.
-func (s *Clients) SetServices(list []network.Service) {
-	services := groupBySubnet(list)
+func (s *Clients) ChangeServices(changed, removed []network.Service) {
 	s.mu.Lock()
-	first := s.services == nil
-	s.services = services
-	changed := s.chooseAgain(first)
+	subnets := s.changeServices(changed, removed)
+	if !s.reported {
+		subnets = slices.Collect(maps.Keys(s.bySubnet))
+		s.reported = true
+	}
+	updated := s.applyIn(subnets)
 	s.mu.Unlock()
 
-	s.rules.Settle(changed...)
+	s.rules.Settle(updated...)
+}
+
+// changeServices updates s.services, and returns the subnets whose clients need other rules. The caller must hold s.mu.
+func (s *Clients) changeServices(changed, removed []network.Service) (subnets []netip.Prefix) {
+	before := map[netip.Prefix]nsrules.Services{}
+	for _, service := range slices.Concat(changed, removed) {
+		if _, seen := before[service.Subnet]; !seen && len(s.bySubnet[service.Subnet]) > 0 {
+			before[service.Subnet] = s.choiceIn(service.Subnet)
+		}
+	}
+
+	for _, service := range removed {
+		service.Addrs = nil
+		s.setService(service)
+	}
+	for _, service := range changed {
+		s.setService(service)
+	}
+
+	for subnet, choice := range before {
+		if !choice.Equal(s.choiceIn(subnet)) {
+			subnets = append(subnets, subnet)
+		}
+	}
+	slices.SortFunc(subnets, netip.Prefix.Compare)
+	return subnets
+}
+
+// applyIn passes the clients in some subnets to the engine, and returns their namespaces. The caller must hold s.mu.
+func (s *Clients) applyIn(subnets []netip.Prefix) (updated []namespace.Identity) {
+	for _, subnet := range subnets {
+		for _, id := range s.bySubnet[subnet] {
+			updated = append(updated, s.clients[id].Namespace)
+			s.apply(s.clients[id].Namespace)
+		}
+	}
+	return updated
 }
 
 // Set brings the backends and the rules of one workload up to date with its record. It does not wait for
@@ -133,10 +165,8 @@ func (s *Clients) Set(att workload.Record) {
 	defer s.mu.Unlock()
 
 	before := s.clients[att.ID]
-	backends := s.backends[att.ID]
-	s.replace(att)
-	if !slices.Equal(backends, s.backends[att.ID]) {
-		s.announce()
+	if removed, added := s.replace(att); len(removed)+len(added) > 0 {
+		s.registry.ChangeBackends(removed, added)
 	}
 
 	s.apply(att.Namespace)
@@ -157,20 +187,39 @@ func (s *Clients) Suspend(id namespace.Identity) (resume func()) {
 	}
 }
 
-// replace adds, replaces or removes a client. The caller must hold s.mu.
-func (s *Clients) replace(att workload.Record) {
-	s.reindex(s.clients[att.ID], false)
+// replace adds, replaces or removes a client, and returns how the host's backends have changed. The
+// caller must hold s.mu.
+func (s *Clients) replace(att workload.Record) (removed, added []network.Backend) {
+	before := s.clients[att.ID]
+	s.reindex(before, false)
 	delete(s.clients, att.ID)
-	delete(s.backends, att.ID)
-	if !isClient(att) {
-		return
+
+	if isClient(att) {
+		s.reindex(att, true)
+		s.clients[att.ID] = att
+		for _, b := range s.backendsOf(att) {
+			s.backends[b]++
+			if s.backends[b] == 1 {
+				added = append(added, b)
+			}
+		}
 	}
 
-	s.reindex(att, true)
-	s.clients[att.ID] = att
-	if backends := s.backendsOf(att); len(backends) > 0 {
-		s.backends[att.ID] = backends
+	for _, b := range s.backendsOf(before) {
+		s.backends[b]--
+		if s.backends[b] == 0 {
+			delete(s.backends, b)
+			removed = append(removed, b)
+		}
 	}
+
+	// The backends in a subnet without clients must not be measured any longer.
+	for _, addr := range before.Addresses {
+		if len(s.bySubnet[addr.Masked()]) == 0 {
+			delete(s.choices, addr.Masked())
+		}
+	}
+	return removed, added
 }
 
 func (s *Clients) reindex(att workload.Record, member bool) {
@@ -178,15 +227,6 @@ func (s *Clients) reindex(att workload.Record, member bool) {
 	for _, addr := range att.Addresses {
 		s.bySubnet.Set(addr.Masked(), att.ID, member)
 	}
-}
-
-// announce passes all backends to the registry, because a peer has one record for them. The caller must hold s.mu.
-func (s *Clients) announce() {
-	var all []network.Backend
-	for _, id := range slices.Sorted(maps.Keys(s.backends)) {
-		all = append(all, s.backends[id]...)
-	}
-	s.registry.SetBackends(all)
 }
 
 // apply passes the clients in a namespace to the engine. The caller must hold s.mu.
@@ -201,7 +241,7 @@ func (s *Clients) apply(ns namespace.Identity) {
 			continue
 		}
 		// A client without routes loses the routes of an earlier attachment.
-		client := nsrules.Client{Namespace: att.Ref(), KeepServices: s.services == nil, Services: nsrules.Services{}, Distant: nsrules.Services{}}
+		client := nsrules.Client{Namespace: att.Ref(), KeepServices: !s.reported}
 		client.Routes = s.routesOf(att, s.routes[att.NetworkID])
 		if len(client.Routes) > 0 {
 			client.LAN = s.lan
@@ -210,9 +250,7 @@ func (s *Clients) apply(ns namespace.Identity) {
 		// Without nftables, DNS returns the backends' addresses instead.
 		if s.cfg.Machine.NoNFTables == nil {
 			for _, addr := range att.Addresses {
-				chosen := s.choiceIn(addr.Masked())
-				maps.Copy(client.Services, chosen.used)
-				maps.Copy(client.Distant, chosen.distant)
+				client.Services = client.Services.Union(s.choiceIn(addr.Masked()))
 			}
 		}
 		clients = append(clients, client)

@@ -77,15 +77,15 @@ func TestChangeUpdatesOnlyItsClients(t *testing.T) {
 		att.Addresses = []netip.Prefix{addr(n%2, n)}
 		require.Equal(t, []uint64{n}, updated(func() { s.Set(att) }))
 	}
-	set := func(list ...network.Service) func() { return func() { s.SetServices(list) } }
+	set := func(list ...network.Service) func() { return func() { s.ChangeServices(list, nil) } }
 	service := func(subnet uint64, backends ...netip.Addr) network.Service {
 		return network.Service{Subnet: addr(subnet, 0), Addrs: []netip.Addr{addr(subnet, 99).Addr()}, Backends: backends}
 	}
 	require.Len(t, updated(set()), 4, "the first report replaces the rules of the previous run")
 	require.Equal(t, []uint64{2, 4}, updated(set(service(0))))
-	require.Equal(t, []uint64{1, 3}, updated(set(service(0), service(1))))
+	require.Equal(t, []uint64{1, 3}, updated(set(service(1))))
 	require.Equal(t, []uint64{1, 3}, updated(set(service(0), service(1, addr(1, 1).Addr()))))
 	require.Empty(t, updated(s.RefreshRoutes))
 	require.Equal(t, []uint64{2}, updated(func() { s.Set(workload.Record{ID: "2"}) }))
-	require.Equal(t, []uint64{4}, updated(set(service(1, addr(1, 1).Addr()))))
+	require.Equal(t, []uint64{4}, updated(func() { s.ChangeServices(nil, []network.Service{service(0)}) }))
 }

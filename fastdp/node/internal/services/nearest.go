@@ -1,24 +1,12 @@
 package services
 
 import (
-	"maps"
 	"net/netip"
 	"slices"
 
 	"github.com/overweave/overweave/fastdp/internal/host/nsrules"
 	"github.com/overweave/overweave/internal/compose/distance"
-	"github.com/overweave/overweave/internal/kernel/namespace"
 )
-
-// A choice divides the backends of the services in one subnet.
-type choice struct {
-	used    nsrules.Services // get the new connections
-	distant nsrules.Services // are just as healthy, and keep their open connections
-}
-
-func (c choice) equal(other choice) bool {
-	return maps.EqualFunc(c.used, other.used, slices.Equal) && maps.EqualFunc(c.distant, other.distant, slices.Equal)
-}
 
 // PreferNear makes the clients use only the nearest backends of each service. It does nothing if
 // meter is nil. Call it before the meter runs.
@@ -34,53 +22,52 @@ func (s *Clients) PreferNear(meter *distance.Meter) {
 	meter.OnChange(func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.chooseAgain(false)
+		s.chooseAgain()
 	})
 }
 
-// choiceIn returns the backends for the clients in a subnet. Only the subnets with clients get a
+// choiceIn returns the services for the clients in a subnet. Only the subnets with clients get a
 // choice, so the backends in other subnets are not measured. The caller must hold s.mu.
-func (s *Clients) choiceIn(subnet netip.Prefix) choice {
-	c, chosen := s.choices[subnet]
-	if !chosen {
-		c = s.choose(s.services[subnet])
-		s.choices[subnet] = c
-	}
-	return c
-}
-
-func (s *Clients) choose(services nsrules.Services) choice {
+func (s *Clients) choiceIn(subnet netip.Prefix) nsrules.Services {
 	if s.meter == nil {
-		return choice{used: services}
+		return s.services[subnet]
 	}
 
-	c := choice{used: nsrules.Services{}, distant: nsrules.Services{}}
-	for virtual, backends := range services {
-		sorted, nearest := s.meter.Sort(backends)
-
-		// The rules shuffle the backends themselves, and another order would rewrite them.
-		c.used[virtual] = slices.SortedFunc(slices.Values(sorted[:nearest]), netip.Addr.Compare)
-		if nearest < len(sorted) {
-			c.distant[virtual] = slices.SortedFunc(slices.Values(sorted[nearest:]), netip.Addr.Compare)
-		}
+	if _, chosen := s.choices[subnet]; !chosen {
+		s.choices[subnet] = s.chooseAll(subnet)
 	}
-	return c
+	return s.choices[subnet]
 }
 
-// chooseAgain updates the clients whose backends have changed, or all clients, and returns their
-// namespaces. The caller must hold s.mu.
-func (s *Clients) chooseAgain(all bool) (updated []namespace.Identity) {
-	before := s.choices
-	s.choices = make(map[netip.Prefix]choice, len(before))
+// chooseAll returns a new choice for a subnet, which shares its unchanged services with the
+// present choice. The caller must hold s.mu.
+func (s *Clients) chooseAll(subnet netip.Prefix) nsrules.Services {
+	choice := s.choices[subnet]
+	for service := range s.services[subnet].All() {
+		choice = choice.With(s.choose(service))
+	}
+	return choice
+}
 
-	for subnet, ids := range s.bySubnet {
-		if !all && s.choiceIn(subnet).equal(before[subnet]) {
-			continue
-		}
-		for _, id := range ids {
-			updated = append(updated, s.clients[id].Namespace)
-			s.apply(s.clients[id].Namespace)
+// choose divides the backends of a service into the nearest and the distant backends.
+func (s *Clients) choose(service nsrules.Service) nsrules.Service {
+	sorted, nearest := s.meter.Sort(service.Backends)
+
+	// The rules shuffle the backends themselves, and another order would rewrite them.
+	service.Backends = slices.SortedFunc(slices.Values(sorted[:nearest]), netip.Addr.Compare)
+	service.Distant = slices.SortedFunc(slices.Values(sorted[nearest:]), netip.Addr.Compare)
+	return service
+}
+
+// chooseAgain updates the clients whose nearest backends have changed. The caller must hold s.mu.
+func (s *Clients) chooseAgain() {
+	var changed []netip.Prefix
+	for subnet := range s.bySubnet {
+		before, chosen := s.choices[subnet]
+		s.choices[subnet] = s.chooseAll(subnet)
+		if !chosen || !before.Equal(s.choices[subnet]) {
+			changed = append(changed, subnet)
 		}
 	}
-	return updated
+	s.applyIn(changed)
 }
