@@ -30,10 +30,45 @@ func (a *Allocator) Exclude(subnets []netip.Prefix) {
 	}
 }
 
+// ChangeExclusions edits the list of [Allocator.Exclude], which is much cheaper than replacing a long
+// list. A subnet that was added twice stays excluded until it has been removed twice.
+func (a *Allocator) ChangeExclusions(removed, added []netip.Prefix) {
+	a.mu.Lock()
+	defer a.unlock()
+
+	for _, p := range added {
+		if p.Overlaps(a.core.prefix) {
+			a.core.excluded.add(p.Masked())
+		}
+	}
+	for _, p := range removed {
+		a.core.excluded.remove(p.Masked())
+	}
+
+	if !a.ended {
+		a.core.requests.retryAllocs(a.now())
+	}
+}
+
 // exclusions are the subnets that were passed to [Allocator.Exclude].
 type exclusions struct {
 	list    []netip.Prefix // sorted
-	lengths []int          // the distinct prefix lengths in list, in ascending order
+	lengths []int          // the distinct prefix lengths that list has or has had, in ascending order
+}
+
+func (x *exclusions) add(p netip.Prefix) {
+	i, _ := slices.BinarySearchFunc(x.list, p, netip.Prefix.Compare)
+	x.list = slices.Insert(x.list, i, p)
+
+	if i, found := slices.BinarySearch(x.lengths, p.Bits()); !found {
+		x.lengths = slices.Insert(x.lengths, i, p.Bits())
+	}
+}
+
+func (x *exclusions) remove(p netip.Prefix) {
+	if i, found := slices.BinarySearchFunc(x.list, p, netip.Prefix.Compare); found {
+		x.list = slices.Delete(x.list, i, i+1)
+	}
 }
 
 // containing returns the largest excluded subnet that contains ip and has a prefix longer than bits.

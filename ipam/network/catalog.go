@@ -28,10 +28,12 @@ type catalog struct {
 	table atomic.Pointer[networkTable] // replaced only while mu is held
 
 	mu       sync.Mutex
-	holds    map[string]hold    // by network ID
-	reserved map[netip.Addr]int // the virtual addresses, with the number of their uses
-	external []netip.Prefix     // see Registry.Reserve
-	changed  chan struct{}      // closed and replaced when a hold may have ended
+	holds    map[string]hold // by network ID
+	external []netip.Prefix  // see Registry.Reserve
+	changed  chan struct{}   // closed and replaced when a hold may have ended
+
+	excluding bool           // exclude has been called
+	excluded  []netip.Prefix // by its last call
 }
 
 // applied returns the table, but waits for a change in progress, so that Config.OnNetworks reports a
@@ -159,32 +161,26 @@ func (c *catalog) notify() {
 	c.changed = make(chan struct{})
 }
 
-// reserve adds delta to the number of uses of some virtual addresses. The allocator avoids an address
-// while that number is positive.
-func (c *catalog) reserve(virtual []netip.Addr, delta int) {
-	if len(virtual) == 0 {
-		return
+// reserve changes the virtual addresses that the allocator must avoid. The holder of a virtual address
+// has allocated it, but that protects it only until the holder leaves. Each added address must be removed once.
+func (c *catalog) reserve(removed, added []netip.Addr) {
+	if len(removed)+len(added) > 0 {
+		c.ipam.ChangeExclusions(singleAddrs(removed), singleAddrs(added))
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
+}
 
-	for _, addr := range virtual {
-		c.reserved[addr] += delta
-		if c.reserved[addr] == 0 {
-			delete(c.reserved, addr)
-		}
+func singleAddrs(addrs []netip.Addr) (list []netip.Prefix) {
+	for _, addr := range addrs {
+		list = append(list, netip.PrefixFrom(addr, addr.BitLen()))
 	}
-	c.exclude(c.table.Load())
+	return list
 }
 
 // reserveExternal implements [Registry.Reserve].
 func (c *catalog) reserveExternal(addrs []netip.Addr) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.external = nil
-	for _, addr := range addrs {
-		c.external = append(c.external, netip.PrefixFrom(addr, addr.BitLen()))
-	}
+	c.external = singleAddrs(addrs)
 	c.exclude(c.table.Load())
 }
 
@@ -195,17 +191,45 @@ func (c *catalog) isExternal(addr netip.Addr) bool {
 	return slices.Contains(c.external, netip.PrefixFrom(addr, addr.BitLen()))
 }
 
-// exclude keeps the allocator away from networks and virtual addresses. The holder of a virtual address
-// has allocated it, but that protects it only until the holder leaves. The caller holds mu.
+// exclude keeps the allocator away from the networks, the holds and the external addresses. The caller holds mu.
 func (c *catalog) exclude(table *networkTable) {
 	excluded := slices.Concat(table.subnets(), c.external)
-	for addr := range c.reserved {
-		excluded = append(excluded, netip.PrefixFrom(addr, addr.BitLen()))
-	}
 	for _, h := range c.holds {
 		excluded = append(excluded, h.Network.Subnet)
 	}
-	c.ipam.Exclude(excluded)
+
+	if c.excluding {
+		c.ipam.ChangeExclusions(difference(c.excluded, excluded))
+	} else {
+		c.ipam.Exclude(excluded) // the allocator may have the list of a previous Registry
+	}
+	c.excluded = excluded
+	c.excluding = true
+}
+
+// difference returns the subnets to remove from a list and to add to it, to get the subnets of another list.
+func difference(before, after []netip.Prefix) (removed, added []netip.Prefix) {
+	// The lists usually have the same order, so few subnets have to be counted.
+	for len(before) > 0 && len(after) > 0 && before[0] == after[0] {
+		before, after = before[1:], after[1:]
+	}
+
+	surplus := make(map[netip.Prefix]int, len(before))
+	for _, p := range before {
+		surplus[p]++
+	}
+	for _, p := range after {
+		if surplus[p] == 0 {
+			added = append(added, p)
+			continue
+		}
+		surplus[p]--
+	}
+
+	for p, count := range surplus {
+		removed = append(removed, slices.Repeat([]netip.Prefix{p}, count)...)
+	}
+	return removed, added
 }
 
 // settled reports whether the change for which a hold was granted has arrived.

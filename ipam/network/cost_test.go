@@ -169,8 +169,28 @@ func BenchmarkBackendChange(b *testing.B) {
 	}
 }
 
+func BenchmarkNewService(b *testing.B) {
+	for _, services := range []int{200, 2000} {
+		b.Run(fmt.Sprintf("services=%d", services), func(b *testing.B) {
+			h, count := startBusyHost(b, 0, 0), 0
+			add := func() {
+				count++
+				_, err := h.ServiceAddr(b.Context(), fmt.Sprint("s", count), prefix("10.32.0.0/12"))
+				require.NoError(b, err)
+			}
+
+			for range services {
+				add()
+			}
+			for b.Loop() {
+				add()
+			}
+		})
+	}
+}
+
 func BenchmarkCreateAndRemove(b *testing.B) {
-	for _, size := range [][2]int{{1, 0}, {1, 10000}, {100, 0}} {
+	for _, size := range [][2]int{{1, 0}, {1, 10000}, {100, 0}, {1000, 0}} {
 		b.Run(fmt.Sprintf("networks=%d/removed=%d", size[0], size[1]), func(b *testing.B) {
 			h := startBusyHost(b, size[0], size[1])
 			h.createAndRemove(b)

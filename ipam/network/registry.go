@@ -35,8 +35,8 @@ const (
 type Config struct {
 	// Bus connects the Registry to the other peers.
 	Bus gossip.Bus
-	// IPAM is the IPv4 allocator. The Registry calls its Exclude, OnFull and Spread methods, so the
-	// program must not call them too.
+	// IPAM is the IPv4 allocator. The Registry calls its Exclude, ChangeExclusions, OnFull and Spread
+	// methods, so the program must not call them too.
 	IPAM *ipam.Allocator
 	// IPAM6, if not nil, gives the networks that this peer creates an IPv6 subnet too.
 	IPAM6 *ipam.BlockAllocator
@@ -212,7 +212,7 @@ func assemble(c Config, cluster *cluster, stored state, archived int) *Registry 
 	}
 	catalog := &catalog{
 		cluster: cluster, store: store, stale: stale, ipam: c.IPAM, ipam6: c.IPAM6, inUse: c.InUse, onChange: c.OnNetworks,
-		holds: map[string]hold{}, reserved: map[netip.Addr]int{}, changed: make(chan struct{}),
+		holds: map[string]hold{}, changed: make(chan struct{}),
 	}
 	replicator := &replicator{cluster: cluster, store: store, catalog: catalog, changed: newKeySet(), expected: newKeySet()}
 	history := &history{cluster: cluster, store: store, catalog: catalog, ipam: c.IPAM.Inspect()}

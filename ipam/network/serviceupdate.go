@@ -121,7 +121,7 @@ func (s *services) update() *serviceTable {
 
 	// The allocator must avoid an address from before the clients translate it until after they have stopped.
 	before, after := u.virtualAddrs(wasUnclaimed)
-	s.catalog.reserve(after, 1)
+	s.catalog.reserve(nil, after)
 
 	// The callbacks come first, so that DNS returns a new address only when the clients translate it.
 	s.report(u)
@@ -129,7 +129,7 @@ func (s *services) update() *serviceTable {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.table.commit(u.changes, u.unclaimed)
-	s.catalog.reserve(before, -1)
+	s.catalog.reserve(before, nil)
 	s.leases.endHeld(u.changes)
 	s.notify()
 	return s.table
