@@ -3,8 +3,8 @@ package dnsserver
 import (
 	"bytes"
 	"encoding/binary"
-	"math/rand/v2"
 	"math"
+	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"strings"
