@@ -40,6 +40,7 @@ func (s *breadthSite) readCycles() []cycle {
 		read(listing("weaver status peers"), "status peers"),
 		read(listing("weaver status dns"), "status dns"),
 		read(listing("weaver status ipam"), "status ipam"),
+		read(listing("weaver status services"), "status services"),
 		read(listing("weaver status --json"), "status --json"),
 		read(listing("weaver ps"), "ps"),
 		read(item("weaver ps CONTAINER"), "ps $workload"),

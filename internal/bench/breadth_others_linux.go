@@ -165,9 +165,6 @@ func fillRegistry(ctx context.Context, in breadthInput, addresses *ipam.Allocato
 		if err != nil {
 			return err
 		}
-		if _, err := registry.ServiceAddr(ctx, qualified(service), addr.Masked()); err != nil {
-			return err
-		}
 		backends = append(backends, network.Backend{Service: qualified(service), Addr: addr})
 	}
 	registry.SetBackends(backends)
@@ -177,7 +174,21 @@ func fillRegistry(ctx context.Context, in breadthInput, addresses *ipam.Allocato
 		offers[i].Prefix = netip.PrefixFrom(netip.AddrFrom4([4]byte{172, 20, byte(i), 0}), 24)
 		offers[i].Via = backends[0].Addr
 	}
-	return registry.SetOffers(offers)
+	if err := registry.SetOffers(offers); err != nil {
+		return err
+	}
+
+	return poll(ctx, func() (bool, error) { return usableServices(registry.Services()) >= len(backends), nil })
+}
+
+// usableServices counts the services that have a virtual address and a backend.
+func usableServices(services []network.Service) (count int) {
+	for _, s := range services {
+		if len(s.Addrs) > 0 && len(s.Backends) > 0 {
+			count++
+		}
+	}
+	return count
 }
 
 // checkCluster returns an error if a peer knows less than what startOthers announces.

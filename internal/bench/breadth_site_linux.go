@@ -85,7 +85,8 @@ func (s *breadthSite) open(ctx context.Context) (err error) {
 		}
 	}
 
-	for _, step := range []func(context.Context) error{s.startDaemons, s.announceCluster, s.attachWorkloads} {
+	// The other daemons come last. They then fetch the finished cluster, and need not follow each step.
+	for _, step := range []func(context.Context) error{s.startMeasured, s.announceCluster, s.attachWorkloads, s.startPeers} {
 		if err := step(ctx); err != nil {
 			return err
 		}
@@ -125,8 +126,8 @@ func (s *breadthSite) launch(ctx context.Context, h *siteHost) (err error) {
 	return err
 }
 
-// startDaemons starts the measured daemon, and all of its peers but the peer that announces the cluster.
-func (s *breadthSite) startDaemons(ctx context.Context) error {
+// startMeasured creates the operator's key, and starts the measured daemon.
+func (s *breadthSite) startMeasured(ctx context.Context) error {
 	var err error
 	if s.spare, err = s.addNamespace("spare"); err != nil {
 		return err
@@ -141,17 +142,32 @@ func (s *breadthSite) startDaemons(ctx context.Context) error {
 		return err
 	}
 
-	for range s.in.count(usualPeers) {
-		h, err := s.addHost()
-		if err != nil {
+	return s.addDaemon(ctx)
+}
+
+// startPeers starts the remaining daemons. The peer that announces the cluster counts as one of the peers.
+func (s *breadthSite) startPeers(ctx context.Context) error {
+	for range s.in.count(usualPeers) - 1 {
+		if err := s.addDaemon(ctx); err != nil {
 			return err
 		}
-		s.hosts = append(s.hosts, h)
-		if err := s.launch(ctx, h); err != nil {
+	}
+
+	for _, h := range s.hosts {
+		if err := s.awaitCluster(ctx, h); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func (s *breadthSite) addDaemon(ctx context.Context) error {
+	h, err := s.addHost()
+	if err != nil {
+		return err
+	}
+	s.hosts = append(s.hosts, h)
+	return s.launch(ctx, h)
 }
 
 // addNamespace returns a namespace without links.
@@ -187,16 +203,16 @@ func (s *breadthSite) announceCluster(ctx context.Context) error {
 // awaitCluster waits until a host knows the whole cluster.
 func (s *breadthSite) awaitCluster(ctx context.Context, h *siteHost) error {
 	return poll(ctx, func() (bool, error) {
-		// A report is expensive, so wait for the daemon first.
+		// The reports count towards the cost of a start, so ask only a quiet daemon.
 		if err := awaitQuiet(ctx, func() time.Duration { return processCPU(h.daemon.Pid) }, quietWindow); err != nil {
 			return true, err
 		}
-		r, err := h.client().Report(ctx)
+		r, err := h.client().ReportOf(ctx, api.Query{Services: true, Networks: true, Routes: true})
 		if err != nil {
 			return true, err
 		}
 
-		err = s.in.checkCluster(r.DNS.Table.Live, len(r.Services), len(r.Networks.Networks), len(r.Routes))
+		err = s.in.checkCluster(r.DNS.Table.Live, usableServices(r.Services), len(r.Networks.Networks), len(r.Routes))
 		return err == nil, err
 	})
 }

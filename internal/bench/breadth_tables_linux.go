@@ -136,9 +136,7 @@ func (f *tablesFixture) open(ctx context.Context, g *group, _ string) (err error
 // awaitTables waits until the tables of a peer have everything that startOthers announces.
 func (in breadthInput) awaitTables(ctx context.Context, names *dns.Table, registry *network.Registry) error {
 	return poll(ctx, func() (bool, error) {
-		incomplete := func(s network.Service) bool { return len(s.Addrs) == 0 || len(s.Backends) == 0 }
-		services := slices.DeleteFunc(slices.Clone(registry.Services()), incomplete)
-		err := in.checkCluster(names.Status().Live, len(services), len(registry.List()), len(registry.Routes()))
+		err := in.checkCluster(names.Status().Live, usableServices(registry.Services()), len(registry.List()), len(registry.Routes()))
 		return err == nil, err
 	})
 }

@@ -80,7 +80,7 @@ func (g *group) startWeaver(ctx context.Context, ns *lab.Namespace, c weaverConf
 
 	client := api.NewClient(c.Socket)
 	return d, poll(ctx, func() (bool, error) {
-		_, err := client.Report(ctx)
+		_, err := client.ReportOf(ctx, api.Query{})
 		return err == nil, err
 	})
 }
