@@ -19,10 +19,10 @@ const (
 	ownsWorkloads = "workloads"
 )
 
-// presence returns Status.Presence. st needs its Mesh, IPAM and Routes.
+// presence returns Status.Presence. st needs its IPAM and Routes.
 func (n *Node) presence(st *Status) []snapshot.PeerPresence {
 	peers := n.owners(st)
-	for _, m := range st.Mesh.Peers {
+	for _, m := range n.engines.Router.Members() {
 		// A member's own entry is more recent than the records that mention it.
 		p := peers.add(m.Name, m.Nickname)
 		p.Nickname = cmp.Or(m.Nickname, p.Nickname)

@@ -20,7 +20,7 @@ import (
 func (n *Node) problems(st *Status, attachments []workload.Record, routeConflicts []services.RouteConflict, blocking, firewallWarnings []firewall.Trouble) []problem.Problem {
 	s := &diagnose.Snapshot{
 		Mesh: st.Mesh, PortMapping: st.PortMapping, Datapath: st.Datapath, Encryption: st.Encryption,
-		IPAM: st.IPAM, IPAM6: st.IPAM6, Networks: st.Networks, AddressTrouble: st.AddressTrouble, IPv6Off: st.IPv6Off,
+		IPAM: st.IPAM, IPAM6: st.IPAM6, Networks: st.Networks, AddressTrouble: n.hostAddrs.Trouble(), IPv6Off: st.IPv6Off,
 		DiskTrouble: n.store.Trouble(), Member: n.engines.Router.Member,
 		Faults: slices.Concat(st.Host.Problems, st.Host.Faults), Firewall: blocking, FirewallWarnings: firewallWarnings,
 	}

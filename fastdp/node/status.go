@@ -79,16 +79,26 @@ type Conflict struct {
 // use [Node.StatusOf] where a part is enough.
 func (n *Node) Status() Status { return n.StatusOf(snapshot.AllSections()) }
 
-// StatusOf is like [Node.Status], but leaves the sections that are not selected empty. It reads the host's devices,
-// so do not call it for every packet.
+// StatusOf is like [Node.Status], but leaves the sections that are not selected empty.
 //
 //	problems := n.StatusOf(snapshot.Sections{Problems: true}).ProblemDetails
 func (n *Node) StatusOf(want snapshot.Sections) Status {
+	want.Connections = want.Connections || want.Peers
+	want.Presence = want.Presence || want.Peers
+
 	began := time.Now()
 	st := n.hostStatus()
 	n.addEngines(&st, want)
 
-	if want.Peers {
+	if want.Bridge {
+		st.Addresses, st.AddressTrouble = n.hostAddrs.Actual()
+		bridge, _ := n.machine.Lookup(st.Host.Bridge) // the host's faults report a missing bridge
+		st.BridgeMTU = bridge.MTU
+	}
+	if host := n.host.Public(); want.GuardDrops && host != nil {
+		st.GuardDrops = host.GuardDrops()
+	}
+	if want.Presence {
 		st.Presence = n.presence(&st)
 	}
 	if want.Problems {
@@ -96,7 +106,7 @@ func (n *Node) StatusOf(want snapshot.Sections) Status {
 	}
 
 	// Drop the sections that were needed only to derive presence and problems.
-	if !want.Connections && !want.Peers {
+	if !want.Connections {
 		st.Mesh = mesh.Status{Name: st.Mesh.Name, Nickname: st.Mesh.Nickname}
 		st.Datapath = nil
 		st.Shortcut = nil
@@ -129,15 +139,12 @@ func (n *Node) hostStatus() Status {
 
 	st.Host.Fallback = cmp.Or(st.Host.Fallback, n.fallback)
 	st.Host.Firewall.Warnings = nil // only checkWorkloads can tell which obstacles affect a workload
-	st.Addresses, st.AddressTrouble = n.hostAddrs.Actual()
-	bridge, _ := n.machine.Lookup(st.Host.Bridge) // the host's faults report a missing bridge
-	st.BridgeMTU = bridge.MTU
 	return st
 }
 
 // addEngines adds the status of the engines that the selected sections show, or are derived from.
 func (n *Node) addEngines(st *Status, want snapshot.Sections) {
-	e, derived := n.engines, want.Peers || want.Problems
+	e, derived := n.engines, want.Presence || want.Problems
 	if want.Allocators || derived {
 		st.IPAM = statusOf(e.IPAM, (*ipam.Allocator).Status)
 		st.IPAM6 = statusOf(e.IPAM6, (*ipam.BlockAllocator).Status)
@@ -149,11 +156,11 @@ func (n *Node) addEngines(st *Status, want snapshot.Sections) {
 		st.Networks = statusOf(e.Networks, (*network.Registry).Status)
 	}
 
-	if want.Connections || want.Peers {
+	if want.Connections {
 		st.Peers = n.targets.Current()
 		st.Switch = e.SwitchStatus()
 	}
-	if !want.Connections && !derived {
+	if !want.Connections && !want.Problems {
 		return
 	}
 	st.Datapath = statusOf(n.tunnels.Datapath, (*fastdp.Datapath).Status)
@@ -203,10 +210,6 @@ func statusOf[Engine, S any](engine *Engine, status func(*Engine) S) *S {
 // checkWorkloads adds the actual state of the workloads' ports to st. It returns the obstacles in the firewall that
 // affect a workload, and the remaining obstacles.
 func (n *Node) checkWorkloads(st *Status, attachments []workload.Record) (blocking, warnings []firewall.Trouble) {
-	if host := n.host.Public(); host != nil {
-		st.GuardDrops = host.GuardDrops()
-	}
-
 	needs := firewall.Needs{DNS: n.dns.Server != nil}
 	for _, att := range attachments {
 		routing := &needs.Default

@@ -13,7 +13,7 @@ import (
 const QueryParameter = "only"
 
 // A Query selects the parts of a [Report] that can be large. The zero Query selects only the version, the
-// host's name and nickname, its bridge, and the settings and counters of DNS.
+// host's name and nickname, the configuration of its bridge, and the settings and counters of DNS.
 //
 // A report has at least the selected parts. A daemon of release 0.9 always sends all parts, and so
 // does a daemon that does not know a field of the query. Do not rely on the daemon to filter a list.

@@ -211,7 +211,7 @@ func (a *Addon) prepare(ctx context.Context) error {
 		}
 		return err
 	}
-	if r, err := a.daemon.ReportOf(ctx, api.Query{}); err == nil && len(r.Bridge.Addresses) > 0 {
+	if r, err := a.daemon.ReportOf(ctx, api.Query{Bridge: true}); err == nil && len(r.Bridge.Addresses) > 0 {
 		addrs := map[string]string{kube.OverlayAddressAnnotation: r.Bridge.Addresses[0].Addr().String()}
 		if i := slices.IndexFunc(r.Bridge.Addresses, func(p netip.Prefix) bool { return p.Addr().Is6() && p.Addr().IsGlobalUnicast() }); i >= 0 {
 			addrs[kube.OverlayAddress6Annotation] = r.Bridge.Addresses[i].Addr().String()

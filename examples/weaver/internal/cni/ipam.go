@@ -101,7 +101,7 @@ func (n network) address(ctx context.Context, method, owner string, subnet netip
 // expose gives the host an address that containers in subnet can use as their gateway, unless the
 // host already has one. Weave Net's plugin does the same, so its users never run "weave expose".
 func (n network) expose(ctx context.Context, subnet netip.Prefix) error {
-	report, err := n.client().ReportOf(ctx, api.Query{})
+	report, err := n.client().ReportOf(ctx, api.Query{Bridge: true})
 	if err != nil {
 		return err
 	}

@@ -42,7 +42,7 @@ func (s controlAPI) attachWaitsFor(r api.AttachRequest, wait string) string {
 		}
 	}
 	if (r.DefaultRoute || r.FallbackRoute) && s.Node.Ready() != nil {
-		return "the host's own overlay address, which is the container's gateway: " + cmp.Or(s.Node.StatusOf(snapshot.Sections{}).AddressTrouble, "the allocation is still pending")
+		return "the host's own overlay address, which is the container's gateway: " + cmp.Or(s.Node.StatusOf(snapshot.Sections{Bridge: true}).AddressTrouble, "the allocation is still pending")
 	}
 	return busyElsewhere
 }

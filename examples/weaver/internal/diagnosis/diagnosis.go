@@ -88,11 +88,11 @@ func New(c Config) (*Service, error) {
 	c.History.Record(s.events)
 	s.describer = topology.NewDescriber(s.talks)
 	s.collector = topology.NewCollector(c.Bus, service, func() []mesh.PeerStatus { return c.Report(api.Query{Peers: true}).Router.Peers })
-	s.collector.Presence = func() []snapshot.PeerPresence { return c.Report(api.Query{Peers: true}).Presence }
+	s.collector.Presence = func() []snapshot.PeerPresence { return c.Report(api.Query{Presence: true}).Presence }
 	s.idle = time.AfterFunc(sampleTime, s.talks.Close)
 	rpc.Handle(service.Service, topology.Method, func(context.Context, peer.Name, struct{}) (any, error) { return s.Describe(), nil })
 	rpc.Handle(service.Service, methodAbout, func(context.Context, peer.Name, struct{}) (any, error) {
-		return about{Version: c.Version, Now: time.Now(), MTU: c.Report(api.Query{}).Bridge.MTU}, nil
+		return about{Version: c.Version, Now: time.Now(), MTU: c.Report(api.Query{Bridge: true}).Bridge.MTU}, nil
 	})
 	rpc.Handle(service.Service, methodReport, func(ctx context.Context, _ peer.Name, r reportRequest) (any, error) { return pack(s.files(ctx, r)) })
 	return s, nil

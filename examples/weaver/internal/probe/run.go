@@ -90,7 +90,7 @@ func (s *Service) Test(ctx context.Context, timeout time.Duration) ([]Result, er
 	opening := ctx // without a probe there are no results, so the caller decides how long to wait for it
 	ctx, cancel := context.WithTimeout(ctx, timeout-closeTime-closeTime/2)
 	defer cancel()
-	report := s.cfg.Report(api.Query{Connections: true, Networks: true, Attachments: true, Services: true})
+	report := s.cfg.Report(api.Query{Bridge: true, Connections: true, Networks: true, Attachments: true, Services: true})
 	r := &run{Service: s, report: report, patience: max(timeout/5, minPatience)}
 	var mu sync.Mutex
 	var results []Result

@@ -83,7 +83,7 @@ func New(c Config) *Service {
 		}
 	}
 	rpc.Handle(c.RPC.Service, methodOpen, func(ctx context.Context, _ peer.Name, q openRequest) (any, error) {
-		report, joined := c.Report(api.Query{Networks: true, Attachments: true}), network.Network{}
+		report, joined := c.Report(api.Query{Bridge: true, Networks: true, Attachments: true}), network.Network{}
 		if q.Network != "" {
 			list := joinedNetworks(report)
 			i := slices.IndexFunc(list, func(n network.Network) bool { return n.ID == q.Network })

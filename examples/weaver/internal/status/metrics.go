@@ -99,7 +99,7 @@ func (collector) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements [prometheus.Collector].
 func (c collector) Collect(out chan<- prometheus.Metric) {
-	r := c.report(api.Query{Peers: true, Allocators: true, Problems: true})
+	r := c.report(api.Query{Peers: true, Allocators: true, Problems: true, GuardDrops: true})
 	collectConnections(out, r.Router)
 	gauge(out, descPeers, float64(r.Router.LivePeers), "live")
 	gauge(out, descPeers, float64(r.Router.FailedPeers), "failed")

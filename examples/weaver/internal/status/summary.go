@@ -13,12 +13,14 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/fastdp/hostnet/traffic"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/mesh"
 )
 
 // SummaryQuery selects what [Summary] needs.
-var SummaryQuery = api.Query{Sections: snapshot.AllSections(), Attachments: true, Services: true}
+var SummaryQuery = api.Query{
+	Bridge: true, Peers: true, Allocators: true, Networks: true, Routes: true, Problems: true,
+	Attachments: true, Services: true,
+}
 
 // maxListed is the number of networks, of routes and of services that the summary lists.
 const maxListed = 20

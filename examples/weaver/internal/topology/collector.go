@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"reflect"
-	"slices"
 	"sync"
 	"time"
 
@@ -77,6 +76,7 @@ type Collector struct {
 	watchers int
 	stop     context.CancelFunc // of polling; nil without watchers
 	version  uint64             // increased by each change
+	changed  chan struct{}      // closed and replaced by each change
 	hosts    map[peer.Name]*host
 
 	presence        []snapshot.PeerPresence
@@ -94,7 +94,7 @@ type host struct {
 // NewCollector returns a Collector. The peers function must return the current topology of the
 // mesh.
 func NewCollector(bus gossip.Bus, service *daemonrpc.Service, peers func() []mesh.PeerStatus) *Collector {
-	return &Collector{bus: bus, rpc: service, router: peers, hosts: map[peer.Name]*host{}}
+	return &Collector{bus: bus, rpc: service, router: peers, changed: make(chan struct{}), hosts: map[peer.Name]*host{}}
 }
 
 // Watch calls f with all hosts, and then with each batch of changes, until ctx is canceled or f
@@ -103,15 +103,24 @@ func (c *Collector) Watch(ctx context.Context, f func(Update) error) error {
 	c.begin(ctx)
 	defer c.end()
 	for seen := uint64(0); ; {
-		u, version := c.since(seen)
+		u, version, changed := c.since(seen)
 		seen = version
+		flushed := time.Now()
 
 		if len(u.Hosts)+len(u.Gone) > 0 || u.Presence != nil {
 			if err := f(u); err != nil {
 				return err
 			}
 		}
-		if err := backoff.Sleep(ctx, flushPause); err != nil {
+
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+
+		// Let the changes of several hosts share one update.
+		if err := backoff.Sleep(ctx, time.Until(flushed.Add(flushPause))); err != nil {
 			return err
 		}
 	}
@@ -139,8 +148,8 @@ func (c *Collector) end() {
 	}
 }
 
-// since returns the changes after a version, and the present version.
-func (c *Collector) since(version uint64) (u Update, now uint64) {
+// since returns the changes after a version, the present version, and a channel that the next change closes.
+func (c *Collector) since(version uint64) (u Update, now uint64, changed <-chan struct{}) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for name, h := range c.hosts {
@@ -155,7 +164,15 @@ func (c *Collector) since(version uint64) (u Update, now uint64) {
 	if c.presenceVersion > version {
 		u.Presence = c.presence
 	}
-	return u, c.version
+	return u, c.version, c.changed
+}
+
+// nextVersion notes a change, and returns its version. The caller holds mu.
+func (c *Collector) nextVersion() uint64 {
+	close(c.changed)
+	c.changed = make(chan struct{})
+	c.version++
+	return c.version
 }
 
 // pollPresence reads the presence of the other hosts until ctx is canceled.
@@ -165,9 +182,8 @@ func (c *Collector) pollPresence(ctx context.Context) {
 
 		c.mu.Lock()
 		if ctx.Err() == nil && !reflect.DeepEqual(list, c.presence) {
-			c.version++
 			c.presence = list
-			c.presenceVersion = c.version
+			c.presenceVersion = c.nextVersion()
 		}
 		c.mu.Unlock()
 
@@ -182,7 +198,7 @@ func (c *Collector) poll(ctx context.Context) {
 	for ctx.Err() == nil {
 		members := c.bus.Members()
 		interval := max(MinInterval, time.Duration(len(members))*time.Second/maxRate)
-		c.forget(members)
+		c.forget()
 		part := 1 + int(time.Duration(len(members))*flushPause/interval)
 		for _, m := range members {
 			if m.Name == self {
@@ -229,11 +245,11 @@ func (c *Collector) due(ctx context.Context, name peer.Name, now time.Time, inte
 }
 
 // forget marks the hosts that have left the mesh.
-func (c *Collector) forget(members []gossip.Member) {
+func (c *Collector) forget() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for name, h := range c.hosts {
-		if !slices.ContainsFunc(members, func(m gossip.Member) bool { return m.Name == name }) {
+		if _, member := c.bus.Member(name); !member {
 			c.set(h, nil)
 		}
 	}
@@ -242,8 +258,7 @@ func (c *Collector) forget(members []gossip.Member) {
 // set changes the description of a host. The caller holds mu.
 func (c *Collector) set(h *host, description []byte) {
 	if !bytes.Equal(h.description, description) {
-		c.version++
-		h.description, h.version = description, c.version
+		h.description, h.version = description, c.nextVersion()
 	}
 }
 

@@ -85,7 +85,7 @@ type Describer struct {
 func NewDescriber(talks *traffic.Talks) *Describer { return &Describer{talks: talks} }
 
 // HostQuery selects what [Describer.Describe] needs.
-var HostQuery = api.Query{Peers: true, Allocators: true, Problems: true, Attachments: true}
+var HostQuery = api.Query{Bridge: true, Peers: true, Allocators: true, Problems: true, Attachments: true}
 
 // Describe builds a host's description from its report. Rates cover the time since the previous
 // call.

@@ -122,7 +122,7 @@ func within(att api.Attachment, f func() error) error {
 // source returns the attachment from which a probe is sent. It refuses destinations outside of its subnets and routes: other
 // peers must not connect to other networks through this host.
 func (a *Agent) source(r watchRequest) (api.Attachment, error) {
-	report := a.Report(api.Query{Allocators: true, Routes: true, Attachments: true})
+	report := a.Report(api.Query{Bridge: true, Allocators: true, Routes: true, Attachments: true})
 	att, found := a.attachment(report, r.From.Addr)
 	if !found {
 		return att, fmt.Errorf("%s is not attached to this host", r.From)

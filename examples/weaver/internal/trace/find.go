@@ -15,7 +15,7 @@ import (
 // find returns the endpoints on this host that text names: the containers that the matcher selects, and the
 // host itself by its nickname.
 func (a *Agent) find(text string, matcher func(api.Report, string) []api.Attachment) (list []Endpoint) {
-	r := a.Report(api.Query{Attachments: true})
+	r := a.Report(api.Query{Bridge: true, Attachments: true})
 	if addr, err := netip.ParseAddr(text); err == nil {
 		if att, found := a.attachment(r, addr); found {
 			att.Addresses = []netip.Prefix{netip.PrefixFrom(addr, addr.BitLen())}

@@ -185,6 +185,16 @@ func (e *Set) Actual() (list []netip.Prefix, trouble string) {
 	}), trouble
 }
 
+// Trouble returns the reason why a configured address is missing. Unlike Actual, it does not ask the kernel.
+func (e *Set) Trouble() string {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.trouble == nil {
+		return ""
+	}
+	return e.trouble.Error()
+}
+
 // Usable is like Actual, but returns no addresses until the Keeper has verified them. A container
 // would otherwise get a gateway that is about to be replaced.
 func (e *Set) Usable() (list []netip.Prefix, trouble string) {

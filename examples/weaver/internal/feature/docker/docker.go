@@ -77,7 +77,10 @@ func (f *Feature) Init(s Daemon) error {
 	f.core = s
 	c := f.cfg
 	if !c.Plugin {
-		s.Hook(node.Hooks{Problems: f.orphans})
+		endpoints := slices.DeleteFunc(s.Attachments().List(), func(a api.Attachment) bool {
+			return overlayip.ParseOwner(a.ID).Kind != overlayip.DockerEndpoint
+		})
+		s.Hook(node.Hooks{Problems: func() []problem.Problem { return f.orphans(endpoints) }})
 	}
 	if !c.Plugin && !c.Proxy {
 		return nil
@@ -164,11 +167,11 @@ func (f *Feature) withoutAPI() string {
 	return "its containers get no names, and may not start in the driver's networks"
 }
 
-// orphans reports the containers that a previous run has attached through the plugin.
-func (f *Feature) orphans() []problem.Problem {
+// orphans reports the containers that a previous run has attached through the plugin, while any are left.
+func (f *Feature) orphans(endpoints []api.Attachment) []problem.Problem {
 	count := 0
-	for _, a := range f.core.Attachments().List() {
-		if overlayip.ParseOwner(a.ID).Kind == overlayip.DockerEndpoint {
+	for _, a := range endpoints {
+		if _, left := f.core.Attachments().Get(a.ID); left {
 			count++
 		}
 	}
