@@ -191,7 +191,7 @@ func (e *Engines) SkipDrain() {
 
 // WeaveNetPeers returns the neighbours that speak only Weave Net's protocol.
 func (e *Engines) WeaveNetPeers() (names []peer.Name) {
-	for _, c := range e.Router.Status().Connections {
+	for _, c := range e.Router.LocalStatus().Connections {
 		announcesExtensions := c.Protocol > 1
 		if announcesExtensions && !c.Deltas {
 			names = append(names, c.Name)

@@ -21,6 +21,9 @@ type Query struct {
 	// Problems also selects the status of Kubernetes, of network policies and of flow records.
 	snapshot.Sections
 
+	// Allocation is like Allocators, but omits the ring and the lists of peers.
+	Allocation bool `json:",omitempty"`
+
 	Attachments bool `json:",omitempty"` // all attachments of this host
 	Services    bool `json:",omitempty"` // all services of the cluster
 	Names       bool `json:",omitempty"` // all DNS records of the cluster, including removed records

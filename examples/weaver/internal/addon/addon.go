@@ -200,7 +200,7 @@ func (a *Addon) prepare(ctx context.Context) error {
 		}
 	}
 	if err := a.daemon.Ready(ctx); err != nil {
-		r, _ := a.daemon.ReportOf(ctx, api.Query{Allocators: true, Problems: true}) // empty if there is no answer
+		r, _ := a.daemon.ReportOf(ctx, api.Query{Allocation: true, Problems: true}) // empty if there is no answer
 		if noRing := a.health.get().noRing; noRing != nil {
 			err = noRing
 		} else if r.IPAM != nil && r.IPAM.NotGiving != "" {

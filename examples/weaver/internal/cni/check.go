@@ -158,7 +158,7 @@ func status(ctx context.Context, args *skel.CmdArgs) error {
 	if cninode.StampIsFresh(c.Socket) { // only the Kubernetes add-on writes the stamp
 		return nil
 	}
-	report, err := c.client().ReportOf(ctx, api.Query{Bridge: true, Allocators: true})
+	report, err := c.client().ReportOf(ctx, api.Query{Bridge: true, Allocation: true})
 	if err == nil && c.Socket == ClusterSocket {
 		err = c.client().Ready(ctx)
 	}

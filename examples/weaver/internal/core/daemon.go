@@ -43,6 +43,7 @@ type Records interface {
 type Router interface {
 	keyring.Router
 	Status() mesh.Status
+	LocalStatus() mesh.Status
 	WatchPeers(context.Context) iter.Seq[mesh.PeerEvent]
 }
 

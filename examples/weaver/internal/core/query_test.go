@@ -160,6 +160,19 @@ func TestQueriesSelectEnough(t *testing.T) {
 	})
 }
 
+func TestAllocationOmitsTheRing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		here := launch(t, nodetest.NewNetwork(t, time.Millisecond), "here")
+		here.fill(t, 0, 1)
+
+		s := here.ReportOf(api.Query{Allocation: true}).IPAM
+		require.Equal(t, "ready", s.State)
+		require.Empty(t, s.Entries)
+		require.Empty(t, s.Peers)
+		require.NotEmpty(t, here.ReportOf(api.Query{Allocation: true, Allocators: true}).IPAM.Entries)
+	})
+}
+
 func TestUnknownQueryGetsEverything(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		here := launch(t, nodetest.NewNetwork(t, time.Millisecond), "here")

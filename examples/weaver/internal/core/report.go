@@ -25,7 +25,7 @@ func (s *Services) Report() api.Report {
 
 // ReportOf returns the parts of the daemon's state that a query selects.
 func (s *Services) ReportOf(q api.Query) api.Report {
-	st, c := s.Node.StatusOf(q.Sections), s.Config
+	st, c := s.status(q), s.Config
 	r := api.Report{
 		Version: c.Version, Started: s.started, Outdated: replaced("self"),
 		Router: st.Mesh, Switch: st.Switch, NAT: st.NAT, PortMapping: st.PortMapping,
@@ -55,6 +55,23 @@ func (s *Services) ReportOf(q api.Query) api.Report {
 		}
 	}
 	return r
+}
+
+// status returns the part of the node's status that a query selects.
+func (s *Services) status(q api.Query) node.Status {
+	sections := q.Sections
+	sections.Allocators = q.Allocators || q.Allocation
+	st := s.Node.StatusOf(sections)
+
+	if st.IPAM != nil && !q.Allocators {
+		st.IPAM.Entries = nil
+		st.IPAM.Peers = nil
+		st.IPAM.Seeds = nil
+	}
+	if st.IPAM6 != nil && !q.Allocators {
+		st.IPAM6.Peers = nil
+	}
+	return st
 }
 
 // addLists adds the attachments, services and DNS records that a query selects.

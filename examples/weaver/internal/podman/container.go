@@ -128,7 +128,7 @@ func (c container) setup(ctx context.Context, path string) (*status, error) {
 	}
 	var report api.Report
 	if static := len(c.Endpoint.Addrs) > 0; static || r.Network == "" {
-		if report, err = client.ReportOf(ctx, api.Query{Bridge: true, Allocators: static && r.Network == "", Networks: static && r.Network != ""}); err != nil {
+		if report, err = client.ReportOf(ctx, api.Query{Bridge: true, Allocation: static && r.Network == "", Networks: static && r.Network != ""}); err != nil {
 			return nil, err
 		}
 	}

@@ -127,7 +127,7 @@ func create(ctx context.Context, data []byte) (config map[string]any, err error)
 	if err != nil {
 		return nil, err
 	}
-	report, err := client.ReportOf(ctx, api.Query{Allocators: true})
+	report, err := client.ReportOf(ctx, api.Query{Allocation: true})
 	if err != nil {
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/netip"
+	"net/url"
 	"regexp"
 	"strings"
 
@@ -46,10 +47,10 @@ func (h Host) hostDefaults(ctx context.Context, args []string, prime bool) ([]st
 	if len(args) > 0 || !h.Client.Strict {
 		return args, nil
 	}
-	r, err := h.Client.ReportOf(ctx, api.Query{Allocators: true})
+	r, err := h.Client.ReportOf(ctx, api.Query{Allocation: true})
 	if err == nil && r.IPv6 != nil && !r.IPv6.Range.IsValid() && prime {
 		if err = h.Prime(ctx); err == nil {
-			r, err = h.Client.ReportOf(ctx, api.Query{Allocators: true})
+			r, err = h.Client.ReportOf(ctx, api.Query{Allocation: true})
 		}
 	}
 	if err != nil || r.IPv6 == nil || !r.IPv6.Range.IsValid() {
@@ -169,7 +170,8 @@ func (h Host) recorded(ctx context.Context, owner string, args []string) (list [
 // allocatedTo returns an owner's IPv4 addresses in all subnets. The list is empty if no daemon runs, or if
 // address allocation is disabled.
 func (h Host) allocatedTo(ctx context.Context, owner string) (list []netip.Addr, err error) {
-	text, err := h.Client.WeaveNet(ctx, http.MethodGet, "/ip")
+	// Release 0.9 and Weave Net ignore the parameter, and list all owners.
+	text, err := h.Client.WeaveNet(ctx, http.MethodGet, "/ip?"+url.Values{"owner": {owner}}.Encode())
 	if notFound(err) || errors.Is(err, api.ErrNoDaemon) {
 		return nil, nil
 	}

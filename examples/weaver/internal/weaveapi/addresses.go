@@ -68,7 +68,8 @@ func (s server) subnet(r *http.Request) (netip.Prefix, error) {
 	return p, err
 }
 
-func (s server) owners(w http.ResponseWriter, _ *http.Request) {
+// owners lists the allocations of all owners, or only of the owner in the parameter "owner", which Weave Net lacks.
+func (s server) owners(w http.ResponseWriter, r *http.Request) {
 	type owned struct {
 		ID    string         `json:"containerid"`
 		Addrs []netip.Prefix `json:"addrs"`
@@ -76,8 +77,13 @@ func (s server) owners(w http.ResponseWriter, _ *http.Request) {
 	var list struct {
 		Owned []owned `json:"owned"`
 	}
-	for _, o := range s.IPAM.Owners() {
-		list.Owned = append(list.Owned, owned{o.Owner, o.Addrs})
+
+	if id := r.URL.Query().Get("owner"); id == "" {
+		for _, o := range s.IPAM.Owners() {
+			list.Owned = append(list.Owned, owned{o.Owner, o.Addrs})
+		}
+	} else if addrs := s.IPAM.Lookup(id, netip.PrefixFrom(netip.IPv4Unspecified(), 0)); len(addrs) > 0 {
+		list.Owned = []owned{{id, addrs}}
 	}
 	httpapi.WriteJSON(w, list)
 }

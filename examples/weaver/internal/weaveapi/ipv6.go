@@ -48,12 +48,8 @@ func (s server) lookup6(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	var list []string
-	for _, o := range s.IPv6.Owners() {
-		for _, addr := range o.Addrs {
-			if o.Owner == hostID && subnet.Contains(addr.Addr()) {
-				list = append(list, addr.String())
-			}
-		}
+	for _, addr := range s.IPv6.Lookup(hostID, subnet) {
+		list = append(list, addr.String())
 	}
 	write(w, strings.Join(list, " "))
 }

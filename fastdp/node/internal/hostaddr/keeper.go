@@ -257,8 +257,8 @@ func (k *Keeper) moveNames(from, to netip.Prefix) {
 	if k.Names == nil {
 		return
 	}
-	for _, e := range k.Names.Entries() {
-		if e.Origin != k.Self || e.Owner != overlayip.HostID || e.Addr != from.Addr() || !e.Live() || !to.IsValid() {
+	for _, e := range k.Names.Search(from.Addr().String()) {
+		if e.Origin != k.Self || e.Owner != overlayip.HostID || !to.IsValid() {
 			continue
 		}
 		if err := k.Names.Register(e.Hostname, overlayip.HostID, to.Addr()); err != nil {

@@ -135,23 +135,12 @@ func (n *Names) AddedByHand(before, after workload.Record) []dns.Match {
 
 	old := n.entries(before)
 	added := slices.DeleteFunc(n.entries(after), func(e dns.Match) bool { return slices.Contains(old, e) })
-	resolves := func(e dns.Match) bool {
-		addrs, _ := n.dns.LookupFunc(e.Name, func(addr netip.Addr) bool { return addr == e.Addr })
-		return len(addrs) > 0
-	}
-	if !slices.ContainsFunc(added, resolves) { // the usual case, which must not copy the whole table
-		return nil
-	}
 
 	// The previous host of a workload has records with the same owner.
 	owner := cmp.Or(after.Container, after.ID)
-	existing := slices.DeleteFunc(n.dns.Entries(), func(e dns.Entry) bool {
-		return !e.Live() || e.Owner != owner || e.Origin != n.self
-	})
-
 	return slices.DeleteFunc(added, func(record dns.Match) bool {
-		return !slices.ContainsFunc(existing, func(e dns.Entry) bool {
-			return e.Addr == record.Addr && strings.EqualFold(e.Hostname, strings.TrimSuffix(record.Name, ".")+".")
+		return !slices.ContainsFunc(n.dns.EntriesOf(record.Name), func(e dns.Entry) bool {
+			return e.Addr == record.Addr && e.Owner == owner && e.Origin == n.self
 		})
 	})
 }

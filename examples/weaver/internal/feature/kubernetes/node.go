@@ -74,6 +74,12 @@ func (f *Feature) stopsRollout() error {
 	if err := f.firewallBlocks(); err != nil {
 		return err
 	}
+
+	// The readiness probe runs every few seconds, and the topology matters only if a target has failed.
+	failed := func(t mesh.TargetStatus) bool { return t.Err != nil }
+	if !slices.ContainsFunc(f.core.Router().LocalStatus().Targets, failed) {
+		return nil
+	}
 	return cutOff(f.core.Router().Status())
 }
 
