@@ -3,7 +3,6 @@ package network
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -147,12 +146,13 @@ func (r *Registry) Status() Status {
 	}
 
 	for _, m := range r.cluster.bus.Members() {
-		var p struct{ Unenforced string } // the part of a peerRecord that is needed
-		if value, known := r.cluster.records.Get(peerKey + m.Name.String()); !known || json.Unmarshal(value, &p) != nil {
-			p.Unenforced = "Weave Net, or no IPv4 address range"
+		value, _ := r.cluster.records.Get(peerKey + m.Name.String())
+		reason, ok := parseUnenforced(value)
+		if !ok {
+			reason = "Weave Net, or no IPv4 address range"
 		}
-		if p.Unenforced != "" {
-			st.Unenforced = append(st.Unenforced, UnenforcedPeer{m.Name.String(), m.Nickname, p.Unenforced})
+		if reason != "" {
+			st.Unenforced = append(st.Unenforced, UnenforcedPeer{m.Name.String(), m.Nickname, reason})
 		}
 	}
 	return st
@@ -245,6 +245,21 @@ func (r *Registry) SetOffers(offers []Offer) error {
 
 // Routes returns the routes of all networks, sorted by network and prefix. It does not block.
 func (r *Registry) Routes() []Route { return slices.Clone(r.routes()) }
+
+// RoutesIn returns the routes of one network, sorted by prefix. Pass both the name and the ID of a
+// named network, or two empty strings for the default network. It does not block.
+func (r *Registry) RoutesIn(name, networkID string) (list []Route) {
+	routes := r.routes()
+	first, _ := slices.BinarySearchFunc(routes, Route{Network: name, NetworkID: networkID}, compareRoutes)
+
+	for _, route := range routes[first:] {
+		if route.Network != name || route.NetworkID != networkID {
+			break
+		}
+		list = append(list, route)
+	}
+	return list
+}
 
 // ExitRoutes returns a network's routes to 0.0.0.0/0 and ::/0, in that order, if it has such
 // routes. Pass both the name and the ID of a named network, or two empty strings for the default

@@ -1,12 +1,31 @@
 package network
 
 import (
+	"encoding/json"
 	"net/netip"
 	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 )
+
+func FuzzParseUnenforced(f *testing.F) {
+	f.Add("ma1", "no nftables", []byte(`{"run":1}`))
+	f.Add("ma1", "", []byte(`{"run":"`))
+
+	f.Fuzz(func(t *testing.T, run, reason string, garbage []byte) {
+		parseUnenforced(garbage)
+
+		value, err := json.Marshal(peerRecord{Run: run, Unenforced: reason, Backends: []Backend{{}}})
+		require.NoError(t, err)
+		record, err := parseRecord(value)
+		require.NoError(t, err)
+
+		got, ok := parseUnenforced(value)
+		require.True(t, ok)
+		require.Equal(t, record.Unenforced, got)
+	})
+}
 
 func FuzzParseServices(f *testing.F) {
 	const backend = `[{"service":"web","addr":"10.32.0.1/12"},{"service":"a b"}]`

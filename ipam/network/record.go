@@ -1,6 +1,8 @@
 package network
 
 import (
+	"bytes"
+	"encoding/json"
 	"slices"
 
 	"github.com/overweave/overweave/mesh/peer"
@@ -17,7 +19,7 @@ type peerRecord struct {
 	// Run is random for each run of the peer. It is part of the keys of the peer's virtual addresses, because
 	// on some buses the keys of a previous run stay in the map. It must be the first field; see runPrefix.
 	Run        string        `json:"run,omitempty"`
-	Unenforced string        `json:"unenforced,omitempty"`
+	Unenforced string        `json:"unenforced,omitempty"` // the second field; see parseUnenforced
 	Backends   []Backend     `json:"backends,omitempty"`
 	Held       []heldAddr    `json:"held,omitempty"` // in the map, each address has its own key instead
 	Routes     []offerRecord `json:"routes,omitempty"`
@@ -40,6 +42,31 @@ func (p peerRecord) valid() peerRecord {
 	p.Routes = validOffers(p.Routes)
 	p.RouteLog = p.RouteLog.valid()
 	return p
+}
+
+// parseUnenforced returns the field Unenforced of an encoded record. Only Run can precede that field,
+// so it does not decode the backends, which may be many.
+func parseUnenforced(value []byte) (reason string, ok bool) {
+	d := json.NewDecoder(bytes.NewReader(value))
+	if first, _ := d.Token(); first != json.Delim('{') {
+		return "", false
+	}
+
+	for d.More() {
+		key, err := d.Token()
+		if key != "run" && key != "unenforced" {
+			return "", err == nil
+		}
+
+		var text string
+		if d.Decode(&text) != nil {
+			return "", false
+		}
+		if key == "unenforced" {
+			return text, true
+		}
+	}
+	return "", true
 }
 
 // heldPrefix returns the prefix of the keys of a peer's virtual addresses. Each address has its own key, so that a

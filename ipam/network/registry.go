@@ -96,8 +96,8 @@ type Config struct {
 // [gossip.ErrStopped] and the cause.
 //
 // A peer without an IPv4 allocator has no Registry. For the convenience of such programs, the
-// methods List, Containing, Services, ServiceOf, Routes, ExitRoutes, View and WithServices treat a
-// nil Registry as empty.
+// methods List, Containing, Services, ServiceOf, Routes, RoutesIn, ExitRoutes, View and WithServices
+// treat a nil Registry as empty.
 type Registry struct {
 	// Each part has its own lock, and uses only parts that are listed before it. Locks are therefore
 	// taken from the bottom of this list to the top.

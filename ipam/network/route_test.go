@@ -198,6 +198,8 @@ func TestExitRoutes(t *testing.T) {
 		}))
 		time.Sleep(time.Second)
 		require.Len(t, h.Routes(), 3)
+		require.Equal(t, h.Routes(), append(h.RoutesIn("", ""), h.RoutesIn(shop.Name, shop.ID)...))
+		require.Empty(t, h.RoutesIn("other", shop.ID))
 		require.Empty(t, h.ExitRoutes("", ""))
 		exits := h.ExitRoutes(shop.Name, shop.ID)
 		require.Len(t, exits, 1)

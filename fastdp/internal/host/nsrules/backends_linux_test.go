@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/internal/kernel/conntrack"
+	"github.com/overweave/overweave/internal/kernel/namespace"
 	"github.com/overweave/overweave/internal/kernel/nft"
 	"github.com/overweave/overweave/internal/kernel/nft/nfttest"
 	"github.com/overweave/overweave/internal/lab"
@@ -162,4 +163,28 @@ func TestCostOfChangeIgnoresOtherServices(t *testing.T) {
 		allocated = append(allocated, after.Mallocs-before.Mallocs)
 	}
 	require.Less(t, allocated[1], 2*allocated[0])
+}
+
+// BenchmarkAttach writes the table of a namespace, and removes it again.
+func BenchmarkAttach(b *testing.B) {
+	for _, n := range []int{50, 2000} {
+		b.Run(fmt.Sprintf("services=%d", n), func(b *testing.B) {
+			host, err := labtest.New(b).Host("client")
+			require.NoError(b, err)
+			ref, err := namespace.Identify(host.Path())
+			require.NoError(b, err)
+
+			var e Engine
+			defer e.Close()
+			clients := []Client{{Namespace: ref, Services: manyServices(n)}}
+			b.ReportAllocs()
+			for b.Loop() {
+				e.Forget(ref.Identity)
+				e.Update(ref.Identity, clients)
+				require.NoError(b, e.Wait(b.Context(), ref.Identity))
+				e.Update(ref.Identity, nil)
+				require.NoError(b, e.Wait(b.Context(), ref.Identity))
+			}
+		})
+	}
 }

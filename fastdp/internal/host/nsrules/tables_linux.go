@@ -24,6 +24,7 @@ type table struct {
 	keep     bool             // the table must not be touched
 	empty    bool             // the table is not wanted
 	missing  bool             // the table is known not to exist
+	unknown  bool             // no previous update has written the table
 	same     bool             // the contents have not changed since the previous update
 	describe func(*nft.Batch) // adds the whole contents
 	change   func(*nft.Batch) // turns the previous contents into the new contents; may be nil
@@ -38,6 +39,7 @@ func (k *kernelState) writeTables(ns *namespace.Handle, want translation, d desi
 	tables := []table{{
 		name: servicesTable, keep: d.keepServices, empty: want.services.Len() == 0, same: want.services.sameRules(old.services),
 		missing: trusted && old.services.Len() == 0,
+		unknown: old.services.Len() == 0,
 		describe: func(b *nft.Batch) {
 			baseRules(b)
 			listRules(b, want.services.versions())
@@ -113,6 +115,12 @@ func (t table) write(ns *namespace.Handle) (outcome, error) {
 			return unchanged, err
 		}
 		return edited, err
+	}
+
+	// Sync would describe all elements three times, only to find that there is no table yet.
+	if t.unknown && !t.missing {
+		chains, err := kernel.Chains()
+		t.missing = err == nil && len(chains) == 0
 	}
 	if t.missing && kernel.Create(t.describe) == nil {
 		return replaced, nil

@@ -290,7 +290,9 @@ func (s *Clients) backendsOf(att workload.Record) (list []network.Backend) {
 // for an exit gateway, because it could otherwise use its host's uplink.
 func (s *Clients) Await(ctx context.Context, att workload.Record) error {
 	exit := att.Routes == workload.ExitRoutes
-	s.refreshRoutes(exit) // the registry may have a route that RefreshRoutes is about to pass on
+	if exit || s.lacksRoutes(att) {
+		s.refreshRoutes(exit)
+	}
 	s.Set(att)
 
 	err := s.rules.Wait(ctx, att.Namespace)

@@ -42,14 +42,20 @@ type Gateways struct {
 
 	applying sync.Mutex // without it, an older list could reach the kernel last
 
-	mu    sync.Mutex
-	own   map[string][]netip.Prefix  // the host's addresses in named networks, by the ID of its record
-	users map[string]workload.Record // the records that have a shared gateway, by ID
+	mu        sync.Mutex
+	own       map[string][]netip.Prefix        // the host's addresses in named networks, by the ID of its record
+	users     map[string]workload.Record       // the records that have a shared gateway, by ID
+	byGateway map[netip.Prefix]map[string]bool // their IDs
 }
 
 // NewGateways returns a Gateways without any workload.
 func NewGateways(c GatewaysConfig) *Gateways {
-	return &Gateways{cfg: c, own: map[string][]netip.Prefix{}, users: map[string]workload.Record{}}
+	return &Gateways{
+		cfg:       c,
+		own:       map[string][]netip.Prefix{},
+		users:     map[string]workload.Record{},
+		byGateway: map[netip.Prefix]map[string]bool{},
+	}
 }
 
 // Load is like Set for all records of previous runs. It takes over the shared gateways of those runs.
@@ -92,13 +98,29 @@ func (g *Gateways) replace(att workload.Record) (relevant bool) {
 		return true
 	}
 
-	_, wasUser := g.users[att.ID]
+	before, wasUser := g.users[att.ID]
 	delete(g.users, att.ID)
-	if !att.SharedGateway.IsValid() && !sharedGateway6(att).IsValid() {
-		return wasUser
+	for _, gateway := range sharedGateways(before) {
+		delete(g.byGateway[gateway], att.ID)
+		if len(g.byGateway[gateway]) == 0 {
+			delete(g.byGateway, gateway)
+		}
 	}
-	g.users[att.ID] = att
-	return true
+
+	gateways := sharedGateways(att)
+	for _, gateway := range gateways {
+		if g.byGateway[gateway] == nil {
+			g.byGateway[gateway] = map[string]bool{}
+		}
+		g.byGateway[gateway][att.ID] = true
+		g.users[att.ID] = att
+	}
+	return wasUser || len(gateways) > 0
+}
+
+// sharedGateways returns the shared gateways that a workload has.
+func sharedGateways(att workload.Record) []netip.Prefix {
+	return slices.DeleteFunc([]netip.Prefix{att.SharedGateway, sharedGateway6(att)}, func(p netip.Prefix) bool { return !p.IsValid() })
 }
 
 // sharedGateway6 returns the shared IPv6 gateway of a workload that can be saved or moved, and otherwise
@@ -146,13 +168,14 @@ func (g *Gateways) InUse() map[netip.Prefix]workload.Record {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
-	byGateway := map[netip.Prefix]workload.Record{}
-	for _, att := range g.users {
-		byGateway[att.SharedGateway] = att
-		byGateway[sharedGateway6(att)] = att
+	inUse := map[netip.Prefix]workload.Record{}
+	for gateway, ids := range g.byGateway {
+		for id := range ids {
+			inUse[gateway] = g.users[id]
+			break
+		}
 	}
-	delete(byGateway, netip.Prefix{})
-	return byGateway
+	return inUse
 }
 
 // Unsupported returns why the host cannot have shared gateways, or nil.
@@ -184,7 +207,7 @@ func (g *Gateways) Shared6(att workload.Record) netip.Addr {
 
 // HostAddresses returns the addresses at which a workload reaches the host. Its shared gateways come first.
 func (g *Gateways) HostAddresses(att workload.Record) (list []netip.Prefix) {
-	for _, gateway := range []netip.Prefix{att.SharedGateway, sharedGateway6(att)} {
+	for _, gateway := range sharedGateways(att) {
 		if g.CanServe(att, gateway.Addr()) {
 			list = append(list, gateway)
 		}

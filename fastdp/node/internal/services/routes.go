@@ -63,6 +63,13 @@ func (s *Clients) refreshRoutes(checkHost bool) {
 	}
 }
 
+// lacksRoutes reports whether the registry has a change of a workload's routes that RefreshRoutes is about to pass on.
+func (s *Clients) lacksRoutes(att workload.Record) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return !sameRoutes(s.routes[att.NetworkID], s.registry.RoutesIn(att.Network, att.NetworkID))
+}
+
 // sameRoutes compares the fields that routesOf uses.
 func sameRoutes(x, y []network.Route) bool {
 	return slices.EqualFunc(x, y, func(a, b network.Route) bool {
