@@ -8,5 +8,6 @@ type Map interface {
 	Load(key any) (value any, ok bool)
 	Store(key, value any)
 	Delete(key any)
+	Range(f func(key, value any) bool)
 	Clear()
 }

@@ -74,13 +74,11 @@ type Service struct {
 	sharingErr  error         // why the server does not share the port, if its configuration permits that
 	changed     chan struct{} // wakes followSubnets
 	manual      *manualNames  // nil until Restore, and without DNS or files
-	manualDue   chan struct{} // wakes manual
 }
 
 // New returns a Service. Build the engines with its TableConfig, and then call Open and Restore before they run.
 func New(c Config) *Service {
 	n := &Service{cfg: c, kept: newKeptSockets(c), hold: dnshold.NewKeeper(c.Bridge, c.Log), changed: make(chan struct{}, 1)}
-	n.manualDue = make(chan struct{}, 1)
 	n.local.Store(&localSubnets{})
 	n.lan.Store(&localSubnets{})
 	return n

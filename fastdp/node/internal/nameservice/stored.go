@@ -12,7 +12,6 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
-	"github.com/overweave/overweave/internal/base/chans"
 )
 
 // Add registers a DNS record on behalf of a client, and stores it so that it survives a restart.
@@ -22,9 +21,7 @@ func (n *Service) Add(name, id string, addr netip.Addr) error {
 }
 
 // AddAll is like Add for several records, and returns the error of each. It ignores their field Attached.
-//
-// Each change of the manual names costs a disk write and a pass over all of them, so a loop that
-// calls Add would take quadratic time.
+// The records share one disk write.
 func (n *Service) AddAll(records []store.Name) []error {
 	errs := make([]error, len(records))
 	var registered []store.Name
@@ -46,7 +43,7 @@ func (n *Service) AddAll(records []store.Name) []error {
 		return errs
 	}
 
-	chans.Wake(n.manualDue)
+	n.noteManual(registered)
 	return errs
 }
 
@@ -74,9 +71,7 @@ func (n *Service) syncStoredNames(changed []dns.Entry) {
 		n.cfg.Log.Warn("cannot delete stored DNS names", "err", err)
 	}
 
-	if slices.ContainsFunc(removed, store.Name.IsManual) {
-		chans.Wake(n.manualDue)
-	}
+	n.noteManual(slices.DeleteFunc(removed, func(record store.Name) bool { return !record.IsManual() }))
 }
 
 // Restore registers the stored names again, and deletes the names whose owner disappeared while the
@@ -89,7 +84,7 @@ func (n *Service) Restore(attachments *attach.Manager, rules *rules.Manager) err
 		return err
 	}
 
-	n.manual = n.openManualNames(names)
+	n.manual = n.openManualNames(attachments.Directory.Shared(), n.all.router.Self().Name, names)
 	if len(names) == 0 {
 		return nil
 	}

@@ -72,6 +72,32 @@ func (s *Store) indexNames() error {
 	})
 }
 
+// NameKeys returns the [Name.Key] of each stored DNS record, in no particular order. It does not wait for the disk.
+func (s *Store) NameKeys() (keys []string) {
+	if s == nil {
+		return nil
+	}
+
+	s.names.Range(func(key, _ any) bool {
+		keys = append(keys, key.(string))
+		return true
+	})
+	return keys
+}
+
+// LookupName returns the stored DNS record with a [Name.Key]. It does not wait for the disk.
+func (s *Store) LookupName(key string) (n Name, found bool) {
+	if s == nil {
+		return Name{}, false
+	}
+
+	value, found := s.names.Load(key)
+	if !found || json.Unmarshal([]byte(value.(string)), &n) != nil {
+		return Name{}, false
+	}
+	return n, true
+}
+
 // PutNames stores DNS records in one transaction. It does not touch the disk if all are stored already.
 func (s *Store) PutNames(names ...Name) error {
 	if s == nil {
