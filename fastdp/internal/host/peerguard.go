@@ -73,6 +73,9 @@ func (h *Host) followPeerGuard() {
 	if bridge, err := device.Lookup(h.cfg.Bridge); err == nil {
 		_, _ = h.gate.Filter(bridge.Name, bridge.Index) // Run retries, and reports the error
 	}
-	h.recheck("")
+	h.recheck(h.cfg.Bridge)
+	for _, p := range h.gate.HostPorts() {
+		h.recheck(p.Name)
+	}
 	h.reconciler.Poke()
 }

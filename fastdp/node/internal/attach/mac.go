@@ -37,11 +37,7 @@ func (m *Manager) checkUniqueMAC(id, mac string) error {
 
 // recordedMACUsers returns the IDs of this host's workloads and of the movable workloads that have a MAC address.
 func (m *Manager) recordedMACUsers(mac string) (users []string) {
-	for _, att := range m.List() {
-		if att.MAC != mac {
-			continue
-		}
-
+	for _, att := range lookup(m.Table, m.byMAC, mac) {
 		// The record of a container outlasts its interface for a moment.
 		hasDevice := att.Phase.HasDevice() && (att.TAP || m.machine.Present(att))
 		if att.Keep || hasDevice {

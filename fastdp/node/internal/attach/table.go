@@ -31,6 +31,7 @@ type Table struct {
 	byAddr          index.Index[netip.Addr]
 	bySubnet        index.Index[netip.Prefix]
 	byPort          index.Index[string]
+	byMAC           index.Index[string]
 	byNamespace     index.Index[namespace.Identity]
 	byNetwork       index.Index[string] // by network ID
 	byNetworkSubnet index.Index[netip.Prefix]
@@ -57,6 +58,7 @@ func newTable(s *store.Store) *Table {
 		byAddr:          index.Index[netip.Addr]{},
 		bySubnet:        index.Index[netip.Prefix]{},
 		byPort:          index.Index[string]{},
+		byMAC:           index.Index[string]{},
 		byNamespace:     index.Index[namespace.Identity]{},
 		byNetwork:       index.Index[string]{},
 		byNetworkSubnet: index.Index[netip.Prefix]{},
@@ -169,6 +171,7 @@ func (t *Table) reindex(att workload.Record, member bool) {
 	}
 
 	t.indexSearchKeys(att, member)
+	t.byMAC.Set(att.MAC, att.ID, member)
 	t.byKind.Set(att.Kind(), att.ID, member)
 	t.byNetwork.Set(att.NetworkID, att.ID, member)
 	t.byNetworkSubnet.Set(att.NetworkSubnet(), att.ID, member)
