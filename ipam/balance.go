@@ -43,7 +43,7 @@ func (tr *transfers) balance(now time.Time, endangers func(peer.Name, addr.Range
 	}
 	to := slices.MinFunc(hosts, func(p, q peer.Name) int { return cmp.Compare(owned[p].fraction, owned[q].fraction) })
 
-	withheld := tr.withhold(tr.delay.addrs()) // the host would not know that they were freed recently
+	withheld := tr.withhold() // the host would not know that they were freed recently
 	grant, ok := tr.donation(to, tr.universe)
 	grant = tr.grantable(to, tr.universe, grant) // the host may be new, and may not stay
 	tr.putBack(withheld)

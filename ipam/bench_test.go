@@ -19,9 +19,14 @@ import (
 )
 
 // running returns an allocator of a cluster of one that runs until the test or benchmark ends.
-func running(b testing.TB, store ipam.Store) *ipam.Allocator {
+func running(b testing.TB, store ipam.Store, options ...func(*ipam.Config)) *ipam.Allocator {
 	bus := gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: name(1), UID: 1})
-	a, err := ipam.New(ipam.Config{Bus: bus, Universe: netip.MustParsePrefix("10.32.0.0/12"), Store: store})
+	c := ipam.Config{Bus: bus, Universe: netip.MustParsePrefix("10.32.0.0/12"), Store: store}
+	for _, option := range options {
+		option(&c)
+	}
+
+	a, err := ipam.New(c)
 	require.NoError(b, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)

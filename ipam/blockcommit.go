@@ -76,7 +76,8 @@ func (a *BlockAllocator) stage(c Change) {
 
 // flush commits the next batch. Readers go on meanwhile, because the requests of other peers depend on them.
 func (a *BlockAllocator) flush() {
-	if a.cfg.Store != NoStore() {
+	isDurable := a.cfg.Store != NoStore()
+	if isDurable {
 		gather(func() int {
 			a.mu.Lock()
 			defer a.mu.Unlock()
@@ -93,7 +94,11 @@ func (a *BlockAllocator) flush() {
 	now := time.Since(a.started)
 	a.delay.expire(now)
 	a.delay.add(now, c.Delete...)
-	delayed := a.delay.addrs()
+
+	var delayed []netip.Addr
+	if isDurable {
+		delayed = a.delay.addrs()
+	}
 	a.mu.Unlock()
 
 	err := a.extras.commit(a.cfg.Store, c, delayed)

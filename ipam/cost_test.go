@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -106,6 +107,59 @@ func TestCostOfOneOwner(t *testing.T) {
 				}
 			}
 			require.Less(t, memory[1], 2*memory[0], kind)
+		})
+	}
+}
+
+// Without a store, nothing needs the whole list of the recently freed addresses.
+func TestCostOfOneOwnerAmongDelayedAddresses(t *testing.T) {
+	for kind, start := range delaying {
+		synctest.Test(t, func(t *testing.T) {
+			var memory []uint64
+			for _, n := range []int{300, 3000} {
+				a := start(t, n)
+				synctest.Wait()
+
+				var before, after runtime.MemStats
+				runtime.ReadMemStats(&before)
+				for range 500 {
+					useAddress(t, a)
+				}
+				runtime.ReadMemStats(&after)
+				memory = append(memory, after.TotalAlloc-before.TotalAlloc)
+			}
+			require.Less(t, memory[1], 2*memory[0], kind)
+		})
+	}
+}
+
+// delaying makes allocators of each family without a store, in which n addresses were freed recently.
+var delaying = map[string]func(tb testing.TB, n int) family{
+	"ipv4": func(tb testing.TB, n int) family {
+		return useAddresses(tb, running(tb, ipam.NoStore(), func(c *ipam.Config) { c.ReuseAfter = time.Hour }), n)
+	},
+	"ipv6": func(tb testing.TB, n int) family {
+		a, err := newReusingBlocks(1, ipam.NoStore(), time.Hour)
+		require.NoError(tb, err)
+		return useAddresses(tb, a, n)
+	},
+}
+
+func useAddresses(tb testing.TB, a family, n int) family {
+	for range n {
+		useAddress(tb, a)
+	}
+	return a
+}
+
+func BenchmarkOneOwnerAmongDelayedAddresses(b *testing.B) {
+	for kind, start := range delaying {
+		b.Run(kind, func(b *testing.B) {
+			a := start(b, 3000)
+			b.ReportAllocs()
+			for b.Loop() {
+				useAddress(b, a)
+			}
 		})
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/ipam/internal/block"
+	"github.com/overweave/overweave/ipam/internal/space"
 )
 
 // A Preference influences which free address an allocator chooses. A program that remembers the
@@ -39,16 +40,22 @@ func (rq *requests) choose(owner string, subnet netip.Prefix, p Preference, now 
 	}
 
 	unavailable := func(ip netip.Addr) bool { return !rq.isAvailable(ip, subnet) }
-	avoided := rq.withhold(slices.DeleteFunc(slices.Clone(rq.delay.apply(p).Avoid), unavailable))
+	withheld := rq.withhold(slices.DeleteFunc(slices.Clone(p.Avoid), unavailable)...)
 	a, ok := rq.nextFree(owner, subnet, now)
-	rq.putBack(avoided)
-	if ok || len(avoided) == 0 {
-		return a, ok
+	rq.putBack(withheld)
+	if ok {
+		return a, true
+	}
+
+	// Only now does the order of the avoided addresses matter.
+	avoided := slices.DeleteFunc(slices.Clone(rq.delay.apply(p).Avoid), unavailable)
+	if len(avoided) == 0 {
+		return a, false
 	}
 
 	// A donor gives about half of a range. With this threshold it keeps at least as many free addresses as we
 	// have, so a host that replaces its workloads often cannot collect the whole subnet.
-	return avoided[0], !rq.donorHasMore(subnet, 2*uint64(len(avoided)), now)
+	return addr.FromNetip(avoided[0]), !rq.donorHasMore(subnet, 2*uint64(len(setOf(avoided))), now)
 }
 
 // isAvailable reports whether ip is a free address that a call for subnet may allocate.
@@ -73,12 +80,10 @@ func (a *BlockAllocator) choose(subnet netip.Prefix, p Preference) (netip.Addr, 
 	}
 
 	a.delay.expire(time.Since(a.started))
-	p = a.delay.apply(p)
-
 	if ip, ok := a.lowestFree(own, setOf(p.Avoid)); ok {
 		return ip, true
 	}
-	for _, ip := range p.Avoid {
+	for _, ip := range a.delay.apply(p).Avoid {
 		if available(ip) {
 			return ip, true
 		}
@@ -86,18 +91,29 @@ func (a *BlockAllocator) choose(subnet netip.Prefix, p Preference) (netip.Addr, 
 	return netip.Addr{}, false
 }
 
-// lowestFree returns the lowest address in rest that is not avoided and that no peer uses. The caller must hold a.mu.
+// lowestFree returns the lowest address in rest that is neither delayed nor avoided, and that no peer uses. The caller
+// must hold a.mu.
 func (a *BlockAllocator) lowestFree(rest addr.Range, avoided map[netip.Addr]bool) (netip.Addr, bool) {
-	for ; !rest.Empty(); rest.Start = rest.Start.Next() {
-		for taken := range a.taken.Within(rest) {
-			if taken.Start == rest.Start {
-				rest.Start = taken.End
+	// skip moves the start of rest behind a run of addresses in a set, and reports whether it has moved.
+	skip := func(set *space.Set) bool {
+		for run := range set.Within(rest) {
+			if run.Start != rest.Start {
+				break
 			}
-			break
+			rest.Start = run.End
+			return true
 		}
-		if ip := rest.Start.Netip(false); !rest.Empty() && !avoided[ip] && a.otherUser(ip) == 0 {
+		return false
+	}
+
+	for !rest.Empty() {
+		if skip(&a.taken) || skip(&a.delay.set) {
+			continue
+		}
+		if ip := rest.Start.Netip(false); !avoided[ip] && a.otherUser(ip) == 0 {
 			return ip, true
 		}
+		rest.Start = rest.Start.Next()
 	}
 	return netip.Addr{}, false
 }

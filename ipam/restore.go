@@ -44,7 +44,7 @@ func (d *dirty) merge(old dirty) {
 // merge held back.
 func (c *core) change() (ch Change, held dirty) {
 	held, c.dirty = c.dirty, dirty{count: c.dirty.count}
-	if held.state {
+	if held.state && !c.volatile {
 		ch.State = wire.EncodeSaved(c.saved())
 	}
 	for a := range held.addrs {

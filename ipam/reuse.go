@@ -6,10 +6,11 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/ipam/internal/addr"
+	"github.com/overweave/overweave/ipam/internal/space"
 )
 
-// maxDelayed limits the addresses in a reuseDelay, because each allocation reads the whole list and each
-// Free stores it. The limit covers one Free per second with a delay of an hour.
+// maxDelayed limits the addresses in a reuseDelay, because each Free stores the whole list.
+// The limit covers one Free per second with a delay of an hour.
 const maxDelayed = 4096
 
 // A reuseDelay implements [Config.ReuseAfter] for both kinds of allocator. It lists the addresses that
@@ -20,6 +21,7 @@ const maxDelayed = 4096
 type reuseDelay struct {
 	length time.Duration // zero disables the list
 	freed  []freedAddr   // oldest first
+	set    space.Set     // the same addresses
 }
 
 // add begins the delay of some addresses, and reports whether the delay is enabled.
@@ -28,26 +30,47 @@ func (d *reuseDelay) add(now time.Duration, ips ...netip.Addr) bool {
 		return false
 	}
 
-	again := setOf(ips)
-	d.freed = slices.DeleteFunc(d.freed, func(f freedAddr) bool { return again[f.ip] })
 	for _, ip := range ips {
+		if d.set.Contains(addr.FromNetip(ip)) {
+			d.dropEntry(ip)
+		}
 		d.freed = append(d.freed, freedAddr{ip, now})
+		d.set.Add(rangeOfOne(ip))
 	}
-	d.freed = d.freed[max(len(d.freed)-maxDelayed, 0):]
+	for len(d.freed) > maxDelayed {
+		d.dropOldest()
+	}
 	return true
+}
+
+// dropEntry removes an address from the list, but not from the set. It searches from the end, because an address
+// is mostly freed again after its last owner has returned.
+func (d *reuseDelay) dropEntry(ip netip.Addr) {
+	for i, f := range slices.Backward(d.freed) {
+		if f.ip == ip {
+			d.freed = slices.Delete(d.freed, i, i+1)
+			return
+		}
+	}
+}
+
+func (d *reuseDelay) dropOldest() {
+	d.set.Remove(rangeOfOne(d.freed[0].ip))
+	d.freed = d.freed[1:]
 }
 
 // expire drops the addresses whose delay has ended, and reports whether there were any.
 func (d *reuseDelay) expire(now time.Duration) bool {
 	before := len(d.freed)
 	for len(d.freed) > 0 && now-d.freed[0].at >= d.length {
-		d.freed = d.freed[1:]
+		d.dropOldest()
 	}
 	return len(d.freed) < before
 }
 
 // addrs returns the delayed addresses, oldest first.
 func (d *reuseDelay) addrs() (list []netip.Addr) {
+	list = slices.Grow(list, len(d.freed))
 	for _, f := range d.freed {
 		list = append(list, f.ip)
 	}
@@ -69,7 +92,8 @@ func (d *reuseDelay) apply(p Preference) Preference {
 
 // overlaps reports whether r contains a delayed address.
 func (d *reuseDelay) overlaps(r addr.Range) bool {
-	return slices.ContainsFunc(d.freed, func(f freedAddr) bool { return r.Contains(addr.FromNetip(f.ip)) })
+	_, found := d.set.First(r)
+	return found
 }
 
 func setOf(ips []netip.Addr) map[netip.Addr]bool {
@@ -80,21 +104,27 @@ func setOf(ips []netip.Addr) map[netip.Addr]bool {
 	return set
 }
 
-// withhold removes addresses from the free set, so that a search passes over them while its other rules
-// still apply. It returns the addresses that were free. The caller must pass them to putBack after the search.
-func (p *pool) withhold(ips []netip.Addr) (withheld []addr.Addr) {
-	for _, ip := range ips {
-		if a := addr.FromNetip(ip); p.free.Contains(a) {
-			p.free.Remove(addr.Single(a))
-			withheld = append(withheld, a)
-		}
+// withhold removes the delayed addresses and some further addresses from the free set, so that a search passes over
+// them while its other rules still apply. It returns the ranges that were free. The caller must pass them to putBack
+// after the search.
+func (p *pool) withhold(further ...netip.Addr) (withheld []addr.Range) {
+	take := func(r addr.Range) {
+		withheld = slices.AppendSeq(withheld, p.free.Within(r))
+		p.free.Remove(r)
+	}
+
+	for r := range p.delay.set.Within(p.universe) {
+		take(r)
+	}
+	for _, ip := range further {
+		take(rangeOfOne(ip))
 	}
 	return withheld
 }
 
 // putBack undoes withhold.
-func (p *pool) putBack(withheld []addr.Addr) {
-	for _, a := range withheld {
-		p.free.Add(addr.Single(a))
+func (p *pool) putBack(withheld []addr.Range) {
+	for _, r := range withheld {
+		p.free.Add(r)
 	}
 }

@@ -105,7 +105,7 @@ func (tr *transfers) grantOrIgnore(from peer.Name, want addr.Range, now time.Tim
 // recently freed address at once, so it gets such addresses only if we have no other addresses to give.
 func (tr *transfers) chooseGrant(to peer.Name, want addr.Range) (addr.Range, bool) {
 	if tr.delay.overlaps(want) {
-		withheld := tr.withhold(tr.delay.addrs())
+		withheld := tr.withhold()
 		grant, ok := tr.grantFromFree(to, want)
 		tr.putBack(withheld)
 		if ok {
