@@ -39,6 +39,10 @@ func (rq *requests) choose(owner string, subnet netip.Prefix, p Preference, now 
 		return addr.FromNetip(p.Want), true
 	}
 
+	if len(p.Avoid) == 0 && rq.delay.set.Empty() { // the usual case allocates no memory
+		return rq.nextFree(owner, subnet, now)
+	}
+
 	unavailable := func(ip netip.Addr) bool { return !rq.isAvailable(ip, subnet) }
 	withheld := rq.withhold(slices.DeleteFunc(slices.Clone(p.Avoid), unavailable)...)
 	a, ok := rq.nextFree(owner, subnet, now)
