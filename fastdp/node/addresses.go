@@ -284,7 +284,7 @@ func (b *builder) startRouting() {
 	routing := hostaddr.Routing{Expose: b.host.Expose, Masquerade: !s.NoMasquerade, Lifted: b.lifted, Workloads: b.unattachedAddresses}
 	if b.machine.Underlay == nil { // a simulated host has no routing table
 		routing.Underlay = (&hostaddr.Underlay{
-			Bridge: s.Host.Bridge, Targets: b.targets.Current, Mesh: b.engines.Router.Status, ResolvConf: s.Resolver.ResolvConf,
+			Bridge: s.Host.Bridge, Targets: b.targets.Current, Router: b.engines.Router, ResolvConf: s.Resolver.ResolvConf,
 		}).Find
 	}
 	if s.NoMasqueradeLocal {

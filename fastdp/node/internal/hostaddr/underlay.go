@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/internal/format/hostresolver"
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/gossip"
 )
 
 const (
@@ -30,9 +31,9 @@ const (
 // ARP request or a neighbour solicitation for its address. An Underlay is not safe for concurrent use.
 type Underlay struct {
 	Bridge     string
-	Targets    func() []string    // the peers that the operator has named
-	Mesh       func() mesh.Status // for connected and discovered peers
-	ResolvConf string             // a file with name servers besides the system's files, or ""
+	Targets    func() []string // the peers that the operator has named
+	Router     *mesh.Router    // for connected and discovered peers
+	ResolvConf string          // a file with name servers besides the system's files, or ""
 
 	place    map[netip.Addr]place
 	names    map[string][]netip.Addr
@@ -78,7 +79,7 @@ func captured(own []netip.Prefix, addr netip.Addr) bool {
 
 func (t *Underlay) classify(ctx context.Context, own []netip.Prefix) {
 	var peers []netip.Addr
-	status := t.Mesh()
+	status := t.Router.LocalStatus()
 	current, _ := device.Addresses(t.Bridge) // a missing bridge captures nothing
 	current6, _ := device.Addresses6(t.Bridge)
 	current = append(current, current6...)
@@ -109,7 +110,7 @@ func (t *Underlay) classify(ctx context.Context, own []netip.Prefix) {
 		// Linux answers ARP requests for any of its addresses on any interface, so a peer's bridge
 		// answers for the peer's underlay address.
 		mac, ok := answered[addr]
-		if ok && !(slices.Contains(peers, addr) && isBridgeOf(status.Peers, mac)) {
+		if ok && !(slices.Contains(peers, addr) && isBridgeOf(t.Router.Members(), mac)) {
 			t.remember(addr, overlay)
 		} else {
 			t.remember(addr, silent)
@@ -118,8 +119,8 @@ func (t *Underlay) classify(ctx context.Context, own []netip.Prefix) {
 }
 
 // isBridgeOf reports whether mac belongs to a peer's bridge, which has the peer name as its address.
-func isBridgeOf(peers []mesh.PeerStatus, mac net.HardwareAddr) bool {
-	return slices.ContainsFunc(peers, func(p mesh.PeerStatus) bool {
+func isBridgeOf(peers []gossip.Member, mac net.HardwareAddr) bool {
+	return slices.ContainsFunc(peers, func(p gossip.Member) bool {
 		name := p.Name.Bytes()
 		return bytes.Equal(name[:], mac)
 	})
