@@ -56,11 +56,11 @@ func (f *gossipFixture) calls(ctx context.Context) []call {
 		{item("gossip.Map.Set, with a TTL"), func() error { return f.maps[0].Set(key(), newValue(), gossip.WithTTL(time.Hour)) }},
 		{listing("gossip.NewMap and WaitSync"), func() error { return errors.Join(f.maps[1].Close(), f.openMap(ctx, 1)) }},
 
-		// A Set cannot shrink. The pauses keep a batch short, so that the shared Set grows only slowly.
+		// A Set cannot shrink, so each round adds a few percent to the shared Set of the usual size.
 		{item("gossip.Set.Merge, of one element"), func() error { return found(f.set.Merge(element())) }},
 		{item("gossip.State.Change, adding to a Set"), paced(func() error {
 			f.state.Change(func(gossip.Set) gossip.Set { return element() })
-			return f.state.Flush(ctx)
+			return f.state.Err()
 		})},
 	}
 }

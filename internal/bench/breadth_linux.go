@@ -69,13 +69,14 @@ func runBreadth(ctx context.Context, args []string, out io.Writer) error {
 	report := &breadthReport{Seed: o.seed, Scale: o.scale, CPUs: runtime.NumCPU(), Kernel: kernelRelease(), Go: runtime.Version()}
 	fmt.Fprintln(os.Stderr, "seed", o.seed) // a run that fails can be repeated too
 	for _, newSubject := range o.subjects() {
-		if err := o.measureSubject(ctx, newSubject, report); err != nil {
-			return fmt.Errorf("breadth: %w", err)
+		if ctx.Err() == nil {
+			err = errors.Join(err, o.measureSubject(ctx, newSubject, report))
 		}
 	}
 
+	// A run takes minutes, so it prints its results even after a failure or an interrupt.
 	report.finish()
-	return errors.Join(report.write(o.flags, out), report.failures())
+	return errors.Join(err, context.Cause(ctx), report.write(o.flags, out), report.failures())
 }
 
 func parseBreadth(args []string) (*breadthOptions, error) {
@@ -83,9 +84,9 @@ func parseBreadth(args []string) (*breadthOptions, error) {
 	only := o.String("only", "", "measure only the rows whose names match this regular expression")
 	o.Uint64Var(&o.seed, "seed", 0, "seed of all names, keys and choices (default: random)")
 	o.Float64Var(&o.scale, "scale", 1, "multiply both sizes by this factor, at most 3")
-	o.IntVar(&o.rounds, "rounds", 9, "highest number of rounds for a row, of which the median is printed")
+	o.IntVar(&o.rounds, "rounds", 5, "highest number of rounds for a row, of which the median is printed")
 	o.DurationVar(&o.budget, "budget", time.Second, "CPU time after which a row gets no further rounds, once it has three")
-	o.DurationVar(&o.idle, "idle", 30*time.Second, "how long the idle daemon is measured")
+	o.DurationVar(&o.idle, "idle", 20*time.Second, "how long the idle daemon is measured")
 	o.StringVar(&o.program, "weaver", "", "the weaver command to measure (default: build the checkout)")
 	if err := o.Parse(args); err != nil {
 		return nil, err

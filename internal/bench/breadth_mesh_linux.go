@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"slices"
 
 	"github.com/hashicorp/memberlist"
 
@@ -17,7 +18,7 @@ import (
 )
 
 const (
-	usualRouters = 4
+	usualRouters = 2
 	usualStreams = 8 // thirty times as many must fit the 256 streams that a peer may open to one service
 	messageSize  = 1024
 )
@@ -95,11 +96,11 @@ func (f *meshFixture) open(ctx context.Context, g *group, _ string) (err error) 
 	return errors.Join(f.openStreams(ctx, g), f.openTLS(g), f.startMemberlist(g))
 }
 
-// startMesh starts routers on the loopback device, and waits until they know each other. Router i is hostPeer(i).
+// startMesh starts routers on the loopback device, and waits until they form a full mesh. Router i is hostPeer(i).
 func (g *group) startMesh(ctx context.Context, count int) (routers []*mesh.Router, err error) {
 	address := func(i int) netip.AddrPort { return netip.AddrPortFrom(clusterAddress(i).Addr(), mesh.DefaultPort) }
 	for i := range count {
-		c := mesh.Config{Name: hostPeer(i), Listen: address(i), Password: []byte(benchPassword)}
+		c := mesh.Config{Name: hostPeer(i), Listen: address(i), Password: []byte(benchPassword), FullMesh: count}
 		if i > 0 {
 			c.Targets = []string{address((i - 1) / 2).String()}
 		}
@@ -111,8 +112,13 @@ func (g *group) startMesh(ctx context.Context, count int) (routers []*mesh.Route
 		routers = append(routers, r)
 	}
 
+	// The routers know each other long before the last handshake has ended.
+	pending := func(c mesh.ConnStatus) bool { return c.State != "established" }
 	for _, r := range routers {
-		if err := r.WaitPeers(ctx, count-1); err != nil {
+		err := poll(ctx, func() (bool, error) {
+			return len(slices.DeleteFunc(r.Status().Connections, pending)) == count-1, nil
+		})
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -161,7 +167,10 @@ func (f *meshFixture) startMemberlist(g *group) error {
 		}
 		g.add(list.Shutdown)
 		f.lists = append(f.lists, list)
+	}
 
+	// Each join exchanges the whole state, so the second pass tells every peer of all other peers.
+	for _, list := range slices.Concat(f.lists, f.lists) {
 		if _, err := list.Join([]string{clusterAddress(0).String()}); err != nil {
 			return err
 		}

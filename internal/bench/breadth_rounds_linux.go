@@ -135,12 +135,13 @@ func (o *breadthOptions) measureSubject(ctx context.Context, newSubject subjectM
 	for _, i := range chosen {
 		for _, r := range o.measureCycle(ctx, meters, [2]cycle{meters[0].cycles()[i], meters[1].cycles()[i]}) {
 			// A step that has failed is always shown, because it keeps the later steps from running.
-			if o.selects(r.row) || r.Kind == peerRow || r.Failed != "" {
+			measured := len(r.Rounds) > 0 && (o.selects(r.row) || r.Kind == peerRow)
+			if measured || r.Failed != "" {
 				report.Rows = append(report.Rows, r)
 			}
 		}
 		if ctx.Err() != nil {
-			return context.Cause(ctx)
+			break
 		}
 	}
 	return nil
