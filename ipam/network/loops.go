@@ -21,6 +21,11 @@ const (
 	// a longer pause, which limits those writes to rosterRate bytes per second.
 	rosterPause = 250 * time.Millisecond
 	rosterRate  = 64 << 10
+	// After an update of the services, further changes wait a few times as long as that update took.
+	// Config.OnServices may visit every container, so the changes of a burst should share its calls.
+	// The pause stays far below the second for which a stopping backend still accepts connections.
+	updatePauseFactor = 4
+	maxUpdatePause    = 100 * time.Millisecond
 )
 
 // replicate passes the changes of the map to the roster and the catalog until ctx is done.
@@ -148,10 +153,19 @@ func (r *Registry) rebuild(ctx context.Context) {
 // roster or the networks have. Meanwhile it handles the changes that affect only services, whose cost must
 // not depend on the number of peers and routes.
 func (r *Registry) awaitRebuild(ctx context.Context, presenceChanged <-chan struct{}, tick <-chan time.Time) (changed bool) {
+	changes := r.stale.services
+	var resume <-chan time.Time
+
 	for {
 		select {
-		case <-r.stale.services:
+		case <-changes:
+			began := time.Now()
 			r.services.update()
+			if pause := min(updatePauseFactor*time.Since(began), maxUpdatePause); pause > 0 {
+				changes, resume = nil, time.After(pause)
+			}
+		case <-resume:
+			changes, resume = r.stale.services, nil
 		case <-r.stale.all:
 			return true
 		case <-presenceChanged:
