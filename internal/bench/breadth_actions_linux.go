@@ -136,7 +136,17 @@ func (s *breadthSite) startWatcher(ctx context.Context) (done effort, err error)
 	}
 
 	// The first event shows that the command has subscribed.
-	return effort{ops: 1}, s.watcher.next(&struct{}{})
+	if err := s.watcher.next(&struct{}{}); err != nil {
+		return done, err
+	}
+
+	// A full pipe would block the command, which then neither watches nor exits.
+	events := s.watcher.says
+	go func() {
+		for events.Decode(&struct{}{}) == nil {
+		}
+	}()
+	return effort{ops: 1}, nil
 }
 
 func (s *breadthSite) stopWatcher(context.Context) (effort, error) {

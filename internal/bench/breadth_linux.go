@@ -85,7 +85,7 @@ func parseBreadth(args []string) (*breadthOptions, error) {
 	o.Uint64Var(&o.seed, "seed", 0, "seed of all names, keys and choices (default: random)")
 	o.Float64Var(&o.scale, "scale", 1, "multiply both sizes by this factor, at most 3")
 	o.IntVar(&o.rounds, "rounds", 5, "highest number of rounds for a row, of which the median is printed")
-	o.DurationVar(&o.budget, "budget", time.Second, "CPU time after which a row gets no further rounds, once it has three")
+	o.DurationVar(&o.budget, "budget", time.Second, "CPU time after which a row gets only three rounds; after three times as much, it gets no further round")
 	o.DurationVar(&o.idle, "idle", 20*time.Second, "how long the idle daemon is measured")
 	o.StringVar(&o.program, "weaver", "", "the weaver command to measure (default: build the checkout)")
 	if err := o.Parse(args); err != nil {

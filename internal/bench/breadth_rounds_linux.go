@@ -176,7 +176,13 @@ func (o *breadthOptions) measureCycle(ctx context.Context, meters [2]*meter, cyc
 	}
 
 	var spent float64
-	for round := 0; round < rounds && (round < minRounds || spent < o.budget.Seconds()); round++ {
+	for round := range rounds {
+		// An outlier hardly matters in a row that exceeds the budget many times over.
+		budget := o.budget.Seconds()
+		if (round >= minRounds && spent > budget) || spent > 3*budget {
+			break
+		}
+
 		for i, r := range results {
 			var costs [2]cpuCost
 			err := atBothSizes(ctx, setupTimeout+o.idle, func(ctx context.Context, size int) (err error) {
