@@ -212,6 +212,10 @@ func (s *breadthSite) awaitCluster(ctx context.Context, h *siteHost) error {
 			return true, err
 		}
 
+		if r.DNS == nil || r.Networks == nil {
+			return false, errors.New("the daemon knows no names or networks yet")
+		}
+
 		err = s.in.checkCluster(r.DNS.Table.Live, usableServices(r.Services), len(r.Networks.Networks), len(r.Routes))
 		return err == nil, err
 	})
