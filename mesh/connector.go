@@ -377,6 +377,8 @@ func (c *connector) prepare(n *neighbour) (err error) {
 	}
 	n.tree = plumtree.NewLink(&n.Session.Remote, &n.Out, n.Delta)
 	n.tree.Congestion = n.Congestion
+	n.tree.Behind = n.Behind
+	n.Measured = c.dispatcher.members.onResponse
 	sw, remote := c.sw(), &n.Session.Remote
 	if sw == nil || remote.Delta && remote.Overlays == "" {
 		remote.Raw = nil // only overlays need the map, which takes a kilobyte

@@ -8,9 +8,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
-	"github.com/overweave/overweave/internal/base/chans"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/internal/sendq"
@@ -227,17 +225,12 @@ func (n *neighbour) flush(ctx context.Context, channels []*channel) bool {
 			return false
 		}
 	}
-	for pong := make(chan struct{}, 1); n.Delta; {
-		n.Ping(func() { chans.Wake(pong) })
-		select {
-		case <-pong:
-			return true
-		case <-time.After(probeInterval): // a heartbeat supersedes the ping
-		case <-ctx.Done():
-			return false
-		}
+	if !n.Delta {
+		return true
 	}
-	return true
+
+	_, err := n.RoundTrip(ctx)
+	return err == nil
 }
 
 // A laneMarker is closed when a lane reaches it, which happens after the lane's earlier items have been

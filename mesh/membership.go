@@ -129,6 +129,13 @@ func (m *membership) onAlive(n *neighbour, more bool) {
 	})
 }
 
+// onResponse handles the response to a ping on the reader's goroutine. In a calm mesh, it does not need the loop.
+func (m *membership) onResponse(delay time.Duration) {
+	if delay > 0 || m.detector.WantsResponses() {
+		<-m.loop.Do(func() { m.detector.NoteResponse(delay, time.Now()) })
+	}
+}
+
 // roster returns the current state of all peers.
 func (m *membership) roster() roster {
 	r := roster{graph: m.topo.Graph(), failed: m.detector.Failed(), port: m.cfg.DefaultPort}

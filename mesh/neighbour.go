@@ -63,12 +63,12 @@ type neighbour struct {
 func (n *neighbour) name() peer.Name { return n.Session.Remote.Name }
 
 // Congestion returns how long packets to the neighbour wait in queues, if that is long enough to matter for
-// gossip. Only the data plane probes often enough to know it.
+// gossip. The data plane's probes show the queues that frames have filled.
 func (n *neighbour) Congestion() time.Duration {
 	if n.bundle == nil {
 		return 0
 	}
-	if delay := n.bundle.QueueDelay(); delay >= minCongestion {
+	if delay := n.bundle.QueueDelay(); delay >= transport.MinCongestion {
 		return delay
 	}
 	return 0

@@ -62,14 +62,15 @@ func (r *routing) neighboursChanged() { r.advertising.Schedule(time.Now()) }
 
 // neighbourAdded is like neighboursChanged for a new connection, or for its data plane becoming
 // established. If other routes lead to the neighbour already, a large mesh is told only once the
-// connections to all adjacent peers work, or after a delay, so that one update covers all of them.
+// connections to all adjacent peers work, or after a delay, so that one update covers all of them. Under
+// overload, the round trips of the handshakes take longer.
 func (r *routing) neighbourAdded(now time.Time, needed bool) {
 	pending := func(name peer.Name) bool { return !r.connected(name) || !r.neighbours[name].established }
 	if needed || r.topo.Size() < topology.LargeMesh || r.planner.Sparse() && !slices.ContainsFunc(r.planner.Adjacent(), pending) {
 		r.neighboursChanged()
 		return
 	}
-	r.advertising.Schedule(now.Add(advertiseDelay(r.topo.Size())))
+	r.advertising.Schedule(now.Add(advertiseDelay(r.topo.Size()) + 4*r.tree.Backoff()))
 	r.publishNeighbours(now)
 }
 
@@ -117,7 +118,7 @@ func (r *routing) announceNow() {
 }
 
 func (r *routing) refreshSoon(now time.Time) {
-	delay := routesDelay(r.topo.Size(), r.cost) + r.simulatedDelay(wire.TopologyChannel)
+	delay := routesDelay(r.topo.Size(), r.cost) + r.tree.Backoff() + r.simulatedDelay(wire.TopologyChannel)
 	r.refreshing.Schedule(now.Add(delay))
 }
 

@@ -65,7 +65,7 @@ func joinAs(t *testing.T, n *meshtest.Network, f wire.Features) *client {
 // joinDelta introduces a peer that speaks topology deltas, and then takes whatever comes and shows signs of life.
 func joinDelta(t *testing.T, n *meshtest.Network, who peer.Name) *client {
 	c := joinAs(t, n, wire.Features{Name: who, ConnID: 1, Delta: true, Port: 1})
-	go func() { _, _ = io.Copy(io.Discard, c) }()
+	go c.answerPings()
 	ctx, cancel := context.WithCancel(t.Context())
 	t.Cleanup(cancel)
 	go func() {
@@ -77,6 +77,21 @@ func joinDelta(t *testing.T, n *meshtest.Network, who peer.Name) *client {
 		}
 	}()
 	return c
+}
+
+// answerPings discards all other messages, until the connection ends.
+func (c *client) answerPings() {
+	for {
+		msg, err := c.s.In.Next()
+		if err != nil {
+			return
+		}
+
+		if token, ok := bytes.CutPrefix(msg, []byte{wire.TagDelta, wire.DeltaPing}); ok {
+			frame, _ := c.s.Out.Append(nil, append([]byte{wire.TagDelta, wire.DeltaPong}, token...))
+			_, _ = c.Write(frame)
+		}
+	}
 }
 
 // tell sends entries as a topology delta.

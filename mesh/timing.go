@@ -138,7 +138,3 @@ const (
 	// uplinkMargin keeps the differences within one site from moving the uplink.
 	uplinkMargin = 20 * time.Millisecond
 )
-
-// minCongestion is the delay in queues from which a connection sends less, and its deadlines grow. The
-// shortest deadline of the failure detector is three times as long by default.
-const minCongestion = 250 * time.Millisecond

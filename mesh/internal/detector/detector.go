@@ -13,7 +13,7 @@
 //  5. It then repeats the accusation to its neighbours, so that a lost report is repaired.
 //
 // As in Lifeguard (Dadgar, Phillips and Currey, 2018), a peer that is itself running late waits
-// longer at each step.
+// longer at each step. So does a peer whose pings are answered late.
 package detector
 
 import (
@@ -24,6 +24,7 @@ import (
 
 	"github.com/overweave/overweave/mesh/internal/loop"
 	"github.com/overweave/overweave/mesh/internal/topology"
+	"github.com/overweave/overweave/mesh/internal/transport"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -33,9 +34,9 @@ type Conn interface {
 	Heard() time.Time
 	// SendHeartbeat sends a ping, which the neighbour answers.
 	SendHeartbeat()
-	// Stats returns the round-trip time, among other figures.
-	Stats() (sent, received uint64, rtt time.Duration)
-	// Congestion returns how long packets wait in the queues of a congested line, and otherwise zero.
+	// Sample returns what the answered pings have shown.
+	Sample() transport.Sample
+	// Congestion returns how long the data plane's probes wait in the queues of a congested line, and otherwise zero.
 	Congestion() time.Duration
 }
 
@@ -72,6 +73,9 @@ type Detector struct {
 	accused  bool      // a suspicion of the local peer has yet to be refuted
 	wakeAt   time.Time // when Task should run
 	lag      lag
+	shared   sharedDelay
+
+	messenger peer.Name // the neighbour that has delivered the latest accusation
 
 	polled      *link // see requestHeartbeat; nil while a neighbour sends heartbeats
 	polledSince time.Time
@@ -89,6 +93,7 @@ type link struct {
 	watched bool      // the neighbour has promised heartbeats
 	busy    time.Time // when a message was sent that has to be followed up; zero if there is none
 	asked   time.Time // when the unanswered ping was sent; zero if there is none
+	overdue bool      // the ping was sent because a heartbeat was missing
 	stalled bool      // the ping has timed out
 	shunned time.Time // when the neighbour last suspected the local peer
 }
@@ -160,16 +165,21 @@ func (d *Detector) wake(at time.Time) {
 
 // poll schedules the next check for a response.
 func (d *Detector) poll(now time.Time, timeout time.Duration) {
-	d.wake(now.Add(pollInterval(timeout) + d.lag.current(now)))
+	d.wake(now.Add(pollInterval(timeout) + d.Lag()))
 }
 
-// Lag returns how late the local process has been running recently.
-func (d *Detector) Lag() time.Duration { return d.lag.current(time.Now()) }
+// Lag returns how late the local process has been running recently. A delay that all connections share counts
+// as well. It is measured over a round trip, which passes at least four queues.
+func (d *Detector) Lag() time.Duration {
+	now := time.Now()
+	return max(d.lag.current(now), d.shared.value(now)/4)
+}
 
 func (d *Detector) run(now time.Time) {
 	d.lag.observe(now, now.Sub(d.wakeAt))
 	d.sendHeartbeats(now)
 	d.checkHeartbeats(now)
+	d.noteOverdue(now)
 	accused := d.checkPings(now)
 	if refute := d.mustRefute(now); accused || refute {
 		d.cfg.Announce()
@@ -271,14 +281,15 @@ func (l *link) ping(now time.Time) {
 // been silent since a message was sent to them.
 func (d *Detector) checkHeartbeats(now time.Time) {
 	for _, l := range d.links {
-		if !l.busy.IsZero() && d.expired(l.busy, BusyInterval(l.timeout), now) {
+		if !l.busy.IsZero() && d.expired(l.busy, BusyInterval(l.timeout), 0, now) {
 			if l.Heard().Before(l.busy) {
 				l.ping(now)
 			}
 			l.busy = time.Time{}
 		}
 		last, expected := d.lastHeartbeat(l)
-		if expected && l.asked.IsZero() && d.expired(last, heartbeatTimeout(l.timeout)+l.Congestion(), now) {
+		if expected && l.asked.IsZero() && d.expired(last, heartbeatTimeout(l.timeout), d.heartbeatGrace(l, now), now) {
+			l.overdue = true
 			l.ping(now)
 			d.sweep(now, l.timeout)
 		}
@@ -300,10 +311,10 @@ func (d *Detector) sweep(now time.Time, pause time.Duration) {
 	d.wake(now)
 }
 
-// expired reports whether wait, extended by the local lag, has passed since start. If not, it makes
-// Task run again by then.
-func (d *Detector) expired(start time.Time, wait time.Duration, now time.Time) bool {
-	at := start.Add(wait + lagFactor*d.lag.expected(now))
+// expired reports whether wait has passed since start. If not, it makes Task run again by then. The wait
+// is extended by grace, or for the local lag if that is more; both often stem from the same queue.
+func (d *Detector) expired(start time.Time, wait, grace time.Duration, now time.Time) bool {
+	at := start.Add(wait + max(grace, lagFactor*d.lag.expected(now)))
 	if at.After(now) {
 		// The extension decays, so the deadline may come sooner than it seems now.
 		d.wake(now.Add(min(at.Sub(now), max(wait, time.Second))))
@@ -316,9 +327,8 @@ func (d *Detector) expired(start time.Time, wait time.Duration, now time.Time) b
 func (d *Detector) checkPings(now time.Time) (changed bool) {
 	for name, l := range d.links {
 		if !l.asked.IsZero() && l.Heard().Before(l.asked) {
-			_, _, rtt := l.Stats()
 			d.poll(now, l.timeout)
-			if !l.stalled && d.expired(l.asked, pingTimeout(l.timeout, rtt)+congestionFactor*l.Congestion(), now) {
+			if !l.stalled && d.expired(l.asked, pingTimeout(l.timeout, l.Sample().RTT), d.pingGrace(l, now), now) {
 				l.stalled = true
 				d.cfg.Stalled(name, true)
 				d.sweep(now, l.timeout)
@@ -332,7 +342,9 @@ func (d *Detector) checkPings(now time.Time) (changed bool) {
 		if l.watched && !l.asked.IsZero() {
 			d.poll(now, l.timeout)
 		}
-		l.asked, l.stalled = time.Time{}, false
+		l.asked = time.Time{}
+		l.overdue = false
+		l.stalled = false
 		if _, accused := d.own[name]; accused {
 			delete(d.own, name)
 			changed = true

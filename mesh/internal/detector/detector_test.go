@@ -12,6 +12,7 @@ import (
 
 	"github.com/overweave/overweave/mesh/internal/loop"
 	"github.com/overweave/overweave/mesh/internal/topology"
+	"github.com/overweave/overweave/mesh/internal/transport"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -40,7 +41,7 @@ func (n *slowNeighbour) SendHeartbeat() {
 	})
 }
 
-func (n *slowNeighbour) Stats() (sent, received uint64, rtt time.Duration) { return 0, 0, 0 }
+func (n *slowNeighbour) Sample() transport.Sample { return transport.Sample{At: n.Heard()} }
 
 func (n *slowNeighbour) setDelay(delay time.Duration) {
 	n.mu.Lock()
@@ -102,7 +103,7 @@ func TestPatienceOutlastsBurst(t *testing.T) {
 		r := newRig(t)
 		<-r.loop.Do(func() {
 			for range 1000 {
-				r.Observe(r.topo.Entry(3), time.Now())
+				r.Observe(r.topo.Entry(3), 2, time.Now())
 			}
 		})
 		time.Sleep(8 * time.Second)

@@ -11,7 +11,7 @@ import (
 func (d *Detector) followUp(now time.Time) {
 	var accusers []peer.Name
 	for _, state := range d.suspects {
-		if state.failed && !state.followedUp && d.expired(state.failedAt, followUpDelay(state.timeout), now) {
+		if state.failed && !state.followedUp && d.expired(state.failedAt, followUpDelay(state.timeout), 0, now) {
 			state.followedUp = true
 			accusers = append(accusers, state.accuser)
 		}

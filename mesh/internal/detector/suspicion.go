@@ -12,10 +12,11 @@ import (
 // A suspicion concerns one version of a peer, and ends when a newer version arrives.
 type suspicion struct {
 	report
-	since    time.Time // when the local peer learned of it
-	timeout  time.Duration
-	failed   bool
-	answered bool // the suspect is a neighbour and has been heard since the last ping
+	messenger peer.Name // the neighbour that delivered it; zero for the local peer's own accusation
+	since     time.Time // when the local peer learned of it
+	timeout   time.Duration
+	failed    bool
+	answered  bool // the suspect is a neighbour and has been heard since the last ping
 
 	failedAt   time.Time
 	followedUp bool
@@ -23,13 +24,14 @@ type suspicion struct {
 
 // A report summarizes the accusations of one suspect.
 type report struct {
-	accuser peer.Name // any of the accusers
-	first   bool      // an accuser lists it first; a peer that is briefly cut off counts as one false alarm
+	accuser  peer.Name // any of the accusers
+	accusers int
+	first    bool // an accuser lists it first; a peer that is briefly cut off counts as one false alarm
 }
 
-// Observe examines an entry that has just been accepted. It reports whether the entry is urgent,
+// Observe examines an entry that a neighbour has just delivered. It reports whether the entry is urgent,
 // because it raises or refutes a suspicion or announces that the peer is leaving.
-func (d *Detector) Observe(e *topology.Entry, now time.Time) (urgent bool) {
+func (d *Detector) Observe(e *topology.Entry, from peer.Name, now time.Time) (urgent bool) {
 	if d.topo.Size() >= topology.LargeMesh {
 		d.lag.update(now)
 	}
@@ -51,6 +53,7 @@ func (d *Detector) Observe(e *topology.Entry, now time.Time) (urgent bool) {
 			continue
 		}
 		urgent = urgent || d.suspects[s] == nil
+		d.messenger = from
 		if l := d.links[e.Name]; l != nil && s.Name == d.self {
 			l.shunned = now
 		}
@@ -109,7 +112,7 @@ func (d *Detector) judge(now time.Time) {
 	}
 	standing := map[topology.Stamp]report{}
 	for _, a := range d.own {
-		standing[a.stamp] = report{accuser: d.self}
+		standing[a.stamp] = report{accuser: d.self, accusers: 1}
 	}
 	for accuser, list := range d.accusers {
 		if d.topo.Entry(accuser) == nil {
@@ -117,7 +120,8 @@ func (d *Detector) judge(now time.Time) {
 			continue
 		}
 		for i, s := range list {
-			standing[s] = report{accuser, standing[s].first || i == 0}
+			r := standing[s]
+			standing[s] = report{accuser: accuser, accusers: r.accusers + 1, first: r.first || i == 0}
 		}
 	}
 	changed := false
@@ -137,6 +141,7 @@ func (d *Detector) judge(now time.Time) {
 		}
 	}
 	for s, state := range d.suspects {
+		state.accusers = standing[s].accusers
 		changed = d.review(s, state, now) || changed
 	}
 	if changed {
@@ -149,7 +154,13 @@ func (d *Detector) suspect(s topology.Stamp, r report, now time.Time) {
 	if timeout == 0 {
 		return
 	}
-	d.suspects[s] = &suspicion{since: now, timeout: timeout, report: r}
+
+	state := &suspicion{since: now, timeout: timeout, report: r}
+	if r.accuser != d.self {
+		state.messenger = d.messenger
+	}
+	d.suspects[s] = state
+
 	// The ping gives a neighbour a direct way to prove that it is alive. If it stays unanswered, it
 	// also makes an idle connection time out. One accusation is enough, so the ping is not tracked.
 	if l := d.links[s.Name]; l != nil {
@@ -171,7 +182,7 @@ func (d *Detector) review(s topology.Stamp, state *suspicion, now time.Time) (ch
 		}
 		return false
 	}
-	if !d.expired(state.since, refutationTimeout(state.timeout), now) {
+	if !d.expired(state.since, refutationTimeout(state.timeout), d.refutationGrace(state, now), now) {
 		d.poll(now, state.timeout)
 		return changed
 	}

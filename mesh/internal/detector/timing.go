@@ -13,6 +13,11 @@ const (
 	// also drops segments, and each retransmission takes two round trips or more. A false accusation would
 	// send further messages through the same queue.
 	congestionFactor = 6
+	// responseFactor is the same for the delay of the connection's last response, which includes retransmissions.
+	responseFactor = 2
+	// refutationFactor converts the delay of a response into an extension of the wait for a refutation. The
+	// refutation starts a round trip after the suspicion, and can miss a batch at each hop.
+	refutationFactor = 3
 	// shunTime is how long a neighbour that has suspected the local peer is avoided as a watcher. If
 	// the connection to it is broken, the connection has timed out by then.
 	shunTime = time.Minute
@@ -74,6 +79,15 @@ const (
 	// has added to their load.
 	updateLag   = time.Millisecond
 	freeUpdates = 100
+	// burstHold is how long a burst counts after the updates have slowed down, as they do under overload.
+	burstHold = 30 * time.Second
+	// During a burst, a delay of minSaturation or more counts saturationFactor times, for saturationHold. The
+	// neighbours have the same work, and on a saturated CPU, the longest waits are over 100 times the usual
+	// lateness of a timer. With maxSaturation, a frozen peer is still reported within a minute.
+	minSaturation    = 20 * time.Millisecond
+	saturationFactor = 16
+	saturationHold   = 4 * time.Second
+	maxSaturation    = 1500 * time.Millisecond
 )
 
 // lag tracks how late the local process runs, and how often the mesh raises false alarms. A late
@@ -81,11 +95,29 @@ const (
 type lag struct {
 	timers, alarms, updates decaying
 	highest                 decaying // of all three; it starts to decay after lagHold
+
+	burstUntil time.Time // when the last burst of updates stops counting
+	saturation decaying  // see saturate
 }
 
 func (l *lag) observe(now time.Time, late time.Duration) {
 	l.timers.raise(now, late)
 	l.hold(now, late)
+	l.hold(now, l.saturate(now, late))
+}
+
+// saturate takes a delay during a burst of updates as a sign that the burst saturates a CPU or a line. It
+// returns the lag that follows from the delay, which is zero outside a burst.
+func (l *lag) saturate(now time.Time, late time.Duration) time.Duration {
+	if late < minSaturation || now.After(l.burstUntil) {
+		return 0
+	}
+
+	late = min(saturationFactor*late, maxSaturation)
+	if late >= l.saturation.value(now) {
+		l.saturation = decaying{peak: late, at: now.Add(saturationHold)}
+	}
+	return late
 }
 
 func (l *lag) falseAlarm(now time.Time) {
@@ -95,7 +127,10 @@ func (l *lag) falseAlarm(now time.Time) {
 
 func (l *lag) update(now time.Time) {
 	l.updates.raise(now, l.updates.value(now)+updateLag)
-	l.hold(now, l.updates.value(now)-freeUpdates*updateLag)
+	if excess := l.updates.value(now) - freeUpdates*updateLag; excess > 0 {
+		l.hold(now, excess)
+		l.burstUntil = now.Add(burstHold)
+	}
 }
 
 func (l *lag) hold(now time.Time, late time.Duration) {
@@ -108,15 +143,16 @@ func (l *lag) hold(now time.Time, late time.Duration) {
 func (l *lag) expected(now time.Time) time.Duration { return l.highest.value(now) }
 
 func (l *lag) current(now time.Time) time.Duration {
-	return max(l.timers.value(now), l.alarms.value(now)-freeAlarms*falseAlarmLag)
+	return max(l.timers.value(now), l.saturation.value(now), l.alarms.value(now)-freeAlarms*falseAlarmLag)
 }
 
-// decaying is a duration of at most maxLag that halves every lagHalfLife.
+// decaying is a duration that halves every lagHalfLife from a given time on.
 type decaying struct {
 	peak time.Duration
 	at   time.Time
 }
 
+// raise increases the duration, to at most maxLag.
 func (d *decaying) raise(now time.Time, to time.Duration) {
 	to = min(to, maxLag)
 	if to > d.value(now) {

@@ -30,7 +30,7 @@ type Config struct {
 	Discovery bool   // dial discovered peers and former neighbours
 	Leaf      bool   // keep only LeafConns connections
 	Log       *slog.Logger
-	Lag       func() time.Duration // how late the process has been running
+	Lag       func() time.Duration // how late the process has been running; may be nil
 	Changed   func()               // called after each pass, which may have changed the state of targets
 }
 
@@ -84,6 +84,10 @@ type Planner struct {
 
 // NewPlanner returns a Planner without targets.
 func NewPlanner(c Config, topo *topology.Topology) *Planner {
+	if c.Lag == nil {
+		c.Lag = func() time.Duration { return 0 }
+	}
+
 	p := &Planner{
 		cfg: c, self: topo.Own().Name, topo: topo, targets: newTargetSet(c.Port, rand.Int64N),
 		conns: map[peer.Name]Conn{}, forgotten: map[peer.Name]forgottenPeer{}, book: book{}, siteCount: newSiteCount(),
@@ -105,7 +109,7 @@ func (p *Planner) Start(ctx context.Context, start func(Target)) {
 }
 
 // Replan schedules a pass, because the topology or the connections have changed.
-func (p *Planner) Replan() { p.Task.Throttle(passInterval(p.topo.Size())) }
+func (p *Planner) Replan() { p.Task.Throttle(passInterval(p.topo.Size()) + p.cfg.Lag()) }
 
 // Connect adds configured targets. If replace is set, it first removes the existing targets. The
 // error lists the invalid targets; the valid targets are added regardless.

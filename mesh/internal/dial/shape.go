@@ -60,11 +60,12 @@ func (p *Planner) Sparse() bool {
 // then, successors would soon be superseded, and peers may look unreachable only because their
 // neighbours' entries are still on the way.
 func (p *Planner) GrowingUntil() time.Time {
-	switch at := p.history.grownAt.Add(p.cfg.Lag()); {
+	at, lag := p.history.grownAt, p.cfg.Lag()
+	switch {
 	case p.topo.Incomplete():
-		return at.Add(entryTimeout)
+		return at.Add(entryTimeout(lag))
 	case p.partial():
-		return at.Add(growthPause(p.topo.Size()))
+		return at.Add(growthPause(p.topo.Size()) + lag)
 	default:
 		return time.Time{}
 	}

@@ -8,13 +8,17 @@ import (
 const (
 	// passPause is the minimum time between two passes of the Planner.
 	passPause = 200 * time.Millisecond
-	// entryTimeout is how long to wait for a missing topology entry after the mesh has grown. The
-	// wait is limited because the entry may never arrive.
-	entryTimeout = 5 * time.Second
 	// fullDelay is how long a mesh stays sparse after it has shrunk to Config.FullMesh. Without the
 	// delay, one restarting peer would make every other peer open connections and close them again.
 	fullDelay = time.Minute
 )
+
+// entryTimeout returns how long to wait for a missing topology entry after the mesh has grown. The wait is
+// limited because the entry may never arrive. On a saturated host, one relay can stall for many times the
+// usual lag, and the peers behind it would open connections that they have to close again.
+func entryTimeout(lag time.Duration) time.Duration {
+	return 5*time.Second + min(32*lag, 15*time.Second)
+}
 
 // passInterval returns the pause between passes that are triggered by events. A pass reads the whole
 // topology, so the pause grows with the mesh to keep the share of CPU time small.

@@ -30,6 +30,8 @@ const (
 type Link struct {
 	// Congestion returns how long packets wait in the queues of a congested line. The default returns 0.
 	Congestion func() time.Duration
+	// Behind reports whether the neighbour is late in reading earlier entries. The default returns false.
+	Behind func() bool
 
 	name  peer.Name
 	out   *sendq.Outbox
@@ -52,6 +54,7 @@ func NewLink(remote *wire.Features, out *sendq.Outbox, delta bool) *Link {
 	return &Link{
 		name: remote.Name, out: out, delta: delta,
 		Congestion:  func() time.Duration { return 0 },
+		Behind:      func() bool { return false },
 		leaf:        delta && remote.Details.Leaf(),
 		comparisons: ratelimit.Limiter{Interval: versionsPause, Burst: comparisonBurst},
 	}

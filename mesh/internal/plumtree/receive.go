@@ -126,7 +126,7 @@ func (t *Tree) merge(l *Link, entries []*topology.Entry, old []topology.Stamp, n
 		return
 	}
 	for _, e := range m.Accepted {
-		if t.Urgent(e, now) && !t.leaf && t.rushes.Allow(now) {
+		if t.Urgent(e, l.name, now) && !t.leaf && t.rushes.Allow(now) {
 			t.forwardUrgent(l, e)
 		}
 	}
@@ -167,7 +167,7 @@ func (t *Tree) sendVersions(l *Link, now time.Time) {
 	l.versionsAt = now
 
 	entries := slices.DeleteFunc(t.topo.Entries(), func(e *topology.Entry) bool { return t.topo.Unreachable(e.Name) })
-	if now.Sub(t.changedAt) < digestDelay && now.Sub(t.comparedAt) < t.interval {
+	if now.Sub(t.changedAt) < t.settleTime() && now.Sub(t.comparedAt) < t.interval {
 		l.send(wire.KnownMessage(entries))
 		return
 	}

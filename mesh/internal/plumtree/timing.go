@@ -20,6 +20,11 @@ const (
 	// Beyond that, as during a partition, batches are more efficient.
 	rushInterval = 500 * time.Millisecond
 	rushBurst    = 32
+	// minBatchLag is the lag from which urgent entries are batched. Timers of an idle host are less late.
+	minBatchLag = 20 * time.Millisecond
+	// smallMeshLag is the lag from which a small mesh backs off too. Its updates cost so little that less lag
+	// is the work of other programs, and waiting would only delay failovers.
+	smallMeshLag = 250 * time.Millisecond
 )
 
 // announceInterval returns the sustained pause between a peer's announcements. Each announcement

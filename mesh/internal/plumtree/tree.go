@@ -16,6 +16,9 @@
 // An entry that replaces an earlier version travels as a patch, which holds only the connections that
 // have changed. A neighbour to whose version the patch does not apply requests the whole entry.
 //
+// Overload slows the updates down without multiplying them: all pauses grow with the local lag, and the entries
+// for a neighbour that is behind wait in its outbox, where newer versions replace them.
+//
 // A leaf gets all updates from both of its neighbours, forwards none of them, and rarely compares digests.
 //
 // Neighbours that speak only Weave Net's protocol get its updates instead: new entries and,
@@ -45,7 +48,7 @@ type Tree struct {
 	OnChange func(m topology.MergeResult, from peer.Name, now time.Time)
 	// Urgent is called on the loop for each accepted entry, and reports whether the entry must be
 	// forwarded without waiting for the next batch.
-	Urgent func(e *topology.Entry, now time.Time) bool
+	Urgent func(e *topology.Entry, from peer.Name, now time.Time) bool
 	// Lag returns how late the local process has been running recently. The default returns 0.
 	Lag func() time.Duration
 
@@ -132,7 +135,7 @@ func (t *Tree) PathFailed(l *Link) {
 	}
 }
 
-// AnnounceNow sends the local entry to all neighbours that support deltas, ahead of queued entries.
+// AnnounceNow sends the local entry as an urgent entry to all neighbours that support deltas.
 // Weave Net peers get it with the next announcement.
 func (t *Tree) AnnounceNow() { t.rush(t.topo.Own(), func(*Link) bool { return true }) }
 
@@ -151,22 +154,33 @@ func (t *Tree) Repeat(names []peer.Name) {
 	t.flushSoon()
 }
 
-// rush sends an entry immediately over the chosen links. Congestion is the usual cause of urgent entries on
-// a slow line, so congested links get them only as ordinary updates.
+// rush sends an urgent entry over the chosen links, normally at once and in a message of its own.
+//
+// Overload is the usual cause of urgent entries, so they must not add to it. While the process lags or a
+// neighbour is behind, they join the next batch, which is brought forward. A link that frames have congested
+// gets them only as ordinary updates.
 func (t *Tree) rush(e *topology.Entry, chosen func(*Link) bool) {
 	msg, _ := wire.AppendDelta(nil, []*topology.Entry{e}, nil)
+	whole, backoff := topology.Whole([]peer.Name{e.Name}), t.Backoff()
+	leaving := e.Name == t.self && e.Details.Left() // there will be no next batch
+
 	for _, l := range t.links {
 		if !l.delta || !chosen(l) {
 			continue
 		}
 
 		switch {
-		case l.Congestion() == 0:
+		case l.Congestion() > 0:
+			if l.Eager() {
+				l.out.AddTopology(whole)
+				t.flushSoon()
+			}
+		case leaving || (backoff < minBatchLag && !l.Behind()):
 			t.Counters.CountSent(len(msg))
 			l.send(msg)
-		case l.Eager():
-			l.out.AddTopology(topology.Whole([]peer.Name{e.Name}))
-			t.flushSoon()
+		default:
+			l.out.AddTopology(whole)
+			t.flushing.Throttle(backoff / 2)
 		}
 	}
 }
@@ -179,7 +193,7 @@ func (t *Tree) Announce(now time.Time, name peer.Name) {
 }
 
 func (t *Tree) sendAnnouncement(now time.Time) {
-	t.limiter.Interval = announceInterval(t.topo.Size()) + t.backoff()
+	t.limiter.Interval = announceInterval(t.topo.Size()) + 2*t.Backoff()
 	if !t.limiter.Allow(now) {
 		t.announcing.Schedule(t.limiter.Next(now))
 		return
@@ -213,15 +227,18 @@ func (t *Tree) legacyTargets(except peer.Name) []peer.Name {
 	return t.topo.Graph().GossipTargets(except, rand.IntN)
 }
 
-func (t *Tree) flushSoon() { t.flushing.Throttle(flushInterval(t.topo.Size()) + t.backoff()/2) }
+func (t *Tree) flushSoon() {
+	t.flushing.Throttle(flushInterval(t.topo.Size()) + t.Backoff()/2)
+}
 
-// backoff returns how much longer to batch because the process is overloaded. Late updates make
+// Backoff returns how much longer to batch because the process or its line is overloaded. Late updates make
 // digests differ, and repairing the difference would send the same entries twice.
-func (t *Tree) backoff() time.Duration {
-	if t.topo.Size() < topology.LargeMesh {
+func (t *Tree) Backoff() time.Duration {
+	lag := t.Lag()
+	if t.topo.Size() < topology.LargeMesh && lag < smallMeshLag {
 		return 0
 	}
-	return t.Lag()
+	return lag
 }
 
 // flush releases the queued entries. A congested link gets them less often, so that newer versions replace
@@ -253,19 +270,22 @@ func (t *Tree) AntiEntropy() {
 
 func (t *Tree) digestSoon(now time.Time) {
 	t.changedAt = now
-	t.digesting.Schedule(now.Add(digestDelay + 2*t.backoff()))
+	t.digesting.Schedule(now.Add(t.settleTime()))
 }
+
+// settleTime returns how long after the last change the updates should have reached all peers.
+func (t *Tree) settleTime() time.Duration { return digestDelay + 2*t.Backoff() }
 
 // compareDigests sends digests once the topology has stopped changing. Until then digests differ anyway,
 // so only a small mesh, where the comparison is cheap, sends them meanwhile.
 func (t *Tree) compareDigests(now time.Time) {
-	quiet := t.changedAt.Add(digestDelay)
+	quiet := t.changedAt.Add(t.settleTime())
 	if !quiet.After(now) || t.topo.Size() < topology.LargeMesh {
 		t.sendDigests()
 	}
 	if quiet.After(now) {
 		// Any sooner, and the neighbours would ignore the digest because they have just responded.
-		t.digesting.Schedule(now.Add(max(quiet.Sub(now), versionsPause) + 2*t.backoff()))
+		t.digesting.Schedule(now.Add(max(quiet.Sub(now), versionsPause) + 2*t.Backoff()))
 	}
 }
 
@@ -285,6 +305,10 @@ func (t *Tree) Compare(l *Link) {
 }
 
 func (t *Tree) sendDigest(l *Link, missing []peer.Name) {
+	if l.Behind() { // the digests would differ by the entries that are waiting
+		return
+	}
+
 	l.send(wire.DigestMessage(t.topo.Digest()))
 	if len(missing) > 0 {
 		l.send(wire.DetailsMessage(missing))

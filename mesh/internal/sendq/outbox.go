@@ -46,6 +46,7 @@ type Outbox struct {
 	topo    map[peer.Name]topology.ConnList // the base of each change
 	topoAll bool                            // send the whole topology
 	flush   bool                            // the queued topology may be written
+	fenced  bool                            // but not before Unfence
 	ready   []Work
 	writer  func()        // starts a writer; nil before Start
 	writing bool          // a writer is running
@@ -205,6 +206,27 @@ func (o *Outbox) FlushTopology() bool {
 	return o.flush
 }
 
+// Fence holds further topology entries back until Unfence, so that newer versions can still replace them. It
+// does nothing and reports false while released entries are waiting to be written.
+func (o *Outbox) Fence() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.flush {
+		return false
+	}
+
+	o.fenced = true
+	return true
+}
+
+// Unfence ends the effect of Fence.
+func (o *Outbox) Unfence() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.fenced = false
+	o.wakeLocked()
+}
+
 // pushData queues a lane's encoded item. The writer calls done after writing it.
 func (o *Outbox) pushData(messages [][]byte, done func()) {
 	o.mu.Lock()
@@ -225,8 +247,10 @@ func (o *Outbox) Idle() bool {
 }
 
 func (o *Outbox) emptyLocked() bool {
-	return len(o.urgent.list) == 0 && len(o.relayed.list) == 0 && len(o.bulk.list) == 0 && len(o.ready) == 0 && !o.flush
+	return len(o.urgent.list) == 0 && len(o.relayed.list) == 0 && len(o.bulk.list) == 0 && len(o.ready) == 0 && !o.topologyDueLocked()
 }
+
+func (o *Outbox) topologyDueLocked() bool { return o.flush && !o.fenced }
 
 // Next removes and returns the work with the highest priority. It reports false if there is no work.
 func (o *Outbox) Next() (w Work, ok bool) {
@@ -236,7 +260,7 @@ func (o *Outbox) Next() (w Work, ok bool) {
 	case len(o.urgent.list) > 0:
 		w.Messages = o.urgent.take()
 		o.signalRoomLocked()
-	case o.flush:
+	case o.topologyDueLocked():
 		w.All, o.topoAll = o.topoAll, false
 		if !w.All {
 			w.Topology = o.takeTopologyLocked()

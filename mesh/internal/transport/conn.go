@@ -74,6 +74,10 @@ type Conn struct {
 	// It requires Delta and must be set before Serve is called.
 	IdleHeartbeats func() int
 
+	// Measured is called on the reader's goroutine with the result of Sample.Congestion for each response to
+	// a ping. It may be replaced before Serve is called.
+	Measured func(delay time.Duration)
+
 	// Out holds the messages to be sent. Nothing is written before Serve is called.
 	Out sendq.Outbox
 
@@ -96,8 +100,9 @@ type Conn struct {
 func (t *Transport) Open(ctx context.Context, nc net.Conn, outbound bool) *Conn {
 	c := &Conn{
 		Outbound: outbound, Local: AddrPortOf(nc.LocalAddr()), Remote: AddrPortOf(nc.RemoteAddr()),
-		Started: time.Now(), t: t, conn: nc, closed: make(chan struct{}),
+		Started: time.Now(), t: t, conn: nc, closed: make(chan struct{}), Measured: func(time.Duration) {},
 	}
+	c.probe.started = c.Started
 	c.ctx, c.cancel = context.WithCancelCause(ctx)
 	context.AfterFunc(c.ctx, func() {
 		_ = nc.Close()
@@ -129,6 +134,7 @@ func (c *Conn) Handshake(h wire.Handshake) (err error) {
 	c.Session.In.Buffers = &c.t.buffers
 	c.Delta = h.Self.Delta && c.Session.Remote.Delta
 	c.Source = c.initialSource()
+	c.probe.begin(time.Now())
 	limitUnsent(c.conn)
 	return nil
 }
@@ -184,7 +190,7 @@ func (c *Conn) Close(cause error) {
 // Stats returns the bytes sent and received after the handshake began, and the latest round-trip
 // time, which is zero if it is unknown.
 func (c *Conn) Stats() (sent, received uint64, rtt time.Duration) {
-	return c.sent.Load(), c.received.Load(), c.probe.last()
+	return c.sent.Load(), c.received.Load(), c.probe.rtt()
 }
 
 // reader counts received bytes. After the handshake it also enforces the read timeout.
@@ -242,8 +248,12 @@ func (c *Conn) write(encode TopologyEncoder) {
 
 // fill appends one batch of frames to buf. It returns the functions to call after writing them.
 func (c *Conn) fill(buf []byte, encode TopologyEncoder) (_ []byte, done []func(), err error) {
+	entries := 0 // bytes
 	emit := func(msg []byte) (err error) {
 		c.noteWritten(msg)
+		if len(msg) > 2 && msg[0] == wire.TagDelta && msg[1] == wire.DeltaEntries {
+			entries += len(msg)
+		}
 		buf, err = c.Session.Out.Append(buf, msg)
 		return err
 	}
@@ -267,6 +277,13 @@ func (c *Conn) fill(buf []byte, encode TopologyEncoder) (_ []byte, done []func()
 			block.Put(w.Messages[0])
 			limit = maxBulkBatch
 		}
+	}
+	if entries == 0 || err != nil {
+		return buf, done, err
+	}
+
+	if fence := c.fenceAfter(entries, time.Now()); fence != nil {
+		err = emit(fence)
 	}
 	return buf, done, err
 }
@@ -335,10 +352,6 @@ func (c *Conn) Exchange(msg []byte) ([]byte, error) {
 	}
 	return c.next()
 }
-
-// Ping sends a ping, and calls pong on the reader's goroutine if it is answered before the next
-// heartbeat. The neighbour must support deltas.
-func (c *Conn) Ping(pong func()) { _ = c.Out.Send(c.probe.ping(time.Now(), pong)) }
 
 // Acknowledged reports whether the remote kernel has acknowledged everything that was written. It
 // reports false if that is unknown.

@@ -53,6 +53,9 @@ func (c *Conn) skipHeartbeat() bool {
 	if !c.Outbound && limit > 0 {
 		limit += t.Heartbeat // one ping serves both ends
 	}
+	if c.Sample().Pending() { // a full queue may have dropped the ping or its response, and a fence would stay
+		return false
+	}
 	if a.pinged.Load() || a.partial.Load() || wrote && idle >= t.Heartbeat || idle >= limit {
 		return false
 	}
@@ -65,6 +68,9 @@ func (c *Conn) startHeartbeats() {
 	c.heartbeat.Reset(c.t.Timeouts.Heartbeat) // only after the assignment, because beat reads the field
 	if c.Delta {
 		c.SendHeartbeat() // measures the first round-trip time
+		if delay := c.Sample().Congestion(time.Now()); delay > 0 {
+			c.Measured(delay)
+		}
 	}
 }
 
@@ -90,7 +96,7 @@ func (c *Conn) SendHeartbeat() {
 	msg := []byte{wire.TagHeartbeat}
 	if c.Delta {
 		c.activity.pinged.Store(true)
-		msg = c.probe.ping(time.Now(), nil)
+		msg = c.probe.ping(time.Now())
 	}
 	_ = c.Out.Send(msg) // if the queue is full, the queued messages prove that we are alive
 }
@@ -106,7 +112,11 @@ func (c *Conn) handleLiveness(msg []byte) bool {
 			_ = c.Out.Send(append([]byte{wire.TagDelta, wire.DeltaPong}, body...))
 		}
 	case wire.DeltaPong:
-		c.probe.pong(body, time.Now())
+		if c.probe.pong(body, time.Now()) {
+			c.SendHeartbeat()
+		}
+		c.liftFence()
+		c.Measured(c.Sample().Congestion(time.Now()))
 	default:
 		return false
 	}

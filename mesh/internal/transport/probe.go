@@ -1,10 +1,8 @@
 package transport
 
 import (
-	"bytes"
 	"context"
 	"encoding/binary"
-	"math/rand/v2"
 	"sync"
 	"time"
 
@@ -12,29 +10,45 @@ import (
 	"github.com/overweave/overweave/mesh/internal/wire"
 )
 
-// probe measures the round-trip time of a connection, including the time spent in queues. It is
-// safe for concurrent use.
-type probe struct {
-	mu     sync.Mutex
-	token  []byte // body of the outstanding ping
-	onPong func() // called when the outstanding ping is answered; may be nil
-	sent   time.Time
-	rtt    time.Duration // of the last answer
+// A stamp is the body of a ping: the time from the start of the connection until the ping was queued. Each
+// response therefore yields a round-trip time, however many pings are outstanding.
+type stamp time.Duration
 
-	// measurements holds the pings of RoundTrip by token. They are independent of the outstanding ping,
-	// which each heartbeat replaces.
-	measurements map[string]chan<- time.Time
+func (s stamp) message() []byte {
+	return binary.BigEndian.AppendUint64([]byte{wire.TagDelta, wire.DeltaPing}, uint64(s))
 }
 
-// RoundTrip sends a ping, and returns the time until it is answered. The neighbour must support deltas. If
-// the connection ends first, the error wraps reason.ErrClosing.
+// probe sends and evaluates the pings of a connection. It is safe for concurrent use.
+type probe struct {
+	started time.Time
+
+	mu       sync.Mutex
+	sample   Sample
+	sent     stamp // of the last ping
+	answered stamp // of the last ping that was answered
+	waiting  map[stamp]chan<- time.Time
+
+	fence    stamp // of the outstanding ping that has followed topology entries, or zero
+	unfenced int   // the cost of the entries written since the last such ping
+}
+
+// Sample returns the latest measurement of the connection.
+func (c *Conn) Sample() Sample {
+	c.probe.mu.Lock()
+	defer c.probe.mu.Unlock()
+	return c.probe.sample
+}
+
+// RoundTrip sends a ping, and returns the time until it is answered. The neighbour has then read all earlier
+// messages. It must support deltas. If the connection ends first, the error wraps reason.ErrClosing.
 func (c *Conn) RoundTrip(ctx context.Context) (time.Duration, error) {
-	token, answered := newToken(), make(chan time.Time, 1)
-	defer c.probe.expect(token, answered)()
-	sent := time.Now()
-	if err := c.Out.SendWait(ctx, pingMessage(token)); err != nil {
+	answered, sent := make(chan time.Time, 1), time.Now()
+	ping, forget := c.probe.expect(sent, answered)
+	defer forget()
+	if err := c.Out.SendWait(ctx, ping); err != nil {
 		return 0, err
 	}
+
 	select {
 	case at := <-answered:
 		return at.Sub(sent), nil
@@ -45,55 +59,89 @@ func (c *Conn) RoundTrip(ctx context.Context) (time.Duration, error) {
 	}
 }
 
-// expect passes the arrival time of the pong with a token to answered, until forget is called.
-func (p *probe) expect(token []byte, answered chan<- time.Time) (forget func()) {
+// begin takes the handshake, which needs about two round trips, as the first measurement. Under overload, the
+// first deadlines would otherwise pass before the first response.
+func (p *probe) begin(now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.measurements == nil {
-		p.measurements = map[string]chan<- time.Time{}
-	}
-	p.measurements[string(token)] = answered
-	return func() {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		delete(p.measurements, string(token))
-	}
+
+	rtt := now.Sub(p.started) / 2
+	p.sample = Sample{At: now, RTT: rtt, Base: min(rtt, maxBaseRTT)}
 }
 
-func newToken() []byte { return binary.BigEndian.AppendUint64(nil, rand.Uint64()) }
+// rtt returns the round-trip time of the last answered ping, or zero if there is none.
+func (p *probe) rtt() time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.answered == 0 {
+		return 0
+	}
+	return p.sample.RTT
+}
 
-func pingMessage(token []byte) []byte { return append([]byte{wire.TagDelta, wire.DeltaPing}, token...) }
+// nextLocked returns the stamp for a new ping. Stamps are unique, even if the clock is coarse.
+func (p *probe) nextLocked(now time.Time) stamp {
+	p.sent = max(p.sent+1, stamp(now.Sub(p.started)))
+	if !p.sample.Pending() {
+		p.sample.Asked = now
+	}
+	return p.sent
+}
 
 // ping returns a new ping message.
-func (p *probe) ping(now time.Time, pong func()) []byte {
+func (p *probe) ping(now time.Time) []byte {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if pong == nil || p.onPong == nil || p.token == nil { // repeating a Ping must not invalidate the first
-		p.sent, p.token = now, newToken()
-	}
-	p.onPong = pong
-	return pingMessage(p.token)
+	return p.nextLocked(now).message()
 }
 
-// pong handles an answer.
-func (p *probe) pong(body []byte, now time.Time) {
+// expect is like ping, and passes the arrival time of the response to answered, until forget is called.
+func (p *probe) expect(now time.Time, answered chan<- time.Time) (ping []byte, forget func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if answered := p.measurements[string(body)]; answered != nil {
-		delete(p.measurements, string(body)) // a second pong would block the reader
+	if p.waiting == nil {
+		p.waiting = map[stamp]chan<- time.Time{}
+	}
+
+	s := p.nextLocked(now)
+	p.waiting[s] = answered
+	return s.message(), func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		delete(p.waiting, s)
+	}
+}
+
+// pong handles the response to a ping. It reports whether the connection has just become late, which may be
+// congestion or merely the end of an outage. Another ping has to tell.
+func (p *probe) pong(body []byte, now time.Time) (pingAgain bool) {
+	if len(body) != 8 {
+		return false
+	}
+	s := stamp(binary.BigEndian.Uint64(body))
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if answered := p.waiting[s]; answered != nil {
+		delete(p.waiting, s) // a second pong would block the reader
 		answered <- now
 	}
-	if p.token != nil && bytes.Equal(body, p.token) {
-		p.rtt, p.token = now.Sub(p.sent), nil
-		if p.onPong != nil {
-			p.onPong()
-		}
+	if s <= p.answered || s > p.sent {
+		return false
 	}
-}
 
-// last returns the latest round-trip time, or zero before the first response.
-func (p *probe) last() time.Duration {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.rtt
+	last := p.sample
+	rtt := max(0, now.Sub(p.started)-time.Duration(s))
+	p.sample = Sample{At: now, RTT: rtt, Base: min(rtt, last.Base)}
+	if s != p.sent {
+		p.sample.Asked = p.started.Add(time.Duration(p.sent))
+	}
+	if p.answered == 0 { // the handshake was only an estimate
+		p.sample.Base = min(rtt, maxBaseRTT)
+	}
+	p.answered = s
+
+	sent := now.Add(-rtt)
+	retested := !sent.Before(last.At) && last.Congestion(sent) > 0
+	return p.sample.late() && !retested && !p.sample.Pending()
 }
