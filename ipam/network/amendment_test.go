@@ -212,3 +212,45 @@ func TestPreviousReleaseLearnsAllBackends(t *testing.T) {
 		require.Less(t, c.broadcast.Load(), int64(4*len(record)))
 	})
 }
+
+// The last two records do not show the removal of a backend that only an amendment has added.
+func TestRemovalAfterAmendmentIsUrgent(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 2, 0, func(t *testing.T, c *cluster) {
+		server := c.hosts[0]
+		server.SetBackends(manyBackends(25))
+		time.Sleep(time.Second)
+
+		for step := range 40 {
+			var added []network.Backend
+			for host := range 1 + step%3 {
+				added = append(added, backendOf(0, 2+host))
+			}
+			server.ChangeBackends(nil, added)
+			time.Sleep(time.Second)
+
+			c.urgent.Store(0)
+			server.ChangeBackends(added, nil)
+			time.Sleep(time.Second)
+			require.NotZero(t, c.urgent.Load(), "step %d", step)
+		}
+	})
+}
+
+// A program that starts with the result of Services must learn which of those services have ended.
+func TestServiceThatEndsBeforeRunIsReported(t *testing.T) {
+	for _, remaining := range []int{0, 1} {
+		simulate(t, "10.32.0.0/12", 1, 0, func(t *testing.T, c *cluster) {
+			h, backends := c.hosts[0], manyBackends(2)
+			h.beforeRun = func() {
+				h.SetBackends(backends)
+				h.notified.Store(new(h.Services()))
+				h.SetBackends(backends[:remaining])
+			}
+
+			h.stop()
+			c.start(h, true)
+			time.Sleep(time.Second)
+			h.requireBackends(t, backends[:remaining])
+		})
+	}
+}

@@ -99,18 +99,27 @@ func (a *announcer) publishChange(c serviceChange) {
 func (a *announcer) publishBackends(change amendment) {
 	value, _ := json.Marshal(change) // plain values
 	if !a.canAmend(len(value)) {
+		// Peers compare two records to decide whether a write can reach a leaf late; see isRoutine.
+		// They would overlook a change that undoes an amendment, so that change must be written too.
+		if a.amendments > 0 {
+			a.writeAmendment(value)
+		}
 		a.publishRecord()
 		return
 	}
 
+	a.writeAmendment(value)
+	if len(a.oldReaders) > 0 {
+		chans.Wake(a.behind)
+	}
+}
+
+// writeAmendment writes the next amendment of the record. The caller holds mu.
+func (a *announcer) writeAmendment(value []byte) {
 	_ = a.cluster.records.Set(amendmentKey(a.cluster.self(), a.record.Run, a.amendments), value, gossip.WhileMember())
 	a.amendments++
 	a.amendmentSize += len(value)
 	a.amendmentKeys = max(a.amendmentKeys, a.amendments)
-
-	if len(a.oldReaders) > 0 {
-		chans.Wake(a.behind)
-	}
 }
 
 // canAmend reports whether an amendment of a given size is better than a new record. The caller holds mu.

@@ -40,6 +40,10 @@ type services struct {
 	networks *networkTable            // as of the last update
 	hosts    map[netip.Addr]peer.Name // the peer of each backend, likewise
 	changed  chan struct{}            // closed and replaced after an update, and when a retirement ends
+
+	// vanished has the services that the table has shown and lost before the first update. That update
+	// reports them as removed, because the program may have started with a result of Registry.Services.
+	vanished map[serviceKey]Service
 }
 
 // notify wakes the callers that wait for s.changed. The caller holds mu.

@@ -224,7 +224,12 @@ func (r tappedReceiver) OnBroadcast(from peer.Name, msg []byte) (gossip.Data, er
 		return nil, nil
 	}
 	r.cluster.broadcast.Add(int64(len(msg)))
-	return r.JoinReceiver.OnBroadcast(from, msg)
+
+	data, err := r.JoinReceiver.OnBroadcast(from, msg)
+	if data != nil && !gossip.CanWait(data) {
+		r.cluster.urgent.Add(1)
+	}
+	return data, err
 }
 
 func (r tappedReceiver) OnUnicast(from peer.Name, msg []byte) error {

@@ -39,6 +39,7 @@ type cluster struct {
 	relayed    sync.Map     // the names of peers to which the direct path has failed
 	forwarding peerSet      // the names of peers whose hosts forward without their programs
 	broadcast  atomic.Int64 // see tappedBus
+	urgent     atomic.Int64 // counts the broadcasts that a peer would forward to a leaf at once
 	mute       sync.Map     // the names of peers whose broadcasts on the channel of the map are lost
 	glimpse    atomic.Int64 // counts the probes down; the probe that reaches zero finds a direct path
 	losePulls  atomic.Bool  // the registries' unicasts are lost
@@ -65,6 +66,7 @@ type host struct {
 	notified          atomic.Pointer[[]network.Service]
 	onServices        atomic.Pointer[func()] // is called before notified changes
 	presence          *presence.Tracker      // if not nil, it replaces the cluster as the source
+	beforeRun         func()                 // if not nil, it is called between New and Run
 	stop              func()
 }
 
@@ -123,6 +125,11 @@ func (c *cluster) start(h *host, registry bool) {
 		h.Registry, err = network.New(config)
 		require.NoError(c.t, err)
 		parts = append(parts, h.Registry.Run)
+
+		if h.beforeRun != nil {
+			h.beforeRun()
+			notified = *h.notified.Load()
+		}
 	}
 	ctx, cancel := context.WithCancel(c.t.Context())
 	var wg sync.WaitGroup

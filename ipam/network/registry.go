@@ -62,7 +62,8 @@ type Config struct {
 	OnNetworks func()
 	// OnServices, if not nil, is called with the services that are new or have changed, and with the
 	// last versions of the services that are gone. Name and Subnet identify a service. The calls are
-	// made one at a time, and the first call also lists the stored services. OnServices may keep the slices.
+	// made one at a time, and the first call also lists the stored services. It lists as removed any
+	// service that the Registry has shown and lost before Run. OnServices may keep the slices.
 	//
 	// The methods of the Registry show the change only after OnServices has returned. A virtual
 	// address that no service has any more may then be reused, so OnServices must stop the
@@ -227,6 +228,7 @@ func assemble(c Config, cluster *cluster, stored state, archived int) *Registry 
 		updating: make(chan struct{}, 1), changed: make(chan struct{}),
 		self: cluster.self(), index: index, table: table, networks: new(networkTable), hosts: map[netip.Addr]peer.Name{},
 		unheld: map[serviceKey]bool{}, wanted: map[serviceKey]time.Time{}, retiring: map[serviceKey]bool{},
+		vanished: map[serviceKey]Service{},
 	}
 	evictor := &evictor{cluster: cluster, catalog: catalog, roster: roster, own: own, services: services, ipam: c.IPAM, log: log}
 	allocator := &serviceAllocator{

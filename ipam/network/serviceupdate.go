@@ -13,8 +13,9 @@ import (
 
 // A serviceUpdate holds the changes for one call of update.
 type serviceUpdate struct {
-	changes []entryChange
-	hosts   map[netip.Addr]peer.Name // as for Config.OnBackends
+	changes  []entryChange
+	hosts    map[netip.Addr]peer.Name // as for Config.OnBackends
+	vanished []Service                // only in the first update; see services.vanished
 
 	unclaimed        map[netip.Addr]heldAddr // all of them
 	unclaimedChanged bool
@@ -39,6 +40,14 @@ func (s *services) visible() *serviceTable {
 func (s *services) commitSilently() {
 	u := s.collect()
 	s.table.commit(u.changes, u.unclaimed)
+
+	for _, c := range u.changes {
+		if c.after.exists() {
+			delete(s.vanished, c.key)
+		} else if c.before.exists() {
+			s.vanished[c.key] = c.before.Service
+		}
+	}
 }
 
 // collect takes the changes since its last call. The caller holds mu.
@@ -93,6 +102,9 @@ func (s *services) collectAll() serviceUpdate {
 	for _, service := range s.table.list() {
 		u.changes = append(u.changes, entryChange{key: service.key(), after: s.table.entry(service.key())})
 	}
+
+	u.vanished = slices.Collect(maps.Values(s.vanished))
+	s.vanished = nil
 	return u
 }
 
@@ -157,7 +169,8 @@ func (s *services) report(u serviceUpdate) {
 		s.onBackends(u.hosts)
 	}
 
-	var changed, removed []Service
+	var changed []Service
+	removed := u.vanished
 	for _, c := range u.changes {
 		switch {
 		case c.after.equal(c.before.Service):
