@@ -64,14 +64,53 @@ func (v view) network(p netip.Prefix) (Network, bool) {
 	return n, ok && (covers(n.Subnet, p) || covers(n.Subnet6, p))
 }
 
-func (v view) sees(addr netip.Addr) bool {
-	owner, named := v.registry.Containing(addr)
+// sees reports whether the client may see the records of an address.
+func (v view) sees(table *networkTable, addr netip.Addr) bool {
+	owner, named := table.containing(addr)
 	return slices.ContainsFunc(v.memberships, func(p netip.Prefix) bool {
 		if n, ok := v.network(p); ok || named {
 			return ok && n.ID == owner.ID
 		}
 		return !p.IsValid() || p.Contains(addr)
 	})
+}
+
+// onlySeen deletes the addresses that the client does not see. A name may have thousands of addresses,
+// which are usually sorted, so onlySeen decides once for each run of addresses in the same subnet.
+func (v view) onlySeen(addrs []netip.Addr) []netip.Addr {
+	table := v.registry.networkTable()
+	var run netip.Prefix
+	var seen bool
+
+	return slices.DeleteFunc(addrs, func(addr netip.Addr) bool {
+		if run.Contains(addr) {
+			return !seen
+		}
+
+		seen = v.sees(table, addr)
+		run = v.uniformSubnet(table, addr)
+		return !seen
+	})
+}
+
+// uniformSubnet returns a subnet around addr that no network and no membership divides, or zero.
+func (v view) uniformSubnet(table *networkTable, addr netip.Addr) netip.Prefix {
+	if addr.Zone() != "" { // no prefix contains such an address, unlike its neighbours
+		return netip.Prefix{}
+	}
+
+	bits := 0
+	for _, length := range table.lengths {
+		if length <= addr.BitLen() {
+			bits = max(bits, length)
+		}
+	}
+	for _, p := range v.memberships {
+		if p.Addr().BitLen() == addr.BitLen() {
+			bits = max(bits, p.Bits())
+		}
+	}
+	return netip.PrefixFrom(addr, bits)
 }
 
 // Lookup decides what a name means to the client. The address of a service without backends is the last
@@ -99,14 +138,14 @@ func (v view) Lookup(name string) ([]netip.Addr, bool) {
 	if len(addrs)+len(vacant) == 0 {
 		return nil, ok // the name may have names below it
 	}
-	if addrs = slices.DeleteFunc(addrs, func(a netip.Addr) bool { return !v.sees(a) }); !usable(addrs) {
+	if addrs = v.onlySeen(addrs); !usable(addrs) {
 		addrs = vacant
 	}
 	return addrs, len(addrs) > 0
 }
 
 func (v view) Reverse(addr netip.Addr) (string, bool) {
-	if !v.sees(addr) {
+	if !v.sees(v.registry.networkTable(), addr) {
 		return "", false
 	}
 	if s, _ := v.registry.ServiceOf(addr); slices.Contains(s.Addrs, addr) {
