@@ -2,6 +2,7 @@ package ipam
 
 import (
 	"cmp"
+	"math/bits"
 	"net/netip"
 	"slices"
 )
@@ -62,6 +63,30 @@ func (b *allocations) all() []Holding {
 		}
 	}
 	return out
+}
+
+// within lists the allocations in a subnet, in unspecified order. It visits the addresses of the subnet
+// or the allocations, whichever are fewer.
+func (b *allocations) within(subnet netip.Prefix) (list []Holding) {
+	visit := func(ip netip.Addr) {
+		if h, ok := b.find(ip); ok {
+			list = append(list, h)
+		}
+	}
+
+	if hostBits := subnet.Addr().BitLen() - subnet.Bits(); hostBits < bits.Len(uint(len(b.owners))) {
+		for ip := subnet.Masked().Addr(); subnet.Contains(ip); ip = ip.Next() {
+			visit(ip)
+		}
+		return list
+	}
+
+	for ip := range b.owners {
+		if subnet.Contains(ip) {
+			visit(ip)
+		}
+	}
+	return list
 }
 
 // byAddr orders holdings.

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/ipam/internal/block"
 	"github.com/overweave/overweave/ipam/internal/space"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -63,7 +64,8 @@ type BlockAllocator struct {
 
 	mu        sync.Mutex // guards the fields below; not held while the store commits
 	allocated allocations
-	taken     space.Set // the allocated and the reserved addresses, for finding the lowest free address
+	taken     space.Set           // the allocated and the reserved addresses, for finding the lowest free address
+	foreign   map[netip.Addr]bool // the allocated addresses outside this peer's blocks
 	delay     reuseDelay
 
 	// These fields hold the uncommitted changes; see blockcommit.go.
@@ -101,6 +103,7 @@ func NewBlockAllocator(c BlockConfig) (*BlockAllocator, error) {
 		self:           c.Bus.Self().Name,
 		started:        time.Now(),
 		group:          newGroupCommit(),
+		foreign:        map[netip.Addr]bool{},
 		reservedOwners: map[string]*batch{},
 		reservedAddrs:  map[netip.Addr]*batch{},
 	}
@@ -325,6 +328,42 @@ func (a *BlockAllocator) Owners() (list []Owned) {
 	defer a.mu.Unlock()
 	for _, owner := range slices.Sorted(maps.Keys(a.allocated.addrs)) {
 		list = append(list, Owned{owner, slices.Clone(a.allocated.of(owner))})
+	}
+	return list
+}
+
+// Holdings returns the allocations in an IPv6 subnet, sorted by address. Unlike [BlockAllocator.Owners],
+// it does not visit the allocations in other subnets.
+func (a *BlockAllocator) Holdings(subnet netip.Prefix) []Holding {
+	if !subnet.IsValid() || !block.Is6(subnet.Addr()) {
+		return nil
+	}
+
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.holdingsIn(rangeOf6(subnet))
+}
+
+// endOfUnicast6 is the first multicast address, above which nothing is allocated.
+var endOfUnicast6 = addr.FromNetip(netip.MustParseAddr("ff00::"))
+
+// rangeOf6 is like [addr.FromPrefix] for IPv6, but also works for a prefix that includes the highest address.
+func rangeOf6(p netip.Prefix) addr.Range {
+	r := addr.FromPrefix(p)
+	if r.Empty() {
+		r.End = endOfUnicast6
+	}
+	return r
+}
+
+// holdingsIn returns the allocations in a range, sorted by address. The caller must hold a.mu.
+func (a *BlockAllocator) holdingsIn(r addr.Range) (list []Holding) {
+	for run := range a.taken.Within(r) {
+		for ip := run.Start; run.Contains(ip); ip = ip.Next() {
+			if h, ok := a.allocated.find(ip.Netip(false)); ok { // a reserved address is not allocated yet
+				list = append(list, h)
+			}
+		}
 	}
 	return list
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/ipam/internal/addr"
+	"github.com/overweave/overweave/ipam/internal/block"
 )
 
 // This file commits the changes of a [BlockAllocator].
@@ -136,11 +137,15 @@ func (a *BlockAllocator) apply(c Change) {
 		owner, _ := a.allocated.owner(ip)
 		a.allocated.remove(owner, ip)
 		a.taken.Remove(rangeOfOne(ip))
+		delete(a.foreign, ip)
 		a.announce(ip, false)
 	}
 	for _, h := range c.Put {
 		a.allocated.put(h.Owner, h.Addr)
 		a.taken.Add(rangeOfOne(h.Addr.Addr()))
+		if block.Owner(h.Addr.Addr()) != a.self {
+			a.foreign[h.Addr.Addr()] = true
+		}
 		a.announce(h.Addr.Addr(), true)
 	}
 }

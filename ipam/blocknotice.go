@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/ipam/internal/block"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
@@ -149,16 +150,19 @@ func (a *BlockAllocator) Status() BlockStatus {
 	s := BlockStatus{Peers: map[peer.Name]netip.Prefix{}}
 	a.heard.mu.Lock()
 	maps.Copy(s.Peers, a.heard.ranges)
+	announced := slices.Collect(maps.Keys(a.heard.users))
 	a.heard.mu.Unlock()
+
 	if s.Range, s.DefaultSubnet = a.Prefixes(); s.Range.IsValid() {
 		s.Block = block.Of(s.DefaultSubnet, a.self)
 	}
+
 	a.mu.Lock()
-	all := a.allocated.all()
+	s.Active = len(a.allocated.owners)
+	unusual := a.unusualHoldings(s.Range, announced)
 	a.mu.Unlock()
-	slices.SortFunc(all, func(x, y Holding) int { return cmp.Or(cmp.Compare(x.Owner, y.Owner), x.Addr.Compare(y.Addr)) })
-	s.Active = len(all)
-	for _, h := range all {
+
+	for _, h := range unusual {
 		if other := a.otherUser(h.Addr.Addr()); other != 0 {
 			s.Duplicates = append(s.Duplicates, BlockDuplicate{h, other})
 		}
@@ -167,4 +171,24 @@ func (a *BlockAllocator) Status() BlockStatus {
 		}
 	}
 	return s
+}
+
+// unusualHoldings returns the allocations that may be duplicate or outdated, sorted by owner. An address
+// in this peer's block of the current range is neither, unless another peer has announced it. The caller
+// must hold a.mu.
+func (a *BlockAllocator) unusualHoldings(current netip.Prefix, announced []netip.Addr) (list []Holding) {
+	for _, ip := range slices.AppendSeq(announced, maps.Keys(a.foreign)) {
+		if h, ok := a.allocated.find(ip); ok {
+			list = append(list, h)
+		}
+	}
+
+	if current.IsValid() {
+		inside := rangeOf6(current)
+		list = append(list, a.holdingsIn(addr.Range{End: inside.Start})...)
+		list = append(list, a.holdingsIn(addr.Range{Start: inside.End, End: endOfUnicast6})...)
+	}
+
+	slices.SortFunc(list, func(x, y Holding) int { return cmp.Or(cmp.Compare(x.Owner, y.Owner), x.Addr.Compare(y.Addr)) })
+	return slices.Compact(list)
 }

@@ -87,6 +87,17 @@ func (i Inspector) Unverified() map[string][]netip.Prefix {
 	return byOwner
 }
 
+// Holdings returns the allocations in a subnet, including the unverified allocations, sorted by address.
+// Its cost is bounded by the size of the subnet, however many addresses are allocated elsewhere.
+func (i Inspector) Holdings(subnet netip.Prefix) []Holding {
+	i.a.mu.Lock()
+	defer i.a.mu.Unlock()
+
+	list := append(i.a.core.allocated.within(subnet), i.a.core.unverified.within(subnet)...)
+	slices.SortFunc(list, byAddr)
+	return list
+}
+
 // StoreError returns the error of the last commit.
 func (i Inspector) StoreError() error {
 	i.a.mu.Lock()

@@ -26,6 +26,7 @@ import (
 type busyHost struct {
 	*network.Registry
 	names    *dns.Table
+	addrs    *ipam.Allocator
 	backends []network.Backend
 	stored   atomic.Int64 // bytes
 }
@@ -46,6 +47,7 @@ func startBusyHost(tb testing.TB, networks, removed int) *busyHost {
 	node := bus.Node(gossip.Member{Name: 1, UID: 1})
 	addrs, err := ipam.New(ipam.Config{Bus: node, Universe: prefix("10.32.0.0/12"), Store: new(ipam.MemStore)})
 	require.NoError(tb, err)
+	h.addrs = addrs
 	h.names, err = dns.New(dns.Config{Bus: node})
 	require.NoError(tb, err)
 	save := func(data []byte) error { h.stored.Add(int64(len(data))); return nil }
@@ -94,6 +96,23 @@ func memoryOf(f func()) uint64 {
 	synctest.Wait()
 	runtime.ReadMemStats(&after)
 	return after.TotalAlloc - before.TotalAlloc
+}
+
+func TestCostOfNetworkAmongAddresses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var memory []uint64
+		for _, n := range []int{10, 3000} {
+			h := startBusyHost(t, 2, 0)
+			for i := range n {
+				_, err := h.addrs.Allocate(t.Context(), fmt.Sprint(i), netip.Prefix{})
+				require.NoError(t, err)
+			}
+
+			h.createAndRemove(t)
+			memory = append(memory, memoryOf(func() { h.createAndRemove(t) }))
+		}
+		require.Less(t, memory[1], 2*memory[0])
+	})
 }
 
 func TestCostOfQueries(t *testing.T) {

@@ -1,10 +1,6 @@
 package network
 
-import (
-	"net/netip"
-	"slices"
-	"strings"
-)
+import "strings"
 
 // memberOf describes a member of n on this peer, or returns "". The caller must not hold mu.
 func (c *catalog) memberOf(n Network) string {
@@ -45,16 +41,14 @@ func (c *catalog) reportMembers() {
 
 // allocatedIn describes an address in n that this peer has allocated, or returns "".
 func (c *catalog) allocatedIn(n Network) string {
-	owners := append(c.ipam.Owners(), unverifiedOwners(c.ipam)...)
+	holdings := c.ipam.Inspect().Holdings(n.Subnet)
 	if c.ipam6 != nil {
-		owners = append(owners, c.ipam6.Owners()...)
+		holdings = append(holdings, c.ipam6.Holdings(n.Subnet6)...)
 	}
-	for _, o := range owners {
-		if strings.HasSuffix(o.Owner, "@"+n.ID) { // a virtual address, which goes with its network
-			continue
-		}
-		if i := slices.IndexFunc(o.Addrs, func(p netip.Prefix) bool { return n.Contains(p.Addr()) }); i >= 0 {
-			return o.Addrs[i].Addr().String()
+
+	for _, h := range holdings {
+		if !strings.HasSuffix(h.Owner, "@"+n.ID) { // a virtual address goes with its network
+			return h.Addr.Addr().String()
 		}
 	}
 	return ""
