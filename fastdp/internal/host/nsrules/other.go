@@ -11,7 +11,10 @@ import (
 )
 
 func watchTables(context.Context, func(notices)) error { return errors.ErrUnsupported }
-func watchRoutes(context.Context, func(notices)) error { return errors.ErrUnsupported }
+
+func (*Engine) watchRoutes(context.Context, func(notices)) error { return errors.ErrUnsupported }
+
+type kernelRouting struct{}
 
 func (*routeState) update(*namespace.Handle, routing, bool) (bool, error) {
 	return false, errors.ErrUnsupported

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"sync/atomic"
 
 	"github.com/overweave/overweave/internal/kernel/device"
 )
@@ -49,7 +50,7 @@ func (r *routing) add(c Client) {
 // use the same prefix for different subnets, so only a default route may replace another network's
 // route that has no gateway.
 func (r *routing) addRoute(route Route) {
-	i, found := slices.BinarySearchFunc(r.routes, route, func(a, b Route) int { return a.Prefix.Compare(b.Prefix) })
+	i, found := findRoute(r.routes, route.Prefix)
 	switch {
 	case !found:
 		r.routes = slices.Insert(r.routes, i, route)
@@ -59,6 +60,11 @@ func (r *routing) addRoute(route Route) {
 		text := fmt.Sprintf("two of its networks have a route to %s; it uses the network of %s", route.Prefix, r.routes[i].Source)
 		r.conflicts = append(r.conflicts, Conflict{Route: route, Text: text})
 	}
+}
+
+// findRoute searches a sorted list for the route to dst, like [slices.BinarySearch].
+func findRoute(routes []Route, dst netip.Prefix) (i int, found bool) {
+	return slices.BinarySearchFunc(routes, dst, func(r Route, dst netip.Prefix) int { return r.Prefix.Compare(dst) })
 }
 
 // outranked returns the routes that the host's subnet lan overrides, at least in part, and the
@@ -100,6 +106,11 @@ type routeState struct {
 	links   map[netip.Addr]int // the index of the interface with each address, if that interface is up
 	subnets []netip.Prefix     // of those addresses
 	shadows []Conflict         // the routes of the client and of its host that take precedence over wanted routes
+	kernel  kernelRouting      // valid while applied has routes
+
+	// deleted holds the routes that the latest update has deleted without reading the kernel's state. The
+	// watcher reads it concurrently, so that the notifications about them do not cause a verification.
+	deleted atomic.Pointer[[]Route]
 }
 
 func (s *routeState) upToDate() bool { return s.applied != nil && s.applied.equal(s.want) }

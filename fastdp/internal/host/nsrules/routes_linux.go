@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"slices"
 
+	mdnetlink "github.com/mdlayher/netlink"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
@@ -40,6 +41,12 @@ type rule struct {
 	from, to        netip.Prefix
 }
 
+// kernelRouting is what the last update has found in a namespace, or has left there.
+type kernelRouting struct {
+	main  []netlink.Route // the client's own routes
+	rules []rule          // our rules
+}
+
 // update brings the routes of a namespace up to date. Unless verify is set, it relies on the previous update.
 // If it reads the rules, it reports whether the namespace was using an exit gateway.
 func (s *routeState) update(ns *namespace.Handle, want routing, verify bool) (hadExit bool, err error) {
@@ -48,13 +55,14 @@ func (s *routeState) update(ns *namespace.Handle, want routing, verify bool) (ha
 	}
 	old := s.applied
 	s.applied = nil
+	s.deleted.Store(nil)
 	err = ns.Do(func() error {
 		h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 		if err != nil {
 			return err
 		}
 		defer h.Close()
-		if old != nil && !verify && old.sameButGateways(s.want) && s.changeGateways(h, *old) == nil {
+		if old != nil && !verify && old.sameInterfaces(s.want) && s.change(h, *old) == nil {
 			return nil
 		}
 		hadExit, err = s.sync(h)
@@ -66,16 +74,27 @@ func (s *routeState) update(ns *namespace.Handle, want routing, verify bool) (ha
 	return hadExit, err
 }
 
-// changeGateways is the fast path for a failover, which has to update every container of the host.
-func (s *routeState) changeGateways(h *netlink.Handle, old routing) error {
-	for i, route := range s.want.routes {
-		if route != old.routes[i] {
-			if err := h.RouteReplace(s.kernelRoute(route)); err != nil {
-				return err
-			}
+// change writes only the differences from the previous update, and reads nothing from the kernel. A
+// failover or a new route has to update every container of the host, so its requests must not depend
+// on the number of other routes. After an error, the caller must call sync.
+func (s *routeState) change(h *netlink.Handle, old routing) error {
+	written, deleted := s.want.changesSince(old)
+	s.deleted.Store(&deleted)
+
+	for _, route := range written {
+		if err := h.RouteReplace(s.kernelRoute(route)); err != nil {
+			return err
 		}
 	}
-	return nil
+	for _, route := range deleted {
+		if err := h.RouteDel(s.kernelRoute(route)); err != nil {
+			return err
+		}
+	}
+
+	s.shadows = nil
+	s.findShadows(s.kernel.main)
+	return s.writeRules(h, s.kernel.rules)
 }
 
 // kernelRoute converts a route. It refuses packets while the interface is missing or down.
@@ -102,11 +121,19 @@ func (s *routeState) sync(h *netlink.Handle) (hadExit bool, err error) {
 	hadExit = slices.ContainsFunc(rules, func(r rule) bool { return r.priority == ruleRefuseAll })
 	main := slices.DeleteFunc(slices.Clone(routes), func(r netlink.Route) bool { return r.Table != unix.RT_TABLE_MAIN })
 	ours := slices.DeleteFunc(routes, func(r netlink.Route) bool { return r.Table != routeTable })
+	s.kernel.main = main
 	s.findShadows(main)
+	return hadExit, errors.Join(s.syncRoutes(h, ours), s.writeRules(h, rules))
+}
+
+// writeRules turns the rules that the kernel has into the wanted rules.
+func (s *routeState) writeRules(h *netlink.Handle, have []rule) error {
+	s.kernel.rules = s.rules(s.kernel.main)
+
 	// A kernel may have policy routing for only one IP version, so a failure must not affect the other version.
-	have4, have6 := byVersion(rules)
-	want4, want6 := byVersion(s.rules(main))
-	return hadExit, errors.Join(s.syncRoutes(h, ours), syncRules(h, have4, want4), syncRules(h, have6, want6))
+	have4, have6 := byVersion(have)
+	want4, want6 := byVersion(s.kernel.rules)
+	return errors.Join(syncRules(h, have4, want4), syncRules(h, have6, want6))
 }
 
 func byVersion(rules []rule) (v4, v6 []rule) {
@@ -197,8 +224,10 @@ func (s *routeState) syncRoutes(h *netlink.Handle, have []netlink.Route) (err er
 
 // rules returns the wanted rules in the order of their priorities.
 func (s *routeState) rules(main []netlink.Route) (list []rule) {
+	list = make([]rule, 0, len(s.want.routes))
 	add := func(priority, table int, from, to netip.Prefix) {
-		if r := (rule{priority, table, from, to}); !slices.Contains(list, r) {
+		// Each route has its own prefix, so its ruleRefuse cannot be in the list yet.
+		if r := (rule{priority, table, from, to}); priority == ruleRefuse || !slices.Contains(list, r) {
 			list = append(list, r)
 		}
 	}
@@ -259,8 +288,14 @@ func readRules(h *netlink.Handle) (list []rule, err error) {
 // syncRules adds rules in the order of their priorities and deletes them in reverse, so that a rule is never in
 // effect without its exceptions.
 func syncRules(h *netlink.Handle, have, want []rule) error {
+	wanted := make(map[rule]bool, len(have)) // has a key for each rule in the kernel
+	for _, r := range have {
+		wanted[r] = false
+	}
+
 	for _, r := range want {
-		if slices.Contains(have, r) {
+		if _, exists := wanted[r]; exists {
+			wanted[r] = true
 			continue
 		}
 		err := h.RuleAdd(r.kernelRule())
@@ -269,7 +304,7 @@ func syncRules(h *netlink.Handle, have, want []rule) error {
 		}
 	}
 	for _, r := range slices.Backward(have) {
-		if slices.Contains(want, r) {
+		if wanted[r] {
 			continue
 		}
 		if err := h.RuleDel(r.kernelRule()); err != nil {
@@ -300,12 +335,68 @@ func (r rule) kernelRule() *netlink.Rule {
 	return k
 }
 
+// Offsets in struct rtmsg. The first also applies to struct fib_rule_hdr, which has the same size.
+const (
+	dstLenAt   = 1
+	protocolAt = 5
+)
+
+// deletedPrefix returns the destination in a notification about the deletion of one of our routes,
+// or of the ruleRefuse that belongs to such a route.
+func deletedPrefix(kind uint16, data []byte) (dst netip.Prefix, ok bool) {
+	if len(data) < unix.SizeofRtMsg || (kind != unix.RTM_DELROUTE && kind != unix.RTM_DELRULE) {
+		return netip.Prefix{}, false
+	}
+	attrs, err := mdnetlink.NewAttributeDecoder(data[unix.SizeofRtMsg:])
+	if err != nil {
+		return netip.Prefix{}, false
+	}
+
+	var addr netip.Addr
+	var ours bool
+	for attrs.Next() {
+		switch attr := attrs.Type(); {
+		case attr == unix.RTA_DST: // FRA_DST has the same number
+			addr, _ = netip.AddrFromSlice(attrs.Bytes())
+		case kind == unix.RTM_DELROUTE && attr == unix.RTA_TABLE:
+			ours = attrs.Uint32() == routeTable
+		case kind == unix.RTM_DELRULE && attr == unix.FRA_PRIORITY:
+			ours = attrs.Uint32() == ruleRefuse
+		}
+	}
+
+	dst = netip.PrefixFrom(addr, int(data[dstLenAt]))
+	return dst, ours && dst.IsValid() && attrs.Err() == nil
+}
+
+// hasDeleted reports whether the latest update of a namespace has deleted the route to dst.
+func (e *Engine) hasDeleted(nsid int, dst netip.Prefix) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+
+	for s := range e.byNSID[nsid] {
+		deleted := s.kernel.routes.deleted.Load()
+		if deleted == nil {
+			return false
+		}
+		if _, found := findRoute(*deleted, dst); !found {
+			return false
+		}
+	}
+	return len(e.byNSID[nsid]) > 0
+}
+
 // watchRoutes is like watchTables for the routes and rules. The kernel does not report the IPv4 routes that it deletes
 // with an interface, but it does report the routes of the interface's addresses when they return.
-func watchRoutes(ctx context.Context, changed func(notices)) error {
+//
+// It ignores the deletion of our route or rule for a prefix if the engine has deleted that route itself.
+func (e *Engine) watchRoutes(ctx context.Context, changed func(notices)) error {
 	groups := []uint32{unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE, unix.RTNLGRP_IPV4_RULE, unix.RTNLGRP_IPV6_RULE}
 	return watchClients(ctx, nlwatch.Config{Protocol: unix.NETLINK_ROUTE, Groups: groups}, changed, func(m nlwatch.Message) (uint32, bool) {
-		const protocolAt = 5 // in struct rtmsg
+		if dst, ok := deletedPrefix(m.Type, m.Data); ok && e.hasDeleted(int(m.NetNSID), dst) {
+			return 0, false
+		}
+
 		ours := m.Type == unix.RTM_NEWROUTE && len(m.Data) > protocolAt && m.Data[protocolAt] == routeProtocol
 		return 0, m.NetNSID >= 0 && !ours && m.Type != unix.RTM_NEWRULE
 	})
@@ -328,8 +419,43 @@ func prefixOf(n *net.IPNet, family int) netip.Prefix {
 	return netip.PrefixFrom(addr.Unmap(), bits)
 }
 
-// sameButGateways reports whether two routings differ at most in their gateways.
-func (r routing) sameButGateways(other routing) bool {
-	return slices.Equal(r.lan, other.lan) &&
-		slices.EqualFunc(r.routes, other.routes, func(a, b Route) bool { return a.Prefix == b.Prefix && a.Source == b.Source })
+// sameInterfaces reports whether what the kernel said for r also serves for next. That requires that
+// notifications have kept it current, which they do only for a namespace with routes, and that next
+// uses no interface that may have been attached since.
+func (r routing) sameInterfaces(next routing) bool {
+	if len(r.routes) == 0 || len(next.routes) == 0 || !slices.Equal(r.lan, next.lan) {
+		return false
+	}
+	return r.usesExit() == next.usesExit() && slices.Equal(r.sources(), next.sources())
+}
+
+// sources returns the distinct source addresses of the routes in ascending order.
+func (r routing) sources() (list []netip.Addr) {
+	for _, route := range r.routes {
+		if !slices.Contains(list, route.Source) {
+			list = append(list, route.Source)
+		}
+	}
+	slices.SortFunc(list, netip.Addr.Compare)
+	return list
+}
+
+// changesSince returns the routes that are new or have changed, and the old routes whose prefixes are gone.
+// Both lists are sorted.
+func (r routing) changesSince(old routing) (written, deleted []Route) {
+	rest := old.routes
+	for _, route := range r.routes {
+		for len(rest) > 0 && rest[0].Prefix.Compare(route.Prefix) < 0 {
+			deleted = append(deleted, rest[0])
+			rest = rest[1:]
+		}
+
+		if len(rest) == 0 || rest[0] != route {
+			written = append(written, route)
+		}
+		if len(rest) > 0 && rest[0].Prefix == route.Prefix {
+			rest = rest[1:]
+		}
+	}
+	return written, append(deleted, rest...)
 }

@@ -67,7 +67,7 @@ func (e *Engine) Run(ctx context.Context) error {
 	e.passTurn()
 	defer e.setWatching(false)
 	var wg sync.WaitGroup
-	for why, watch := range map[cause]func(context.Context, func(notices)) error{tableChange: watchTables, routeChange: watchRoutes} {
+	for why, watch := range map[cause]func(context.Context, func(notices)) error{tableChange: watchTables, routeChange: e.watchRoutes} {
 		wg.Go(func() {
 			changed := func(n notices) { e.notify(why, n) }
 			for watch(ctx, changed) != nil && backoff.Sleep(ctx, verifyInterval) == nil {
