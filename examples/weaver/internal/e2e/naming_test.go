@@ -54,3 +54,24 @@ func TestCommandsAcceptTheSameNames(t *testing.T) {
 	h.attach(api.AttachRequest{ID: "replica", NetNS: h.container("replica").Path(), Names: []string{"www"}})
 	h.refuses("matches several containers", "detach", "www")
 }
+
+// TestAddedNameEndsWithItsAttachment names a namespace by its path, from which its attachment's ID cannot be derived.
+func TestAddedNameEndsWithItsAttachment(t *testing.T) {
+	t.Parallel()
+	h := newServer(t)
+	h.start("--mode", "bridge", "--resolv-conf", os.DevNull)
+	web := h.container("web")
+	h.attach(api.AttachRequest{ID: "custom", NetNS: web.Path()})
+
+	h.refuses("run the command in the daemon's network namespace", "dns-add", "custom", "--name", "outside")
+
+	h.inside("dns-add", web.Path(), "--name", "first")
+	h.inside("dns-add", "custom", "--name", "second")
+	require.Contains(t, h.names(), "first.weave.local. custom")
+
+	h.inside("dns-remove", web.Path(), "--name", "second")
+	require.NotContains(t, h.names(), "second.weave.local. custom")
+
+	h.says("detach", "custom")
+	require.Empty(t, h.names())
+}

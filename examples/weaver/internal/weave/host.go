@@ -10,11 +10,14 @@ import (
 	"net/netip"
 	"net/url"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/container"
+	"github.com/overweave/overweave/examples/weaver/internal/match"
+	"github.com/overweave/overweave/fastdp/node/overlayip"
 	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 )
@@ -167,6 +170,7 @@ func (h Host) RemoveNames(ctx context.Context, n Names) error {
 
 func (h Host) changeNames(ctx context.Context, method string, n Names) error {
 	owner := externOwner
+	var attachments []api.Attachment
 	if n.Container != "" {
 		c, err := h.findRunning(ctx, n.Container)
 		if err != nil {
@@ -176,6 +180,9 @@ func (h Host) changeNames(ctx context.Context, method string, n Names) error {
 			n.Name = c.FQDN()
 		}
 		owner = c.ID
+		if attachments, err = h.attachedUnderOtherIDs(ctx, c); err != nil {
+			return err
+		}
 		if len(n.Addrs) == 0 {
 			if n.Addrs, err = h.addressesOf(c); err != nil {
 				return err
@@ -194,16 +201,62 @@ func (h Host) changeNames(ctx context.Context, method string, n Names) error {
 		fmt.Fprintf(h.Warnings, "The host name of %s has no domain: give a name\n", n.Container)
 		return nil
 	}
+
 	for _, addr := range n.Addrs {
-		if err := h.name(ctx, method, owner, addr, n.Name); err != nil {
-			return err
+		owners := []string{ownerOf(addr, attachments, owner)}
+		if method == http.MethodDelete && owners[0] != owner {
+			owners = append(owners, owner) // the name may be older than the attachment, or from release 0.9
+		}
+
+		for _, owner := range owners {
+			if err := h.name(ctx, method, owner, addr, n.Name); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
 }
 
+// attachedUnderOtherIDs returns the attachments of a bare network namespace, unless one of them has the ID that
+// Find has derived from the namespace. A detach removes only the names that belong to the attachment's own ID.
+func (h Host) attachedUnderOtherIDs(ctx context.Context, c container.Container) ([]api.Attachment, error) {
+	if !h.Client.Strict || c.Name != "" {
+		return nil, nil
+	}
+	report, err := h.Client.ReportOf(ctx, match.Query(c.NetNS))
+	if err != nil {
+		return nil, err
+	}
+
+	found := match.Attachments(report, c.NetNS)
+	for _, att := range found {
+		isSharer := slices.ContainsFunc(att.Sharers, func(s api.Sharer) bool { return s.Container == c.ID })
+		if att.ID == c.ID || att.Container == c.ID || isSharer {
+			return nil, nil
+		}
+	}
+	return found, nil
+}
+
+// ownerOf returns the owner for a name of addr: the attachment with that address, or else the first attachment.
+// Without attachments, it returns fallback.
+func ownerOf(addr netip.Addr, attachments []api.Attachment, fallback string) string {
+	if len(attachments) == 0 {
+		return fallback
+	}
+
+	i := slices.IndexFunc(attachments, func(att api.Attachment) bool { return overlayip.Has(att.Addresses, addr) })
+	att := attachments[max(i, 0)]
+	return cmp.Or(att.Container, att.ID)
+}
+
 // addressesOf returns the addresses of a container on the overlay.
 func (h Host) addressesOf(c container.Container) (list []netip.Addr, err error) {
+	// Without the bridge, an attached container would seem to have no addresses.
+	if _, err := device.Lookup(h.Bridge); h.Client.Strict && errors.Is(err, device.ErrNoDevice) {
+		return nil, fmt.Errorf("find the addresses of %s: %w; run the command in the daemon's network namespace, and with its --weave-bridge", c.ID, err)
+	}
+
 	found, err := device.ContainersIn(c.NetNS, h.Bridge)
 	for _, iface := range found {
 		for _, addr := range iface.Addresses {
