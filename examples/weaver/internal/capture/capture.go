@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"syscall"
 	"time"
@@ -13,6 +12,8 @@ import (
 
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/internal/kernel/device"
 )
 
 const bufferSize = 1 << 20
@@ -35,19 +36,19 @@ type Capture struct {
 
 // Open starts capturing on a device in the calling thread's network namespace. The filter returns
 // the number of bytes to copy from each packet, or 0 to skip the packet.
-func Open(device string, filter []bpf.Instruction) (*Capture, error) {
-	link, err := net.InterfaceByName(device)
+func Open(name string, filter []bpf.Instruction) (*Capture, error) {
+	link, err := device.Lookup(name)
 	if err != nil {
-		return nil, fmt.Errorf("capture on %s: %w", device, err)
+		return nil, fmt.Errorf("capture on %s: %w", name, err)
 	}
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
-		return nil, fmt.Errorf("capture on %s: %w", device, err)
+		return nil, fmt.Errorf("capture on %s: %w", name, err)
 	}
-	c := &Capture{file: os.NewFile(uintptr(fd), "capture on "+device), buf: make([]byte, 1<<16), control: make([]byte, 128)}
+	c := &Capture{file: os.NewFile(uintptr(fd), "capture on "+name), buf: make([]byte, 1<<16), control: make([]byte, 128)}
 	c.raw, _ = c.file.SyscallConn() // it fails only for a nil file
 	if err := errors.Join(c.SetFilter(filter), listen(fd, link.Index)); err != nil {
-		return nil, errors.Join(fmt.Errorf("capture on %s: %w", device, err), c.file.Close())
+		return nil, errors.Join(fmt.Errorf("capture on %s: %w", name, err), c.file.Close())
 	}
 	return c, nil
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -69,7 +68,7 @@ func checkPorts(_ context.Context, c *Config) (list []Result) {
 			resolver = "" // the daemon leaves the addresses that are in use to their servers
 		}
 	}
-	if _, err := net.InterfaceByName(fmt.Sprintf("vxlan-%d", c.Port+1)); err == nil {
+	if _, err := device.Lookup(fmt.Sprintf("vxlan-%d", c.Port+1)); err == nil {
 		tunnels = "" // that of a stopped daemon, which the next one uses
 	}
 	for _, p := range []struct {

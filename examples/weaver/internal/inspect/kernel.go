@@ -3,7 +3,6 @@ package inspect
 import (
 	"context"
 	"fmt"
-	"net"
 	"strings"
 
 	"github.com/cilium/ebpf"
@@ -12,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/internal/kernel/namespace"
 	"github.com/overweave/overweave/odp"
 )
@@ -91,7 +91,7 @@ func readRoutes() (list []Route, err error) {
 		if r.Gw != nil {
 			route.Gateway = r.Gw.String()
 		}
-		if via, err := net.InterfaceByIndex(r.LinkIndex); err == nil {
+		if via, err := device.LookupIndex(r.LinkIndex); err == nil {
 			route.Interface = via.Name
 		}
 		if r.Table != unix.RT_TABLE_MAIN {

@@ -2,13 +2,13 @@ package trace
 
 import (
 	"cmp"
-	"net"
 	"net/netip"
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/match"
 	"github.com/overweave/overweave/fastdp/node/overlayip"
+	"github.com/overweave/overweave/internal/kernel/device"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 
@@ -57,9 +57,9 @@ func (a *Agent) endpoint(r api.Report, att api.Attachment) Endpoint {
 	if att.TAP { // the TAP device's own address is not the guest's address
 		e.MAC, _ = overlay.ParseMAC(att.MAC)
 	} else if err := within(att, func() error {
-		link, err := net.InterfaceByName(interfaceOf(att))
-		if err == nil && len(link.HardwareAddr) == len(e.MAC) {
-			e.MAC = overlay.MAC(link.HardwareAddr)
+		link, err := device.Lookup(interfaceOf(att))
+		if err == nil && len(link.MAC) == len(e.MAC) {
+			e.MAC = overlay.MAC(link.MAC)
 		}
 		return err
 	}); err != nil {
