@@ -107,9 +107,9 @@ func removeAddress(link netlink.Link, addr netip.Prefix) error {
 }
 
 func addresses(link netlink.Link) (out []netip.Prefix, err error) {
-	list, err := complete(func() ([]netlink.Addr, error) { return netlink.AddrList(link, netlink.FAMILY_V4) })
+	list, err := dumpAddresses(link.Attrs().Index, unix.AF_INET)
 	for _, a := range list {
-		out = append(out, prefixOf(a.IPNet))
+		out = append(out, a.prefix)
 	}
 	return out, err
 }

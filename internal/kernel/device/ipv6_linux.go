@@ -48,10 +48,10 @@ func ContainerAddresses6(netns, port string) (addrs []netip.Prefix, err error) {
 }
 
 func addresses6(link netlink.Link) (out []netip.Prefix, err error) {
-	list, err := complete(func() ([]netlink.Addr, error) { return netlink.AddrList(link, netlink.FAMILY_V6) })
+	list, err := dumpAddresses(link.Attrs().Index, unix.AF_INET6)
 	for _, a := range slices.Backward(list) { // the kernel lists the newest address first
-		if p := prefixOf(a.IPNet); unicast6(p.Addr()) && a.Flags&unix.IFA_F_PERMANENT != 0 {
-			out = append(out, p)
+		if unicast6(a.prefix.Addr()) && a.permanent {
+			out = append(out, a.prefix)
 		}
 	}
 	return out, err

@@ -21,6 +21,9 @@ func complete[T any](dump func() (T, error)) (list T, err error) {
 	return list, err
 }
 
+// errDumpInterrupted makes [complete] repeat a dump.
+var errDumpInterrupted = netlink.ErrDumpInterrupted
+
 // Exists reports whether a network device with the name exists.
 func Exists(name string) (bool, error) {
 	_, err := linkByName(name)
