@@ -56,7 +56,7 @@ func (r *Recorder) Run(ctx context.Context) error {
 		interval, settle := r.intervals()
 		select {
 		case <-ctx.Done():
-		case <-time.After(interval):
+		case <-time.After(backoff.UntilTick(interval)):
 		case <-r.wake:
 			_ = backoff.Sleep(ctx, settle)
 		}

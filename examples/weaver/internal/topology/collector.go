@@ -22,12 +22,14 @@ import (
 const Method = "topology/host"
 
 const (
-	// MinInterval is the shortest time between two queries to the same host.
+	// MinInterval is the time between two queries to the same host in a small mesh.
 	MinInterval = 2 * time.Second
 	// maxRate is the number of hosts asked per second, so that the interval is longer in a large mesh.
 	maxRate     = 25
 	silentPause = 30 * time.Second // after a host did not answer
 	flushPause  = 250 * time.Millisecond
+	// membersInterval is the longest time until a host that has joined or left is noticed.
+	membersInterval = time.Second
 )
 
 // Update lists the hosts that have changed or left.
@@ -187,7 +189,7 @@ func (c *Collector) pollPresence(ctx context.Context) {
 		}
 		c.mu.Unlock()
 
-		_ = backoff.Sleep(ctx, MinInterval) // the loop notices the end of ctx
+		_ = backoff.Sleep(ctx, backoff.UntilTick(MinInterval)) // the loop notices the end of ctx
 	}
 }
 
@@ -211,8 +213,26 @@ func (c *Collector) poll(ctx context.Context) {
 				go c.ask(ctx, m)
 			}
 		}
-		_ = backoff.Sleep(ctx, flushPause)
+		_ = backoff.Sleep(ctx, c.pause())
 	}
+}
+
+// pause returns the time until the next host is due, or until the members have to be read again.
+func (c *Collector) pause() time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	pause := backoff.UntilTick(membersInterval)
+	for _, m := range c.bus.Members() {
+		h := c.hosts[m.Name]
+		if h == nil { // it is waiting for its first turn
+			return flushPause
+		}
+		if !h.asking {
+			pause = min(pause, time.Until(h.next))
+		}
+	}
+	return max(pause, flushPause)
 }
 
 // leafInterval is the time between two descriptions of a leaf, which pays for each of them.
@@ -239,6 +259,11 @@ func (c *Collector) due(ctx context.Context, name peer.Name, now time.Time, inte
 	}
 	if h.asking || now.Before(h.next) {
 		return false
+	}
+
+	// Longer intervals belong to large meshes and to leaves, whose queries should stay spread out.
+	if interval == MinInterval {
+		interval = backoff.UntilTick(interval)
 	}
 	h.asking, h.next = true, now.Add(interval)
 	return true

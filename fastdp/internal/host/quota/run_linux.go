@@ -49,6 +49,11 @@ func poll(ctx context.Context, log *slog.Logger, f *filter, check func() (pause 
 			log.Warn("shares of a kernel table are not enforced", "err", err)
 		}
 		failing = err != nil
+
+		// While limits are in force, the censuses depend on whole pauses.
+		if pause >= idlePoll && !f.present {
+			pause = backoff.UntilTick(pause)
+		}
 		backoff.Sleep(ctx, pause)
 	}
 	if err := f.set(nil); err != nil {

@@ -43,7 +43,7 @@ func (e *Set) Start(r Routing) {
 
 // Run keeps the routes to the underlay up to date until ctx is canceled.
 func (e *Set) Run(ctx context.Context) error {
-	for backoff.Sleep(ctx, underlayInterval) == nil {
+	for backoff.Sleep(ctx, backoff.UntilTick(underlayInterval)) == nil {
 		e.update(ctx)
 	}
 	return nil
