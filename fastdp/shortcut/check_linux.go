@@ -68,6 +68,13 @@ func (e *engine) checkPorts(state fastdp.BridgeState) (err error) {
 	if e.captures, err = readCaptures(); err != nil {
 		return err
 	}
+
+	// A capture that the last check has found keeps the shortcut off, so there is no need to poll the ports.
+	// The dashboard captures on every port for as long as it is open.
+	if err := e.devices.checkCaptures(e.captures); err != nil {
+		return err
+	}
+
 	e.applyChanges()
 	e.poll(e.known.ports)
 	if err := e.follow(state); err != nil {

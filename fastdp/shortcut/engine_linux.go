@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/host/ruleset"
 	"github.com/overweave/overweave/fastdp/shortcut/internal/program"
 	"github.com/overweave/overweave/fastdp/snapshot"
+	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/kernel/tchook"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -65,6 +66,13 @@ type engine struct {
 	remotes  map[overlay.MAC]program.Tunnel
 	ports    int   // with the program
 	tableErr error // why the kernel's maps may have wrong entries
+	totals   totals
+}
+
+// totals caches the sums of the programs' counters.
+type totals struct {
+	sent, received overlay.Counter
+	final          bool // no container has used the shortcut since the counters were read
 }
 
 // stale marks the cached state that must be read from the kernel again.
@@ -116,7 +124,7 @@ func (s *Shortcut) serve(ctx context.Context) error {
 	s.kernel = e
 	s.mu.Unlock()
 
-	tick := time.NewTicker(checkInterval)
+	tick := time.NewTimer(checkInterval)
 	defer tick.Stop()
 	e.check()
 	for {
@@ -125,6 +133,7 @@ func (s *Shortcut) serve(ctx context.Context) error {
 			return context.Cause(ctx)
 		case <-tick.C:
 			e.check()
+			tick.Reset(backoff.UntilTick(checkInterval))
 		case done := <-s.refresh:
 			e.invalidate(stale{rules: true, routes: true}) // notifications may still be on their way
 			e.known = known{}
@@ -185,8 +194,13 @@ func (e *engine) stateChanged() {
 }
 
 func (e *engine) status() snapshot.Shortcut {
-	sent, received := e.programs.Counts()
-	return snapshot.Shortcut{Ports: e.ports, Sent: sent, Received: received}
+	// Listing the counters makes the kernel scan all buckets of a large map, even if the map is empty.
+	// The totals cannot change while no container uses the shortcut.
+	if !e.totals.final {
+		e.totals.sent, e.totals.received = e.programs.Counts()
+		e.totals.final = len(e.locals) == 0
+	}
+	return snapshot.Shortcut{Ports: e.ports, Sent: e.totals.sent, Received: e.totals.received}
 }
 
 func (e *engine) linkPath(name peer.Name) (path, reason string) { return e.links[name].describe() }

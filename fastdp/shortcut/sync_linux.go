@@ -171,6 +171,9 @@ func (e *engine) syncTables() {
 		}
 		remotes[mac] = t
 	}
+	if len(locals) > 0 {
+		e.totals.final = false
+	}
 	e.tableErr = errors.Join(
 		apply(e.locals, locals, e.programs.SetLocal, e.programs.DeleteLocal),
 		apply(e.remotes, remotes, e.programs.SetRemote, e.programs.DeleteRemote))
