@@ -206,6 +206,7 @@ func (c *channel) gossip(except peer.Name, data gossip.Data) {
 
 func (c *channel) push(v *view, hops []peer.Name, src peer.Name, data gossip.Data) {
 	it := &sendq.Item{Data: data, Update: src == 0}
+	overloaded := c.overloaded()
 	for _, hop := range hops {
 		n := v.neighbours[hop]
 		if n == nil {
@@ -213,7 +214,11 @@ func (c *channel) push(v *view, hops []peer.Name, src peer.Name, data gossip.Dat
 		}
 
 		if n.leaf && gossip.CanWait(data) {
-			c.sendLater(n, src, it)
+			c.sendLater(n, src, it, leafBatch)
+			continue
+		}
+		if overloaded && !n.leaf {
+			c.sendLater(n, src, it, overloadBatch)
 			continue
 		}
 

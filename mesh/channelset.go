@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/overweave/overweave/mesh/internal/sendq"
 	"github.com/overweave/overweave/mesh/peer"
@@ -185,10 +186,10 @@ func (c *channel) send(n *neighbour, src peer.Name, it *sendq.Item) {
 	}
 }
 
-// sendLater is like send, but the data waits for the neighbour's next batch.
-func (c *channel) sendLater(n *neighbour, src peer.Name, it *sendq.Item) {
+// sendLater is like send, but the data waits for the neighbour's next batch, at most for delay.
+func (c *channel) sendLater(n *neighbour, src peer.Name, it *sendq.Item, delay time.Duration) {
 	if lane := c.lane(n); lane != nil {
-		lane.PushLater(src, it, leafBatch)
+		lane.PushLater(src, it, delay)
 	}
 }
 

@@ -50,6 +50,8 @@ type core struct {
 	changed loop.Signal // notified when the view or the state of a target changes
 	early   earlyBroadcasts
 
+	overloadEnds atomic.Pointer[time.Time] // see noteOverload; may be nil
+
 	mu     sync.Mutex // guards runErr
 	runErr error
 

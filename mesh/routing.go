@@ -76,6 +76,7 @@ func (r *routing) neighbourAdded(now time.Time, needed bool) {
 
 // topologyChanged schedules the work that follows an update from a neighbour.
 func (r *routing) topologyChanged(now time.Time) {
+	r.noteOverload(now)
 	r.planner.Observe(now)
 	r.checkShortID(now)
 	r.refreshSoon(now)

@@ -20,6 +20,10 @@ const (
 	// pausePerMember paces the reviews. Building a member's table of paths takes a few microseconds, so
 	// the reviews take a few percent of a CPU at most, however large and restless the cluster is.
 	pausePerMember = 100 * time.Microsecond
+	// A busy host needs several times as long, so it pauses for pauseFactor times the length of the last
+	// review. The limit is for a review that was preempted.
+	pauseFactor       = 100
+	maxPausePerMember = 2 * time.Millisecond
 )
 
 // Config connects a [Tracker] to the evidence. The functions must not block, send probes or call the Tracker.
@@ -195,13 +199,15 @@ func (t *Tracker) Notify() { chans.Wake(t.wake) }
 // nobody reads the state. It does no work while the evidence stays the same, and returns when ctx is done.
 func (t *Tracker) Run(ctx context.Context) {
 	for {
-		members := t.cfg.Members()
+		began, members := time.Now(), t.cfg.Members()
 		for _, name := range t.known(members) {
 			t.Of(name)
 		}
 		t.forgetOldest()
 
-		_ = backoff.Sleep(ctx, time.Duration(len(members))*pausePerMember) // the select notices the end of ctx
+		size := time.Duration(len(members))
+		pause := min(max(size*pausePerMember, pauseFactor*time.Since(began)), size*maxPausePerMember)
+		_ = backoff.Sleep(ctx, pause) // the select notices the end of ctx
 		select {
 		case <-t.wake:
 		case <-ctx.Done():
