@@ -58,7 +58,8 @@ func (t *connTable) add(n *neighbour, now time.Time) error {
 	if n.bundle != nil {
 		n.bundle.Confirm() // on the loop, so that the survivor of two connections is confirmed last
 	}
-	if fresh || t.topo.Size() < topology.LargeMesh {
+	// A reachable neighbour spreads its own entry, in patches. Weave Net does that only at random.
+	if fresh || (!n.Delta && t.topo.Size() < topology.LargeMesh) {
 		t.tree.Announce(now, name)
 	}
 	t.tree.Add(n.tree, fresh)
