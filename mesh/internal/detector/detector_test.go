@@ -117,3 +117,24 @@ func TestPatienceOutlastsBurst(t *testing.T) {
 }
 
 func (*slowNeighbour) Congestion() time.Duration { return 0 }
+
+// One pause of the process during a burst is no saturation, but repeated delays are.
+func TestSaturationNeedsRepeatedDelays(t *testing.T) {
+	var l lag
+	now := time.Now()
+	const late = 100 * time.Millisecond
+
+	l.observe(now, late)
+	l.observe(now, late)
+	require.Equal(t, late, l.current(now), "outside a burst")
+
+	for range 2 * freeUpdates {
+		l.update(now)
+	}
+	l.observe(now, late)
+	require.Equal(t, late, l.current(now))
+
+	l.observe(now, late)
+	require.Equal(t, maxSaturation, l.current(now))
+	require.Equal(t, maxSaturation, l.expected(now))
+}

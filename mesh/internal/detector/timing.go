@@ -97,6 +97,7 @@ type lag struct {
 	highest                 decaying // of all three; it starts to decay after lagHold
 
 	burstUntil time.Time // when the last burst of updates stops counting
+	burstDelay decaying  // the longest delay during the burst
 	saturation decaying  // see saturate
 }
 
@@ -113,7 +114,11 @@ func (l *lag) saturate(now time.Time, late time.Duration) time.Duration {
 		return 0
 	}
 
-	late = min(saturationFactor*late, maxSaturation)
+	// A single delay may be a pause of the process, so the delay counts only as far as an earlier one confirms it.
+	confirmed := min(late, l.burstDelay.value(now))
+	l.burstDelay.raise(now, late)
+
+	late = min(saturationFactor*confirmed, maxSaturation)
 	if late >= l.saturation.value(now) {
 		l.saturation = decaying{peak: late, at: now.Add(saturationHold)}
 	}

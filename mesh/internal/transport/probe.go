@@ -24,6 +24,7 @@ type probe struct {
 
 	mu       sync.Mutex
 	sample   Sample
+	base     baseRTT
 	sent     stamp // of the last ping
 	answered stamp // of the last ping that was answered
 	waiting  map[stamp]chan<- time.Time
@@ -132,12 +133,9 @@ func (p *probe) pong(body []byte, now time.Time) (pingAgain bool) {
 
 	last := p.sample
 	rtt := max(0, now.Sub(p.started)-time.Duration(s))
-	p.sample = Sample{At: now, RTT: rtt, Base: min(rtt, last.Base)}
+	p.sample = Sample{At: now, RTT: rtt, Base: p.base.update(rtt, now)}
 	if s != p.sent {
 		p.sample.Asked = p.started.Add(time.Duration(p.sent))
-	}
-	if p.answered == 0 { // the handshake was only an estimate
-		p.sample.Base = min(rtt, maxBaseRTT)
 	}
 	p.answered = s
 

@@ -11,6 +11,8 @@ const (
 	// maxBaseRTT covers a geostationary satellite. A connection that was opened under load has never seen its
 	// path idle, so the rest of a longer round trip is put down to queues.
 	maxBaseRTT = 700 * time.Millisecond
+	// basePeriod is how long round trips must stay longer before that is put down to a longer path.
+	basePeriod = time.Minute
 	// sampleLife is how long a late response counts, beyond its own delay.
 	sampleLife = 10 * time.Second
 )
@@ -20,7 +22,7 @@ const (
 type Sample struct {
 	At    time.Time     // when the last response arrived
 	RTT   time.Duration // of that response, including the time spent in queues and in a busy neighbour
-	Base  time.Duration // the shortest round trip
+	Base  time.Duration // the shortest recent round trip
 	Asked time.Time     // when an outstanding ping was sent, or zero
 }
 
@@ -37,4 +39,24 @@ func (s Sample) Congestion(now time.Time) time.Duration {
 		return 0
 	}
 	return delay
+}
+
+// baseRTT tracks the shortest round trip of the current period and of the previous period.
+type baseRTT struct {
+	current, previous time.Duration
+	since             time.Time // the start of the current period; zero before the first response
+}
+
+// update records a round trip, and returns the new value for Sample.Base.
+func (b *baseRTT) update(rtt time.Duration, now time.Time) time.Duration {
+	switch {
+	case b.since.IsZero():
+		*b = baseRTT{current: rtt, previous: rtt, since: now}
+	case now.Sub(b.since) >= basePeriod:
+		*b = baseRTT{current: rtt, previous: b.current, since: now}
+	default:
+		b.current = min(b.current, rtt)
+	}
+
+	return min(b.current, b.previous, maxBaseRTT)
 }
