@@ -7,8 +7,16 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"time"
 
+	"github.com/overweave/overweave/internal/base/ratelimit"
 	"github.com/overweave/overweave/mesh/peer"
+)
+
+// A deferrable State forwards forwardBurst complete values at once, and then one per forwardInterval.
+const (
+	forwardBurst    = 4
+	forwardInterval = 5 * time.Second
 )
 
 // Mergeable is a state-based CRDT. Merging a group of states must produce the same result
@@ -37,10 +45,11 @@ type State[T Mergeable[T]] struct {
 	search  search
 	closed  atomic.Bool
 
-	mu      sync.Mutex
-	value   T
-	hash    func() []byte // of value; nil until the bus needs it
-	waiters map[*stateWaiter[T]]struct{}
+	mu       sync.Mutex
+	value    T
+	hash     func() []byte // of value; nil until the bus needs it
+	waiters  map[*stateWaiter[T]]struct{}
+	forwards ratelimit.Limiter // see mayForward
 }
 
 // A StateOption configures a [State].
@@ -50,6 +59,7 @@ type stateOptions struct{ deferrable bool }
 
 // Deferrable lets every change of a [State] reach a leaf late, which saves traffic on the leaf's slow or
 // metered link; see [DeferrableData]. Use it on all peers, and only if no change revokes or restricts anything.
+// While many peers join, a lost change may also take a few rounds of anti-entropy to reach all peers.
 func Deferrable() StateOption { return func(o *stateOptions) { o.deferrable = true } }
 
 // NewState joins a channel and returns a State holding the initial value.
@@ -67,6 +77,7 @@ func NewState[T Mergeable[T]](bus Bus, channel string, initial T, decode func([]
 	s := &State[T]{
 		channel: channel, decode: decode, changed: changed, value: initial,
 		waiters: map[*stateWaiter[T]]struct{}{}, first: newFirstSync(),
+		forwards: ratelimit.Limiter{Interval: forwardInterval, Burst: forwardBurst},
 	}
 	s.large.bus, s.large.remote = bus, map[peer.Name]uint64{}
 	for _, option := range options {
@@ -189,10 +200,18 @@ func (r *stateReceiver[T]) OnGossip(msg []byte) (Data, error) {
 	// Gossip always carries a complete value, but does not say whose.
 	delta, more, err := (*State[T])(r).merge(msg, func() { r.first.merged(0, true) })
 	(*State[T])(r).finishSync()
-	if err != nil || !more {
+	if err != nil || !more || !(*State[T])(r).mayForward() {
 		return nil, err
 	}
 	return (*State[T])(r).update(delta), nil
+}
+
+// mayForward reports whether to pass a peer's complete value on. While many peers join, nearly every copy has
+// news, so changes that can wait are then left to their broadcasts and to anti-entropy.
+func (s *State[T]) mayForward() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return !s.options.deferrable || s.forwards.Allow(time.Now())
 }
 
 func (r *stateReceiver[T]) OnPeerJoined(peer.Name) { r.large.notify(false) }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/overweave/overweave/internal/base/backoff"
 	"github.com/overweave/overweave/internal/base/chans"
+	"github.com/overweave/overweave/internal/base/ratelimit"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -20,10 +21,10 @@ const (
 	// pausePerMember paces the reviews. Building a member's table of paths takes a few microseconds, so
 	// the reviews take a few percent of a CPU at most, however large and restless the cluster is.
 	pausePerMember = 100 * time.Microsecond
-	// A busy host needs several times as long, so it pauses for pauseFactor times the length of the last
-	// review. The limit is for a review that was preempted.
-	pauseFactor       = 100
-	maxPausePerMember = 2 * time.Millisecond
+	// A failover needs a few reviews in quick succession. While the evidence keeps changing, as in a cluster
+	// that is starting, further reviews take the longer pause.
+	reviewBurst             = 16
+	sustainedPausePerMember = 5 * time.Millisecond
 )
 
 // Config connects a [Tracker] to the evidence. The functions must not block, send probes or call the Tracker.
@@ -198,15 +199,18 @@ func (t *Tracker) Notify() { chans.Wake(t.wake) }
 // Run reviews all peers after each call of [Tracker.Notify], so that a change is dated correctly even if
 // nobody reads the state. It does no work while the evidence stays the same, and returns when ctx is done.
 func (t *Tracker) Run(ctx context.Context) {
+	reviews := ratelimit.Limiter{Burst: reviewBurst}
 	for {
-		began, members := time.Now(), t.cfg.Members()
+		members := t.cfg.Members()
 		for _, name := range t.known(members) {
 			t.Of(name)
 		}
 		t.forgetOldest()
 
 		size := time.Duration(len(members))
-		pause := min(max(size*pausePerMember, pauseFactor*time.Since(began)), size*maxPausePerMember)
+		reviews.Interval = size * sustainedPausePerMember
+		reviews.Allow(time.Now())
+		pause := max(size*pausePerMember, time.Until(reviews.Next(time.Now())))
 		_ = backoff.Sleep(ctx, pause) // the select notices the end of ctx
 		select {
 		case <-t.wake:

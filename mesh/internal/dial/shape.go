@@ -65,7 +65,7 @@ func (p *Planner) GrowingUntil() time.Time {
 	case p.topo.Incomplete():
 		return at.Add(entryTimeout(lag))
 	case p.partial():
-		return at.Add(growthPause(p.topo.Size()) + lag)
+		return at.Add(growthPause(p.topo.Size()) + 3*lag)
 	default:
 		return time.Time{}
 	}
