@@ -117,13 +117,10 @@ func (t *Tracker) readCluster() {
 	for _, addr := range t.cfg.Announced().Addresses() {
 		t.current[addr.Unmap().WithZone("")] = true
 	}
-	for _, peer := range t.cfg.Router.Status().Peers {
-		for _, c := range peer.Connections {
-			if remote, err := netip.ParseAddrPort(c.Address); err == nil {
-				t.current[remote.Addr().Unmap().WithZone("")] = true
-			}
-		}
+	for remote := range t.cfg.Router.RemoteAddrs() {
+		t.current[remote.Addr().Unmap().WithZone("")] = true
 	}
+
 	memoryChanged := t.memory.note(maps.Keys(t.current))
 	if memoryChanged || !maps.Equal(previous, t.current) {
 		t.cfg.Changed()

@@ -24,7 +24,7 @@ func CheckStart(ctx context.Context, router *mesh.Router, supervised bool, hasWo
 	ctx, cancel := context.WithTimeout(ctx, startupWindow)
 	defer cancel()
 	for backoff.Sleep(ctx, pause.Next()) == nil {
-		st := router.Status()
+		st := router.LocalStatus()
 		if len(st.Connections) > 0 || hasWorkloads() {
 			return nil
 		}
