@@ -433,3 +433,18 @@ func TestIdleHostsCompareDigestsOfOrders(t *testing.T) {
 		require.Less(t, received()-before, uint64(len(revoke(8))))
 	})
 }
+
+func TestSurveySelfAsksNoPeer(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		all, err := c.hosts[1].manager.Survey(t.Context())
+		require.NoError(t, err)
+
+		began := time.Now()
+		own, err := c.hosts[1].manager.SurveySelf(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, Survey{Self: all.Self, Peers: all.Peers[1:2], Revoked: all.Revoked}, own)
+		require.Zero(t, time.Since(began), "a call to another peer takes simulated time")
+	})
+}

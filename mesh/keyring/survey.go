@@ -100,11 +100,21 @@ func signedReport(name peer.Name, nonce string, report []byte) []byte {
 // Peers without a Manager are listed with a Problem, after a timeout of three seconds. If the bus has
 // stopped, the error wraps [gossip.ErrStopped].
 func (m *Manager) Survey(ctx context.Context) (Survey, error) {
+	return m.survey(ctx, m.cfg.Router.Members())
+}
+
+// SurveySelf is like [Manager.Survey], but lists only the local peer. It sends nothing, so it does not wait for
+// peers that fail to respond.
+func (m *Manager) SurveySelf(ctx context.Context) (Survey, error) {
+	return m.survey(ctx, []gossip.Member{m.cfg.Router.Self()})
+}
+
+func (m *Manager) survey(ctx context.Context, members []gossip.Member) (Survey, error) {
 	if m.isClosed() {
 		return Survey{}, errClosed
 	}
 
-	members, passwords := m.cfg.Router.Members(), m.cfg.Router.Passwords()
+	passwords := m.cfg.Router.Passwords()
 	s := Survey{Self: m.self.Name, Peers: make([]Peer, len(members))}
 	var calls errgroup.Group
 	calls.SetLimit(maxCalls)

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -167,6 +168,13 @@ func knownPeers(ctx context.Context, client security.Client) (keyring.Survey, er
 	if err != nil {
 		return known, err
 	}
+	return withOfflinePeers(ctx, client, known)
+}
+
+// withOfflinePeers returns a copy of a survey that also lists the offline peers that may return.
+func withOfflinePeers(ctx context.Context, client security.Client, known keyring.Survey) (keyring.Survey, error) {
+	known.Peers = slices.Clone(known.Peers)
+
 	absent, err := client.Absent(ctx)
 	if err != nil {
 		return known, err

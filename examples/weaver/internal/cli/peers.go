@@ -40,10 +40,15 @@ hosts, compare it with the output of --self on that host.`,
 	self := cmd.Flags().Bool("self", false, "print only this host")
 	asJSON := addJSONFlag(cmd)
 	return withClient(cmd, func(ctx context.Context, client *api.Client, _ []string) error {
-		s, err := knownPeers(ctx, security.Client{API: client})
+		survey := knownPeers
+		if *self {
+			survey = ownPeer
+		}
+		s, err := survey(ctx, security.Client{API: client})
 		if err != nil {
 			return err
 		}
+
 		var list []listedPeer
 		for _, p := range s.Peers {
 			if *self && p.Identity.Name == s.Self || !*self && !hasName(s.Revoked, p.Identity.Name) {
@@ -61,6 +66,11 @@ hosts, compare it with the output of --self on that host.`,
 		printLines(cmd, list...)
 		return nil
 	})
+}
+
+// ownPeer is like knownPeers, but may omit all other hosts.
+func ownPeer(ctx context.Context, client security.Client) (keyring.Survey, error) {
+	return client.SurveySelf(ctx)
 }
 
 // listedPeer is a line of "peers list".
@@ -155,7 +165,7 @@ func (s *operatorSession) revokeAndRotate(text string, r *rotation) error {
 }
 
 func (s *operatorSession) revoke(text string) error {
-	known, err := knownPeers(s.cmd.Context(), s.client)
+	op, known, err := s.startRevocation()
 	if err != nil {
 		return err
 	}
@@ -163,13 +173,15 @@ func (s *operatorSession) revoke(text string) error {
 	if err != nil {
 		return err
 	}
-	if err := s.wait(func(ctx context.Context) error { return s.Revoke(ctx, id) }); err != nil {
+
+	if err := s.wait(func(ctx context.Context) error { return op.Revoke(ctx, id) }); err != nil {
 		return err
 	}
-	after, err := s.client.Survey(s.cmd.Context())
+	after, err := op.Cluster.Survey(s.cmd.Context())
 	if err != nil {
 		return err
 	}
+
 	operator := peer.Key(s.Key.Public().(ed25519.PublicKey))
 	for _, p := range known.Peers {
 		var why string
@@ -188,6 +200,45 @@ func (s *operatorSession) revoke(text string) error {
 		fmt.Fprintf(s.cmd.OutOrStdout(), "warning: %s may still admit the revoked host: %s\n", peerLabel(p.Identity.Name, p.Nickname), why)
 	}
 	return nil
+}
+
+// startRevocation returns the known peers, and an operator that starts from the same survey. The operator must be
+// used at once, so it is not suitable for a rotation, which may wait for the user.
+func (s *operatorSession) startRevocation() (keyring.Operator, keyring.Survey, error) {
+	op := s.Operator
+	op.Cluster = &surveyCache{Cluster: op.Cluster}
+
+	members, err := op.Cluster.Survey(s.cmd.Context())
+	if err != nil {
+		return op, members, err
+	}
+	known, err := withOfflinePeers(s.cmd.Context(), s.client, members)
+	return op, known, err
+}
+
+// A surveyCache repeats a survey until the next order is submitted. A survey costs a key exchange with every
+// host, and takes seconds if one host does not respond. An operator submits its order again before each poll, so
+// it still sees the progress.
+type surveyCache struct {
+	keyring.Cluster
+	last *keyring.Survey
+}
+
+func (c *surveyCache) Survey(ctx context.Context) (keyring.Survey, error) {
+	if c.last != nil {
+		return *c.last, nil
+	}
+
+	s, err := c.Cluster.Survey(ctx)
+	if err == nil {
+		c.last = &s
+	}
+	return s, err
+}
+
+func (c *surveyCache) Submit(ctx context.Context, order []byte) error {
+	c.last = nil
+	return c.Cluster.Submit(ctx, order)
 }
 
 // findPeer resolves a name or a nickname. A name wins, because any peer can take another's name as its
@@ -247,7 +298,7 @@ func newPeersRestore() *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 	}
 	return withOperator(cmd, func(s *operatorSession, args []string) error {
-		known, err := knownPeers(s.cmd.Context(), s.client)
+		op, known, err := s.startRevocation()
 		if err != nil {
 			return err
 		}
@@ -255,6 +306,6 @@ func newPeersRestore() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return s.wait(func(ctx context.Context) error { return s.Restore(ctx, name) })
+		return s.wait(func(ctx context.Context) error { return op.Restore(ctx, name) })
 	})
 }

@@ -32,6 +32,8 @@ const (
 	absentPath  = "/keyring/absent"
 	retirePath  = "/keyring/retired"
 	stateKey    = "keyring"
+
+	selfParameter = "self" // limits a survey to the daemon itself
 )
 
 // Config configures the feature.
@@ -119,7 +121,12 @@ func (f *Feature) Init(s Daemon) (err error) {
 	s.Hook(node.Hooks{Problems: func() []problem.Problem { return problems.OfGaps(gaps()) }})
 
 	s.Mux().HandleFunc("GET "+surveyPath, func(w http.ResponseWriter, r *http.Request) {
-		if survey, err := f.manager.Survey(r.Context()); err != nil {
+		ask := f.manager.Survey
+		if r.URL.Query().Has(selfParameter) {
+			ask = f.manager.SurveySelf
+		}
+
+		if survey, err := ask(r.Context()); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		} else {
 			httpapi.WriteJSON(w, survey)
@@ -187,6 +194,12 @@ type Client struct{ API *api.Client }
 // Survey implements [keyring.Cluster].
 func (c Client) Survey(ctx context.Context) (s keyring.Survey, err error) {
 	err = c.API.Call(ctx, http.MethodGet, surveyPath, nil, &s)
+	return s, err
+}
+
+// SurveySelf is like [Client.Survey], but asks no other host. A daemon of release 0.9 responds with all hosts.
+func (c Client) SurveySelf(ctx context.Context) (s keyring.Survey, err error) {
+	err = c.API.Call(ctx, http.MethodGet, surveyPath+"?"+selfParameter, nil, &s)
 	return s, err
 }
 
