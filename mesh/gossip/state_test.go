@@ -48,3 +48,29 @@ func TestStateAfterPanic(t *testing.T) {
 		require.EqualValues(t, 2, s.Value())
 	})
 }
+
+func TestDeferrableStatePacesCompleteValues(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		forwards := func(values int, options ...gossip.StateOption) (count int) {
+			bus := &spy{Node: gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: 1})}
+			s, err := gossip.NewState(bus, "n", natural(0), decodeNatural, nil, options...)
+			require.NoError(t, err)
+
+			for value := 1; value <= values; value++ {
+				data, err := bus.OnGossip([]byte(strconv.Itoa(value)))
+				require.NoError(t, err)
+				if data != nil {
+					count++
+				}
+				time.Sleep(100 * time.Millisecond)
+			}
+
+			require.EqualValues(t, values, s.Value())
+			return count
+		}
+
+		require.Equal(t, 100, forwards(100))
+		require.Equal(t, 3, forwards(3, gossip.Deferrable()))
+		require.Less(t, forwards(100, gossip.Deferrable()), 10)
+	})
+}

@@ -196,6 +196,12 @@ func TestWorkDoesNotGrowWithCluster(t *testing.T) {
 				time.Sleep(time.Millisecond)
 			}
 			require.Less(t, w.takeReads()/10, 11_000, "reads per second among %d peers", size)
+
+			for range 6000 {
+				w.Notify()
+				time.Sleep(10 * time.Millisecond)
+			}
+			require.Less(t, w.takeReads()/60, 300, "reads per second once the burst is used up, among %d peers", size)
 		})
 	}
 }
