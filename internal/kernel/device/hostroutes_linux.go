@@ -22,8 +22,8 @@ func ReadHostRouting(except ...string) (HostRouting, error) {
 		Forwarding: Sysctl("ipv4/ip_forward") == "1", Forwarding6: Sysctl("ipv6/conf/all/forwarding") == "1", Lookup: k.lookup,
 	}
 	for _, name := range except {
-		if link, err := linkByName(name); err == nil {
-			k.skipped[link.Attrs().Index] = true
+		if link, err := Lookup(name); err == nil {
+			k.skipped[link.Index] = true
 		}
 	}
 	routes, err := complete(func() ([]netlink.Route, error) {

@@ -55,8 +55,8 @@ func LookupIndex(index int) (Link, error) {
 	return l, failed(err, "device number %d", index)
 }
 
-func requestLink(index int, name []byte) (Link, error) {
-	list, err := requestLinks(0, index, name, oneLinkBuffer)
+func requestLink(index int, attrs []byte) (Link, error) {
+	list, err := requestLinks(0, index, attrs, oneLinkBuffer)
 	switch {
 	case errors.Is(err, unix.ENODEV), err == nil && len(list) == 0:
 		return Link{}, ErrNoDevice
@@ -68,14 +68,14 @@ func requestLink(index int, name []byte) (Link, error) {
 
 // requestLinks sends RTM_GETLINK in the calling thread's namespace. The kernel prepares each response during
 // the system call that asks for it, so there is no need for a deadline.
-func requestLinks(flags uint16, index int, name []byte, bufferSize int) (list []Link, err error) {
+func requestLinks(flags uint16, index int, attrs []byte, bufferSize int) (list []Link, err error) {
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_ROUTE)
 	if err != nil {
 		return nil, err
 	}
 	defer unix.Close(fd)
 	filter := nlmsg.Attr(unix.IFLA_EXT_MASK, binary.NativeEndian.AppendUint32(nil, skipStatistics))
-	request := slices.Concat(make([]byte, unix.NLMSG_HDRLEN), nlmsg.Header(unix.SizeofIfInfomsg, unix.AF_UNSPEC, index), filter, name)
+	request := slices.Concat(make([]byte, unix.NLMSG_HDRLEN), nlmsg.Header(unix.SizeofIfInfomsg, unix.AF_UNSPEC, index), filter, attrs)
 	binary.NativeEndian.PutUint32(request, uint32(len(request)))
 	binary.NativeEndian.PutUint16(request[4:], unix.RTM_GETLINK)
 	binary.NativeEndian.PutUint16(request[6:], unix.NLM_F_REQUEST|flags)
@@ -89,7 +89,7 @@ func requestLinks(flags uint16, index int, name []byte, bufferSize int) (list []
 			return nil, err
 		}
 		if size > len(buffer) {
-			return requestLinks(flags, index, name, size) // the response is lost
+			return requestLinks(flags, index, attrs, size) // the response is lost
 		}
 		var done bool
 		if list, done, err = appendLinks(list, buffer[:size]); done || err != nil {

@@ -1,11 +1,9 @@
 package device
 
 import (
-	"cmp"
 	"errors"
 	"net"
 
-	"github.com/mdlayher/netlink"
 	"github.com/mdlayher/netlink/nlenc"
 	"golang.org/x/sys/unix"
 
@@ -42,21 +40,17 @@ func PeerIsBridged(name string) bool {
 
 // readPeer returns the MAC address of the other end of a veth pair, and whether that end has a master.
 func readPeer(port Link) (mac net.HardwareAddr, bridged bool, err error) {
-	conn, err := netlink.Dial(unix.NETLINK_ROUTE, nil)
-	if err != nil {
-		return nil, false, err
-	}
-	defer conn.Close()
 	var target []byte
 	if port.PeerNetNS >= 0 {
 		target = nlmsg.Attr(unix.IFLA_TARGET_NETNSID, nlenc.Int32Bytes(int32(port.PeerNetNS)))
 	}
-	replies, err := nlmsg.Request(conn, unix.RTM_GETLINK, 0, nlmsg.Header(unix.SizeofIfInfomsg, unix.AF_UNSPEC, port.Peer), target)
-	for _, m := range replies {
-		attrs := nlmsg.After(unix.SizeofIfInfomsg, m.Data)
-		if mac := attrs.Get(unix.IFLA_ADDRESS); mac != nil {
-			return net.HardwareAddr(mac), attrs.Get(unix.IFLA_MASTER) != nil, nil
-		}
+
+	peer, err := requestLink(port.Peer, target)
+	if err != nil {
+		return nil, false, err
 	}
-	return nil, false, cmp.Or(err, errors.New("the reply has no address"))
+	if peer.MAC == nil {
+		return nil, false, errors.New("the reply has no address")
+	}
+	return peer.MAC, peer.Master != 0, nil
 }

@@ -151,10 +151,10 @@ func Exits(netns string, ports []string) (names []string, err error) {
 		if !leadsOut {
 			continue
 		}
-		host, err := netlink.LinkByIndex(a.ParentIndex)
-		toHost := err == nil && link.Type() == "veth" && paired(link, host)
+		host, err := LookupIndex(a.ParentIndex)
+		toHost := err == nil && link.Type() == "veth" && host.Peer == a.Index
 		nested := a.MasterIndex != 0 && !toHost && (tap || link.Type() == "veth")
-		if nested || toHost && slices.Contains(ports, host.Attrs().Name) {
+		if nested || toHost && slices.Contains(ports, host.Name) {
 			continue
 		}
 		names = append(names, a.Name)
