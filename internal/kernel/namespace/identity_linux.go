@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 )
@@ -15,14 +16,37 @@ func (n *Handle) Identity() (Identity, error) {
 	if err := unix.Fstat(n.Fd(), &st); err != nil {
 		return Identity{}, fmt.Errorf("identify %s: %w", n.f.Name(), err)
 	}
-	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	if err != nil && !errors.Is(err, os.ErrNotExist) { // a sandbox may hide the file
+	boot, err := bootID()
+	if err != nil {
 		return Identity{}, fmt.Errorf("identify %s: %w", n.f.Name(), err)
 	}
-	id := Identity{Boot: strings.TrimSpace(string(boot)), Inode: st.Ino}
+	id := Identity{Boot: boot, Inode: st.Ino}
 	if err := n.Do(func() (err error) { id.Cookie, err = cookie(); return err }); err != nil {
 		return Identity{}, fmt.Errorf("identify %s: %w", n.f.Name(), err)
 	}
+	return id, nil
+}
+
+// knownBoot caches the result of bootID. Every visit to a namespace checks its identity, and a process
+// does not outlive a boot.
+var knownBoot atomic.Pointer[string]
+
+// bootID returns the ID of the current boot, or "" if a sandbox hides it.
+func bootID() (string, error) {
+	if id := knownBoot.Load(); id != nil {
+		return *id, nil
+	}
+
+	text, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	if errors.Is(err, os.ErrNotExist) {
+		return "", nil
+	}
+	if err != nil {
+		return "", err
+	}
+
+	id := strings.TrimSpace(string(text))
+	knownBoot.Store(&id)
 	return id, nil
 }
 

@@ -3,6 +3,7 @@ package namespace_test
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -38,4 +39,17 @@ func TestRefSurvivesReusedPath(t *testing.T) {
 	require.Empty(t, namespace.Search(ref.Identity))
 	require.NoError(t, first.Command(t.Context(), "sleep", "600").Start())
 	require.False(t, namespace.Ref{Path: namespace.Search(ref.Identity), Identity: ref.Identity}.Gone())
+}
+
+func TestIdentityHasTheBootID(t *testing.T) {
+	host, err := labtest.New(t).Host("host")
+	require.NoError(t, err)
+	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	require.NoError(t, err)
+
+	for range 2 { // the second result comes from the cache
+		ref, err := namespace.Identify(host.Path())
+		require.NoError(t, err)
+		require.Equal(t, strings.TrimSpace(string(boot)), ref.Identity.Boot)
+	}
 }

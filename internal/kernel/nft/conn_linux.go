@@ -113,6 +113,10 @@ func interruptIfIdle(socket *netlink.Conn, interval time.Duration, f func() erro
 	return err
 }
 
+// hasNFTables is set once nftables has answered a request. The answer applies to all namespaces, which saves
+// a request for each socket when a service is written into every container of a host.
+var hasNFTables atomic.Bool
+
 // open opens the socket, and makes sure that nftables is behind it. A kernel without nftables has no
 // netfilter sockets at all, or it rejects every request with an error that does not name the cause.
 func (c *conn) open() (err error) {
@@ -124,9 +128,17 @@ func (c *conn) open() (err error) {
 		return err
 	}
 
+	if hasNFTables.Load() {
+		return nil
+	}
+
 	// The caller's own request reports other errors, such as a lack of privileges.
-	if _, err := c.generation(); errors.Is(err, unix.EINVAL) {
+	_, err = c.generation()
+	if errors.Is(err, unix.EINVAL) {
 		return ErrMissing
+	}
+	if err == nil {
+		hasNFTables.Store(true)
 	}
 	return nil
 }
