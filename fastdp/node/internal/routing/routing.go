@@ -335,12 +335,16 @@ func (m *Manager) hasRecords() bool {
 // network returns the named network with an ID, unless its members are cut off.
 // The default network has an empty ID, and is zero.
 func (m *Manager) network(id string) (n network.Network, exists bool) {
+	if id == "" {
+		return n, true
+	}
+
 	for _, n := range m.cfg.Registry.List() {
 		if n.ID == id {
 			return n, m.cfg.Registry.Check(id) == nil
 		}
 	}
-	return n, id == ""
+	return n, false
 }
 
 // address returns the host's address for an offer, or zero, and the interface with that address. It prefers the
