@@ -75,7 +75,7 @@ func NewAgent(c Config) *Agent {
 	}
 	a := &Agent{Config: c, watches: map[uint64]*watch{}}
 	rpc.Handle(c.RPC.Service, methodFind, func(_ context.Context, _ peer.Name, text string) (any, error) {
-		return a.find(text, match.ForPeer), nil
+		return a.find(text, peerQuery(text), match.ForPeer), nil
 	})
 	rpc.Handle(c.RPC.Service, methodWatch, func(ctx context.Context, _ peer.Name, r watchRequest) (any, error) {
 		reply, err := a.watch(r)
@@ -92,7 +92,7 @@ func NewAgent(c Config) *Agent {
 
 // attachment returns the attachment with an address, or for an address of the host itself one with the bridge as its port.
 func (a *Agent) attachment(r api.Report, addr netip.Addr) (att api.Attachment, found bool) {
-	for _, att := range r.Attachments {
+	for _, att := range a.Report(api.Query{Containers: []string{addr.String()}}).Attachments {
 		if overlayip.Has(att.Addresses, addr) {
 			return att, true
 		}
@@ -122,7 +122,7 @@ func within(att api.Attachment, f func() error) error {
 // source returns the attachment from which a probe is sent. It refuses destinations outside of its subnets and routes: other
 // peers must not connect to other networks through this host.
 func (a *Agent) source(r watchRequest) (api.Attachment, error) {
-	report := a.Report(api.Query{Bridge: true, Allocators: true, Routes: true, Attachments: true})
+	report := a.Report(api.Query{Bridge: true, Allocators: true, Routes: true})
 	att, found := a.attachment(report, r.From.Addr)
 	if !found {
 		return att, fmt.Errorf("%s is not attached to this host", r.From)

@@ -11,7 +11,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/paths"
 	"github.com/overweave/overweave/examples/weaver/policy"
-	"github.com/overweave/overweave/fastdp/snapshot"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -31,9 +30,12 @@ func (e *explanation) add(p Point, devices ...string) {
 	e.points, e.devices = append(e.points, p), append(e.devices, devices)
 }
 
+// explainQuery selects what explain needs. Problems has the missing interfaces and the obstacles in the firewall.
+var explainQuery = api.Query{Bridge: true, Peers: true, Allocators: true, Routes: true, Problems: true}
+
 // explain returns how this host handles the packets of a trace. It asks the same functions that decide about them.
 func (a *Agent) explain(r watchRequest) *explanation {
-	e, report := &explanation{switched: -1}, a.Report(api.Query{Sections: snapshot.AllSections(), Attachments: true})
+	e, report := &explanation{switched: -1}, a.Report(explainQuery)
 	self := a.Bus.Self().Name
 	connection := policy.Connection{Source: r.From.Addr, Destination: r.To.Addr, Protocol: policy.Protocol(r.Number), Port: r.Port}
 	if r.From.Peer == self {

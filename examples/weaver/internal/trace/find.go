@@ -13,9 +13,10 @@ import (
 )
 
 // find returns the endpoints on this host that text names: the containers that the matcher selects, and the
-// host itself by its nickname.
-func (a *Agent) find(text string, matcher func(api.Report, string) []api.Attachment) (list []Endpoint) {
-	r := a.Report(api.Query{Bridge: true, Attachments: true})
+// host itself by its nickname. The query must select the matcher's candidates.
+func (a *Agent) find(text string, q api.Query, matcher func(api.Report, string) []api.Attachment) (list []Endpoint) {
+	q.Bridge = true
+	r := a.Report(q)
 	if addr, err := netip.ParseAddr(text); err == nil {
 		if att, found := a.attachment(r, addr); found {
 			att.Addresses = []netip.Prefix{netip.PrefixFrom(addr, addr.BitLen())}
@@ -23,6 +24,17 @@ func (a *Agent) find(text string, matcher func(api.Report, string) []api.Attachm
 		}
 		return list
 	}
+
+	// Only the complete list is sure to have the host's own interface in a network, as in "host1.shop".
+	if label, _, dotted := strings.Cut(text, "."); dotted && strings.EqualFold(label, r.Router.Nickname) {
+		r.Attachments = a.Report(api.Query{Attachments: true}).Attachments
+	}
+
+	// A name that was added later may also have addresses on other hosts, so locate resolves it instead.
+	if r.DNS != nil {
+		r.DNS = &api.DNSStatus{Domain: r.DNS.Domain}
+	}
+
 	found := matcher(r, text)
 	for _, att := range r.Attachments {
 		if label, inNetwork := match.CutNetwork(r, text, att.Network); inNetwork && isHost(att) && strings.EqualFold(label, r.Router.Nickname) {
@@ -38,6 +50,15 @@ func (a *Agent) find(text string, matcher func(api.Report, string) []api.Attachm
 		}
 	}
 	return list
+}
+
+// peerQuery selects the candidates for a text from another host.
+func peerQuery(text string) api.Query {
+	// A search would also try the text as the path of a namespace, and other hosts must not make us open files.
+	if strings.Contains(text, "/") {
+		return api.Query{Attachments: true}
+	}
+	return api.Query{Containers: []string{text}}
 }
 
 // endpoint describes an attachment of this host.

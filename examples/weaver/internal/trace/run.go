@@ -95,7 +95,7 @@ func (a *Agent) locate(ctx context.Context, text string) (Endpoint, error) {
 	}
 	var silent []string
 	var registered []netip.Addr
-	found := a.find(text, match.Attachments)
+	found := a.find(text, match.Query(text), match.Attachments)
 	if len(found) == 0 && notAddress != nil && a.Resolve != nil {
 		registered = a.Resolve(text)
 	}
