@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/host/gate"
 	"github.com/overweave/overweave/fastdp/internal/host/gate/routing"
 	"github.com/overweave/overweave/fastdp/internal/host/wiring"
+	"github.com/overweave/overweave/internal/base/index"
 )
 
 // ErrBypassed is why [wiring.ModeDirect] has neither the spoof guard nor isolation.
@@ -157,14 +158,20 @@ func (h *Host) Problems() (list []string) {
 	}
 
 	networks := h.gate.Networks()
+	if len(networks) == 0 {
+		return list
+	}
+
+	var subnets index.Prefixes
+	for i, subnet := range networks {
+		subnets.Add(subnet, i)
+	}
 	for _, p := range h.gate.Ports() {
 		if p.Network.IsValid() {
 			continue
 		}
-		for _, subnet := range networks {
-			if slices.ContainsFunc(p.Addresses, func(a netip.Prefix) bool { return subnet.Contains(a.Addr()) }) {
-				list = append(list, fmt.Sprintf("port %s has an address in network %s, but is not isolated in that network; set Attachment.Network", p.Name, subnet))
-			}
+		for _, i := range subnets.Containing(p.Addresses...) {
+			list = append(list, fmt.Sprintf("port %s has an address in network %s, but is not isolated in that network; set Attachment.Network", p.Name, networks[i]))
 		}
 	}
 	slices.Sort(list)

@@ -1,4 +1,4 @@
-// Package index provides a secondary index for a table whose rows have string IDs.
+// Package index provides secondary indexes for tables.
 package index
 
 import "slices"

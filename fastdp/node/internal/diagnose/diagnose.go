@@ -9,6 +9,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/host/firewall"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/fastdp/snapshot"
+	"github.com/overweave/overweave/internal/base/index"
 	"github.com/overweave/overweave/internal/base/lifecycle"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
@@ -38,6 +39,8 @@ type Snapshot struct {
 	AddressTrouble   string             // why the host has no address on the overlay
 	DiskTrouble      string             // why the host's files cannot be written
 	IPv6Off          string             // why IPv6 is not used although it is configured
+
+	subnets *index.Prefixes // of Networks; networkOf builds the index on its first call
 }
 
 // A Workload is an interface on the overlay.

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/internal/base/index"
 	"github.com/overweave/overweave/ipam/network"
 )
 
@@ -41,21 +42,29 @@ func networkProblems(s *network.Status) (list []problem.Problem) {
 }
 
 // networkOf returns the named network that contains an address.
-func (s *Snapshot) networkOf(addr netip.Addr) (n network.Network, ok bool) {
+func (s *Snapshot) networkOf(addr netip.Prefix) (n network.Network, ok bool) {
 	if s.Networks == nil {
 		return n, false
 	}
-	i := slices.IndexFunc(s.Networks.Networks, func(n network.Network) bool {
-		return n.Contains(addr) && !slices.Contains(s.Networks.Yielded, n)
-	})
-	if i < 0 {
-		return n, false
+
+	if s.subnets == nil {
+		s.subnets = new(index.Prefixes)
+		for i, n := range s.Networks.Networks {
+			s.subnets.Add(n.Subnet, i)
+			s.subnets.Add(n.Subnet6, i)
+		}
 	}
-	return s.Networks.Networks[i], true
+
+	for _, i := range s.subnets.Containing(addr) {
+		if n := s.Networks.Networks[i]; !slices.Contains(s.Networks.Yielded, n) {
+			return n, true
+		}
+	}
+	return n, false
 }
 
 func (s *Snapshot) describeSubnet(subnet netip.Prefix) string {
-	if n, ok := s.networkOf(subnet.Addr()); ok && n.Subnet == subnet {
+	if n, ok := s.networkOf(subnet); ok && n.Subnet == subnet {
 		return fmt.Sprintf("subnet %s of network %s", subnet, n.Name)
 	}
 	return "subnet " + subnet.String()
@@ -80,7 +89,7 @@ func (s *Snapshot) sharedSubnets() (list []problem.Problem) {
 				list = append(list, problem.SubnetShared.New(subnet.String(),
 					"subnet %s is not isolated: containers in the default subnet %s get addresses in it too", subnet, standard))
 			}
-			if n, ok := s.networkOf(addr.Addr()); ok {
+			if n, ok := s.networkOf(addr); ok {
 				list = append(list, problem.SubnetShared.New(w.Name,
 					"%s is in the default network, but its address %s is in network %s, so its names do not resolve", w.Name, addr.Addr(), n))
 			}
