@@ -16,7 +16,7 @@ type backendHosts struct {
 	counts map[peer.Name]int
 }
 
-// changeBackends implements network.Config.OnBackends.
+// changeBackends implements network.Config.OnBackendChanges.
 func (e *Engines) changeBackends(changes map[netip.Addr]peer.Name) {
 	e.backends.change(changes)
 	if e.Distances != nil {

@@ -134,7 +134,7 @@ func (e *Engines) buildRegistries(c Config) (err error) {
 		e.Distances = distance.New(self.Name, e.Switch.Forwarder(), self.Leaf)
 		c.Names.Distance = e.Distances.Distance
 	}
-	c.Networks.OnBackends = e.changeBackends
+	c.Networks.OnBackendChanges = e.changeBackends
 
 	if e.IPAM != nil {
 		n := c.Networks

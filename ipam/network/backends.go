@@ -27,7 +27,7 @@ type services struct {
 	table   *serviceTable // changed only while mu is held
 
 	onChange   func(changed, removed []Service) // Config.OnServices
-	onBackends func(map[netip.Addr]peer.Name)   // Config.OnBackends
+	onBackends func(map[netip.Addr]peer.Name)   // Config.OnBackendChanges
 
 	started  atomic.Bool   // the first update has begun
 	updating chan struct{} // has an element during an update; taken before mu

@@ -34,9 +34,10 @@ func (r *roster) refresh(name peer.Name, keys []string) (added []Backend) {
 	p, known := r.peers[name]
 	read, ok := r.readKeys(p, keys)
 	if !ok {
-		if read, ok = r.readAll(name, p.Run); !ok {
-			return nil
-		}
+		read, ok = r.readAll(name, p.Run)
+	}
+	if !ok {
+		return nil
 	}
 
 	r.own.noteReader(name, read.exists && !strings.HasPrefix(read.record.Run, runPrefix))

@@ -69,11 +69,11 @@ type Config struct {
 	// address that no service has any more may then be reused, so OnServices must stop the
 	// translation of that address before it returns. It must not call [Registry.ServiceAddr].
 	OnServices func(changed, removed []Service)
-	// OnBackends, if not nil, is called with the peer of each backend that is new or has moved, and with
-	// the zero name for each backend that is gone. It is for programs that prefer some peers to others.
-	// The call precedes the call of OnServices that lists a new backend. OnBackends must not block or
-	// call the Registry.
-	OnBackends func(map[netip.Addr]peer.Name)
+	// OnBackendChanges, if not nil, is called with the peer of each backend that is new or has moved,
+	// and with the zero name for each backend that is gone. It is for programs that prefer some peers to
+	// others. The call precedes the call of OnServices that lists a new backend. OnBackendChanges must not
+	// block or call the Registry.
+	OnBackendChanges func(map[netip.Addr]peer.Name)
 	// Probe, if not nil, reports whether the direct path to a peer works, and requests frequent
 	// probes of that path, as vswitch.Forwarder.KeepBusy does. A standby gateway calls it for the
 	// active gateway 40 times a second, so that it can take over before the bus reports the
@@ -224,7 +224,7 @@ func assemble(c Config, cluster *cluster, stored state, archived int) *Registry 
 	leases := &leases{cluster: cluster, table: table, granted: map[serviceKey]lease{}}
 	unverified := heldBy(unverifiedOwners(c.IPAM), stored.Expiring) // first, because a running allocator may verify them
 	services := &services{
-		catalog: catalog, roster: roster, own: own, leases: leases, stale: stale, onChange: c.OnServices, onBackends: c.OnBackends,
+		catalog: catalog, roster: roster, own: own, leases: leases, stale: stale, onChange: c.OnServices, onBackends: c.OnBackendChanges,
 		updating: make(chan struct{}, 1), changed: make(chan struct{}),
 		self: cluster.self(), index: index, table: table, networks: new(networkTable), hosts: map[netip.Addr]peer.Name{},
 		unheld: map[serviceKey]bool{}, wanted: map[serviceKey]time.Time{}, retiring: map[serviceKey]bool{},

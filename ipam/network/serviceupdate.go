@@ -14,7 +14,7 @@ import (
 // A serviceUpdate holds the changes for one call of update.
 type serviceUpdate struct {
 	changes  []entryChange
-	hosts    map[netip.Addr]peer.Name // as for Config.OnBackends
+	hosts    map[netip.Addr]peer.Name // as for Config.OnBackendChanges
 	vanished []Service                // only in the first update; see services.vanished
 
 	unclaimed        map[netip.Addr]heldAddr // all of them
@@ -163,7 +163,7 @@ func (u serviceUpdate) virtualAddrs(wasUnclaimed map[netip.Addr]heldAddr) (befor
 	return before, after
 }
 
-// report calls Config.OnBackends and Config.OnServices.
+// report calls Config.OnBackendChanges and Config.OnServices.
 func (s *services) report(u serviceUpdate) {
 	if s.onBackends != nil && len(u.hosts) > 0 {
 		s.onBackends(u.hosts)

@@ -95,7 +95,7 @@ func (m *Meter) OnChange(f func()) {
 	m.onChange = f
 }
 
-// ChangeBackends implements network.Config.OnBackends.
+// ChangeBackends implements network.Config.OnBackendChanges.
 func (m *Meter) ChangeBackends(changes map[netip.Addr]peer.Name) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
