@@ -56,6 +56,7 @@ func newBackupSite(t *testing.T) *backupSite {
 	hub := inMemory(n, 2)
 	hub.Password = []byte("a password for two uplinks")
 	s.hub = start(t, hub)
+	synctest.Wait() // a branch that dials before the hub listens is refused, and retries only after a pause
 
 	s.branch = inMemory(n, 1, 2)
 	s.branch.Network = s.uplinks
