@@ -5,7 +5,7 @@ go 1.27.0
 require (
 	github.com/hashicorp/raft v1.7.3
 	github.com/hashicorp/raft-boltdb/v2 v2.3.1
-	github.com/overweave/overweave v0.0.0-20270110150351-ab5c058f3aa0
+	github.com/overweave/overweave v0.0.0-20270110152901-eaf322656137
 	github.com/stretchr/testify v1.12.1
 	go.etcd.io/bbolt v1.5.1
 	golang.org/x/sync v0.25.0

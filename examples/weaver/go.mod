@@ -13,8 +13,8 @@ require (
 	github.com/miekg/dns v1.1.76
 	github.com/moby/moby/api v1.57.1
 	github.com/moby/moby/client v0.6.4
-	github.com/overweave/overweave v0.0.0-20270110150351-ab5c058f3aa0
-	github.com/overweave/overweave/internal/lab/browser v0.0.0-20270110150351-ab5c058f3aa0
+	github.com/overweave/overweave v0.0.0-20270110152901-eaf322656137
+	github.com/overweave/overweave/internal/lab/browser v0.0.0-20270110152901-eaf322656137
 	github.com/prometheus/client_golang v1.25.0
 	github.com/spf13/cobra v1.10.2
 	github.com/spf13/pflag v1.1.0

@@ -5,8 +5,8 @@ go 1.27.0
 require (
 	github.com/google/nftables v0.4.0
 	github.com/hashicorp/memberlist v0.7.0
-	github.com/overweave/overweave v0.0.0-20270110150351-ab5c058f3aa0
-	github.com/overweave/overweave/examples/weaver v0.0.0-20270110150351-ab5c058f3aa0
+	github.com/overweave/overweave v0.0.0-20270110152901-eaf322656137
+	github.com/overweave/overweave/examples/weaver v0.0.0-20270110152901-eaf322656137
 	github.com/stretchr/testify v1.12.1
 	github.com/tailscale/wireguard-go v0.0.0-20260715223240-2e01ba5b00f0
 	github.com/vishvananda/netlink v1.3.1

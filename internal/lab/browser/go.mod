@@ -4,7 +4,7 @@ go 1.27.0
 
 require (
 	github.com/chromedp/chromedp v0.25.0
-	github.com/overweave/overweave v0.0.0-20270110150351-ab5c058f3aa0
+	github.com/overweave/overweave v0.0.0-20270110152901-eaf322656137
 )
 
 require (
